@@ -14,6 +14,7 @@ RELEASES = {
     "0.3.0-early": "94bb45eefc01426a0ddc7aceeeffa00b3215f333",
     "0.3.0": "d72afa135f86441daf2cec26b5fd97e693e45169",
     "0.4.0": "68b2d8b2e8b90016275ee4db0223fe9a20ebaf1e",
+    "0.5.0": "ab8c14e1ec938df4a2a84ccf71e65af3930e791c",
 }
 """The commits of earlier releases. People run two builds of 0.3.0."""
 

@@ -13,7 +13,8 @@ from gossip.api.writes import write_error
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response
 from gossip.store.entry import Entry, entry_size
-from gossip.store.store import Store, WriteRefused
+from gossip.store.errors import WriteRefused
+from gossip.store.store import Store
 from gossip.store.table import SLICE
 
 DEFAULT_LIMIT, MAX_LIMIT = 1_000, 10_000

@@ -29,7 +29,8 @@ from gossip.http.client_connection import COPIED_BYTES
 from gossip.http.request import Request
 from gossip.http.response import OCTETS, HttpError, Response
 from gossip.store.entry import Entry, entry_size, has_value
-from gossip.store.store import Store, StoreFrozen, WriteRefused
+from gossip.store.errors import StoreFrozen, WriteRefused
+from gossip.store.store import Store
 
 SMALL_VALUE_BYTES = 1024
 """Smaller values are copied into their line of the response. Larger ones are sent as they are."""

@@ -23,7 +23,7 @@ from gossip.http.request import BodyLimit, Request
 from gossip.http.response import HttpError, Response
 from gossip.store.batches import MAX_CHANNEL_BYTES, Message
 from gossip.store.channels import MAX_UNREAD_BYTES, Channels, Wake
-from gossip.store.store import MessageTooLong, TooManyMessages, WriteRefused
+from gossip.store.errors import MessageTooLong, TooManyMessages, WriteRefused
 from gossip.sync.first_sync import FirstSync
 
 _FIRST_SYNC_CHECK_SECONDS = 0.1

@@ -12,8 +12,8 @@ from gossip.api.services import Services
 from gossip.api.writes import write_error
 from gossip.http.request import Request
 from gossip.http.response import TEXT, HttpError, Response
+from gossip.store.errors import WriteRefused
 from gossip.store.rate_limits import MAX_LIMIT_BYTES, MAX_WINDOW_SECONDS
-from gossip.store.store import WriteRefused
 
 _NUMBER = re.compile(r"[0-9]{1,15}")
 """The draft's numbers have up to 15 digits."""

@@ -15,8 +15,8 @@ from gossip.http.parser import RequestHead
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response, text_response
 from gossip.store.entry import Entry
+from gossip.store.errors import WriteRefused
 from gossip.store.parts import MAX_NAME_BYTES
-from gossip.store.store import WriteRefused
 
 _AMOUNT = re.compile(r"-?[0-9]{1,18}")
 

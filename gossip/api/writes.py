@@ -11,7 +11,8 @@ from gossip.http.request import BodyLimit
 from gossip.http.response import HttpError, Response, text_response
 from gossip.settings import PEER_COUNT
 from gossip.store.entry import MAX_TTL_SECONDS, encode_attributes
-from gossip.store.store import ConditionFailed, HasParts, NotANumber, Store, StoreFull, WriteRefused
+from gossip.store.errors import ConditionFailed, HasParts, NotANumber, StoreFull, WriteRefused
+from gossip.store.store import Store
 
 WAIT_SECONDS, MAX_WAIT_SECONDS = 1.0, 30.0
 """How long a write waits for peers: by default, and at most."""

@@ -23,7 +23,7 @@ from gossip.memcached.parser import MAX_LENGTH, Command, Refused
 from gossip.memcached.reader import BINARY, TLS, ForeignProtocol, Line, MemcachedReader
 from gossip.security.credentials import Credentials
 from gossip.settings import Settings
-from gossip.store.store import WriteRefused
+from gossip.store.errors import WriteRefused
 
 _GET = re.compile(rb"get ([^\x00\r\n ][^\r\n ]{0,249})\r\n").fullmatch
 _SET = re.compile(rb"set ([!-~]{1,250}) ([0-9]{1,9}) ([0-9]{1,9}) ([0-9]{1,4})\r\n").match

@@ -33,8 +33,9 @@ from gossip.store.entry import (
     replace_marks,
     version_of,
 )
+from gossip.store.errors import ConditionFailed, NotANumber, StoreFrozen, WriteRefused
 from gossip.store.parts import INTERNAL
-from gossip.store.store import Condition, ConditionFailed, NotANumber, StoreFrozen, WriteRefused
+from gossip.store.store import Condition
 
 MAX_RELATIVE_SECONDS = 30 * 24 * 3600
 """A later expiry is a Unix time."""

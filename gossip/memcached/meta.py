@@ -12,7 +12,8 @@ from operator import not_, truth
 from gossip.memcached.items import CLAIMED, EXISTS, NOT_FOUND, NOT_STORED, STALE, Answer, Items, answer_to, cas_id
 from gossip.memcached.parser import Command, Refused
 from gossip.store.entry import Entry, flags_of, marks_of
-from gossip.store.store import Condition, WriteRefused
+from gossip.store.errors import WriteRefused
+from gossip.store.store import Condition
 
 _RETURNED = {b"mg": b"Okcfhlst", b"ms": b"Okc", b"md": b"Ok", b"ma": b"Okct"}
 """The flags that a command returns. It ignores others."""

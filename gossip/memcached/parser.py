@@ -9,8 +9,8 @@ from binascii import Error as NotBase64
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from gossip.store.errors import WriteRefused
 from gossip.store.parts import INTERNAL
-from gossip.store.store import WriteRefused
 
 MAX_KEY_BYTES = 250
 """The longest key. Clients count on this limit, and hash longer keys."""

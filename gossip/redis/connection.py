@@ -28,7 +28,7 @@ from gossip.security.credentials import Credentials
 from gossip.settings import Settings
 from gossip.store.batches import Message
 from gossip.store.channels import MAX_UNREAD_BYTES, Wake
-from gossip.store.store import MessageTooLong, StoreFrozen, TooManyMessages, WriteRefused
+from gossip.store.errors import MessageTooLong, StoreFrozen, TooManyMessages, WriteRefused
 
 _GET = re.compile(rb"\*2\r\n\$3\r\n(?:GET|get)\r\n\$([0-9]{1,3})\r\n([\x01-\x7f]{1,999})\r\n").fullmatch
 """The command that makes up most of the traffic, in its usual form."""

@@ -19,9 +19,10 @@ from gossip.clock import MICROS
 from gossip.redis.replies import OK, Refused, Reply, Status
 from gossip.store.batches import MAX_CHANNEL_BYTES
 from gossip.store.entry import KEPT, MAX_TTL_SECONDS, Entry, encode_attributes, expiry_of, flags_of, replace_expiry
+from gossip.store.errors import ConditionFailed, NotANumber
 from gossip.store.parts import INTERNAL, MAX_NAME_BYTES
 from gossip.store.patterns import compile_pattern
-from gossip.store.store import Condition, ConditionFailed, NotANumber
+from gossip.store.store import Condition
 
 DATABASES = 16
 

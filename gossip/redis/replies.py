@@ -8,7 +8,7 @@ from typing import Any
 
 from gossip.bounded import BoundedDict
 from gossip.http.client_connection import COPIED_BYTES
-from gossip.store.store import WriteRefused
+from gossip.store.errors import WriteRefused
 
 Reply = Any
 """What `encode` takes. A precise type would have to contain itself."""

@@ -15,9 +15,10 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
 
-from gossip.clock import MICROS, Clock
+from gossip.clock import Clock
 from gossip.store.batches import HEAD_BYTES, MAX_CHANNEL_BYTES, Message
 from gossip.store.cache import Cache, Find, FindAll
+from gossip.store.capacity import Capacity
 from gossip.store.changes import BULK_KEYS
 from gossip.store.clock_error import ClockError
 from gossip.store.counts import Counts
@@ -39,55 +40,19 @@ from gossip.store.entry import (
     new_entry,
     replace_expiry,
 )
+from gossip.store.errors import ConditionFailed, HasParts, MessageTooLong, NotANumber, StoreFrozen, TooManyMessages
 from gossip.store.expiry import Expiry
 from gossip.store.hash_tree import ROOT, fingerprint
 from gossip.store.key_index import KeyListing
 from gossip.store.merge import Merger
 from gossip.store.parts import COUNTER, encode_part
-from gossip.store.table import SLICE, TOMBSTONE_ALLOWANCE, StoreLimits, Table
+from gossip.store.table import SLICE, StoreLimits, Table
 
 _FOR_GOOD = encode_attributes(NEVER)
 """Attributes of a tombstone that nodes keep for as long as possible: it is dropped some time after its expiry."""
 
 Condition = Callable[[Entry | None], bool]
 """Decides whether a write is made, by the entry that a reader sees; None if there is no value."""
-
-
-class WriteRefused(Exception):
-    """A write was not made, and nothing has changed."""
-
-
-class StoreFull(WriteRefused):
-    """There is no room for it."""
-
-    def __init__(self, seconds: int = 0) -> None:
-        """`seconds` says when deleted keys make room for it; 0 if they don't."""
-        super().__init__()
-        self.seconds = seconds
-
-
-class StoreFrozen(WriteRefused):
-    """The node is stopping."""
-
-
-class NotANumber(WriteRefused):
-    """The key has a value that is no number, or a number of another type."""
-
-
-class HasParts(WriteRefused):
-    """The key is that of a number with parts, such as a counter. Each part has an expiry of its own."""
-
-
-class ConditionFailed(WriteRefused):
-    """The condition does not hold for the current value."""
-
-
-class MessageTooLong(WriteRefused):
-    """Nodes could not send the message to each other."""
-
-
-class TooManyMessages(WriteRefused):
-    """The messages of the last seconds leave no room for another one."""
 
 
 class Store:
@@ -121,6 +86,7 @@ class Store:
         self.note_use: Callable[[bytes], None] = self.cache.reads.add
         """Notes that a client has read a cache entry, which is evicted later then. Costs as much as adding to a set."""
 
+        self.capacity = Capacity(table)
         self.clock_error = table.clock_error = ClockError(table)
         listing = table.listing = KeyListing(table)
         self.keys_from, self.scan = listing.keys_from, listing.scan
@@ -351,7 +317,7 @@ class Store:
                 raise StoreFrozen
             if name not in self._counts.rate_limits.by_name:
                 # A limit takes over twice the memory of a key. So half of the entries are reserved for the map.
-                self._check_growth(len(name), 1 + self.limits.entries // 2)
+                self.capacity.check_growth(len(name), 1 + self.limits.entries // 2)
             return self._counts.count_request(name, quota, seconds, cost)
 
     def delete(self, keys: Collection[bytes], condition: Condition | None = None, unseen: bool = False) -> int:
@@ -402,26 +368,9 @@ class Store:
 
     def _check_room(self, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
         """Raises StoreFrozen or StoreFull unless these can be written, each with its attributes."""
-        growth = new_keys = 0
-        for key, item in items.items():
-            size, count = self._table.growth(key, *item)
-            growth += size
-            new_keys += count
-        self._check_growth(growth, new_keys)
-
-    def _check_growth(self, growth: int, new_keys: int) -> None:
-        table = self._table
         if self.frozen:
             raise StoreFrozen
-        if table.has_room(growth, new_keys):
-            return
-        if self.cache.may_evict:  # it makes room after the write
-            growth -= self.cache.size
-            new_keys -= self.cache.count
-        if not table.has_room_without_tombstones(growth, new_keys):
-            raise StoreFull
-        if not table.has_room(growth, new_keys, TOMBSTONE_ALLOWANCE):
-            raise StoreFull(1 + max(0, self.tombstones.next_forgotten() - self.clock.wall()) // MICROS)
+        self.capacity.check(items)
 
     # Messages
 

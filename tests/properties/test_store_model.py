@@ -8,8 +8,9 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from gossip.clock import Clock
 from gossip.store.entry import Entry, entry_size, newest
+from gossip.store.errors import StoreFrozen, StoreFull
 from gossip.store.hash_tree import FANOUT, ROOT, children, fingerprint, is_leaf, leaf_of
-from gossip.store.store import Store, StoreFrozen, StoreFull
+from gossip.store.store import Store
 from gossip.store.table import TOMBSTONE_ALLOWANCE, StoreLimits
 from tests.properties.strategies import Items
 

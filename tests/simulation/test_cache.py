@@ -9,8 +9,9 @@ import pytest
 
 from gossip.clock import MICROS, Clock
 from gossip.store.entry import encode_attributes, entry_size, flags_of, replace_marks
+from gossip.store.errors import StoreFull, WriteRefused
 from gossip.store.parts import INTERNAL
-from gossip.store.store import Store, StoreFull, WriteRefused
+from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.releases import check_out
 from tests.simulation.earlier_release import EarlierNode, NodeOf030

@@ -13,7 +13,8 @@ from gossip.store.entry import (
     replace_marks,
     version_of,
 )
-from gossip.store.store import Store, StoreFrozen, StoreFull
+from gossip.store.errors import StoreFrozen, StoreFull
+from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.unit.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
 

@@ -6,8 +6,8 @@ from gossip.clock import MICROS
 from gossip.store.batches import BATCH, Batch, Message
 from gossip.store.channels import Channels
 from gossip.store.entry import Entry
+from gossip.store.errors import MessageTooLong, StoreFrozen, TooManyMessages
 from gossip.store.parts import part_key
-from gossip.store.store import MessageTooLong, StoreFrozen, TooManyMessages
 from gossip.store.table import StoreLimits
 from tests.unit.fakes import FakeWallClock, exchange_between, make_store
 

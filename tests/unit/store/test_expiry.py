@@ -7,9 +7,10 @@ import pytest
 
 from gossip.clock import MICROS, wall_micros
 from gossip.store.entry import NEVER, Entry, encode_attributes
+from gossip.store.errors import ConditionFailed, StoreFrozen, StoreFull
 from gossip.store.housekeeping import Sweeper
 from gossip.store.merge import MergeResult
-from gossip.store.store import ConditionFailed, Store, StoreFrozen, StoreFull
+from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.nodes import wait_until
 from tests.unit.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store

@@ -7,8 +7,9 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entry import Entry, encode_attributes
+from gossip.store.errors import NotANumber, StoreFrozen, StoreFull
 from gossip.store.parts import COMBINE, COUNTER, Part, client_key, decode_part, part_key
-from gossip.store.store import NotANumber, Store, StoreFrozen, StoreFull
+from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.unit.fakes import NOON, FakeWallClock, exchange_between, make_store
 

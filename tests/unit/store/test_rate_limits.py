@@ -4,8 +4,9 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entry import Entry, encode_attributes
+from gossip.store.errors import StoreFrozen, StoreFull
 from gossip.store.rate_limits import NO_HITS, NodeHits, decode_hits
-from gossip.store.store import Store, StoreFrozen, StoreFull
+from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.unit.fakes import NOON, FakeWallClock, exchange_between, make_store
 

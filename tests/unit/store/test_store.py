@@ -9,10 +9,10 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entry import Entry, encode_attributes
+from gossip.store.errors import StoreFrozen, StoreFull
 from gossip.store.hash_tree import FIRST_LEAF, LEAVES, ROOT, leaf_of
 from gossip.store.key_index import KeyIndex
 from gossip.store.merge import MergeResult
-from gossip.store.store import StoreFrozen, StoreFull
 from gossip.store.table import SLICE, StoreLimits
 from tests.nodes import wait_until
 from tests.unit.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store

@@ -1,0 +1,38 @@
+"""The reasons for which the store refuses a write."""
+
+
+class WriteRefused(Exception):
+    """A write was not made, and nothing has changed."""
+
+
+class StoreFull(WriteRefused):
+    """There is no room for it."""
+
+    def __init__(self, seconds: int = 0) -> None:
+        """`seconds` says when deleted keys make room for it; 0 if they don't."""
+        super().__init__()
+        self.seconds = seconds
+
+
+class StoreFrozen(WriteRefused):
+    """The node is stopping."""
+
+
+class NotANumber(WriteRefused):
+    """The key has a value that is no number, or a number of another type."""
+
+
+class HasParts(WriteRefused):
+    """The key is that of a number with parts, such as a counter. Each part has an expiry of its own."""
+
+
+class ConditionFailed(WriteRefused):
+    """The condition does not hold for the current value."""
+
+
+class MessageTooLong(WriteRefused):
+    """Nodes could not send the message to each other."""
+
+
+class TooManyMessages(WriteRefused):
+    """The messages of the last seconds leave no room for another one."""
