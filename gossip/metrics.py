@@ -66,6 +66,24 @@ class LabelledCounter:
         return sum(self.totals.values())
 
 
+class CommandCounter:
+    """A counter for each protocol and command name, created at its first use.
+
+    Callers take the names from a fixed table, never from a client's bytes.
+    """
+
+    def __init__(self) -> None:
+        self._counters: dict[tuple[str, str], Counter] = {}
+
+    def add(self, protocol: str, command: str) -> None:
+        self._counters.setdefault((protocol, command), Counter()).add()
+
+    @property
+    def totals(self) -> dict[tuple[str, str], int]:
+        """Counts by protocol and command, sorted by both."""
+        return {labels: counter.total for labels, counter in sorted(self._counters.copy().items())}
+
+
 class Tally:
     """The requests that one thread answered. Only that thread changes it."""
 
@@ -159,7 +177,13 @@ class Metrics:
         self.commands = RequestMetrics()
         """Commands of memcached clients. They have a name instead of a method, and the status that HTTP would have."""
         self.redis_commands = RequestMetrics()
-        """The same for clients of Redis."""
+        """Commands of Redis clients, by name and by the status that HTTP would have."""
+        self.refused_commands = CommandCounter()
+        """Redis and memcached commands that the node does not support. The command is `unknown` if no table has it."""
+        self.unacked_writes = LabelledCounter("http", "redis", "memcached")
+        """Writes whose wait for peers ended with too few acks, by protocol."""
+        self.evicted_clients = Counter()
+        """Clients that were disconnected because all clients together held too much memory."""
         self.cache_hits = Counter()
         """Keys that clients of memcached and Redis read and that had a value."""
         self.cache_misses = Counter()
