@@ -88,3 +88,17 @@ groups:
           summary: "The clocks of {{ $labels.instance }} and a peer differ by {{ $value | humanizeDuration }}"
           description: Beyond MAX_CLOCK_SKEW, the other nodes refuse the writes of the node that is ahead.
           runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarclockoff
+      - alert: GossipcarCommandsRefused
+        # A series appears at the first refusal, which `increase` doesn't see; `unless` finds new series. If a client
+        # only probes for a command and works without it, silence the alert for that command.
+        expr: |
+          sum by (namespace, job, protocol, command) (
+            increase(gossipcar_commands_refused_total[15m]) > 0
+              or (gossipcar_commands_refused_total unless gossipcar_commands_refused_total offset 15m)
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} refuses the {{ $labels.protocol }} command {{ $labels.command }}"
+          description: Client libraries may swallow the error, so a lock or a rate limit may not work.
+          runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcommandsrefused

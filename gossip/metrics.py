@@ -80,8 +80,9 @@ class CommandCounter:
 
     @property
     def totals(self) -> dict[tuple[str, str], int]:
-        """Counts by protocol and command, sorted by both."""
-        return {labels: counter.total for labels, counter in sorted(self._counters.copy().items())}
+        """Counts by protocol and command, the highest first."""
+        totals = {labels: counter.total for labels, counter in self._counters.copy().items()}
+        return dict(sorted(totals.items(), key=lambda item: (-item[1], item[0])))
 
 
 class Tally:

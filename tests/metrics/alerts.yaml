@@ -202,3 +202,26 @@ tests:
               summary: The clocks of off and a peer differ by 45s
               description: Beyond MAX_CLOCK_SKEW, the other nodes refuse the writes of the node that is ahead.
               runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarclockoff
+  - name: a command that two nodes keep refusing, one that is refused once, and one that was refused long ago
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_commands_refused_total{job="shop", instance="a", protocol="redis", command="eval"}', values: 1+5x60}
+      - {series: 'gossipcar_commands_refused_total{job="shop", instance="b", protocol="redis", command="eval"}', values: 1+5x60}
+      - {series: 'gossipcar_commands_refused_total{job="shop", instance="a", protocol="redis", command="hset"}', values: _x30 1x30}
+      - {series: 'gossipcar_commands_refused_total{job="well", instance="c", protocol="redis", command="eval"}', values: 7x60}
+    alert_rule_test:
+      - alertname: GossipcarCommandsRefused
+        eval_time: 35m
+        exp_alerts:
+          - &eval
+            exp_labels: {severity: warning, job: shop, protocol: redis, command: eval}
+            exp_annotations:
+              summary: shop refuses the redis command eval
+              description: Client libraries may swallow the error, so a lock or a rate limit may not work.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcommandsrefused
+          - exp_labels: {severity: warning, job: shop, protocol: redis, command: hset}
+            exp_annotations:
+              summary: shop refuses the redis command hset
+              description: Client libraries may swallow the error, so a lock or a rate limit may not work.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcommandsrefused
+      - {alertname: GossipcarCommandsRefused, eval_time: 55m, exp_alerts: [*eval]}
