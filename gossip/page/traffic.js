@@ -74,11 +74,20 @@ function areaUnder(segment) {
   return `${lineThrough(segment)}L${segment[segment.length - 1][0].toFixed(1)} ${HEIGHT}L${segment[0][0].toFixed(1)} ${HEIGHT}z`;
 }
 
+/** Returns the total of `refusedCommands` in the statistics, with the names of the three most frequent commands. */
+function refusalWords(refused) {
+  const commands = [...refused.matchAll(/\w+ ([^,]+):(\d+)/g)];
+  const total = commands.reduce((sum, [, , times]) => sum + Number(times), 0);
+  const names = commands.slice(0, 3).map(([, name]) => name).join(', ');
+  return `${count(total)} (${names}${commands.length > 3 ? ', …' : ''})`;
+}
+
 function showFacts(stats) {
   const number = (name) => Number(stats.get(name));
   const last = stats.get('lastExchangeSecsAgo');
   const travel = (name) => (number('nEntriesIn') ? span(number(name)) : '–');
   const hits = number('nCacheHits'), reads = hits + number('nCacheMisses');
+  const refused = stats.get('refusedCommands'), unacked = number('nUnackedWrites');
   const facts = [
     ['Entries', count(number('entries'))],
     ['Keys and values', bytes(number('bytes'))],
@@ -87,6 +96,8 @@ function showFacts(stats) {
     ['Replication lag, p99', travel('travelSecsP99')],
     ['Last sync', last === 'never' ? 'never' : `${span(Number(last))} ago`],
     ['Problems with peers', count(number('nPeerFaults'))],
+    ...(refused ? [['Refused commands', refusalWords(refused)]] : []),
+    ...(unacked ? [['Writes with too few acks', count(unacked)]] : []),
     ['Fingerprint', stats.get('fingerprint')],
     ['ID', stats.get('origin')],
   ];

@@ -46,7 +46,7 @@ class FakeNode:
             "fingerprint": "00c0ffee00c0ffee", "peers": 0, "lastExchangeSecsAgo": "0.4", "nPeerFaults": 0,
             "nEntriesIn": 5, "nEntriesOut": 0, "nNewsOut": 0, "nNewsDropped": 0, "travelSecsP50": "0.004",
             "travelSecsP99": "0.032", "nMemcachedReqs": 0, "nRedisReqs": 0,
-            "nCacheHits": 0, "nCacheMisses": 0, "nEvictions": 0,
+            "nCacheHits": 0, "nCacheMisses": 0, "nEvictions": 0, "nUnackedWrites": 0, "refusedCommands": "",
             "version": "1.2.3", "cluster": "cars",
         }  # fmt: skip
         self.url = ""

@@ -51,6 +51,17 @@ def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: Fak
     ]
 
 
+def test_refused_commands_and_unacked_writes_are_shown(browser: Browser, node: FakeNode) -> None:
+    node.stats |= {
+        "nUnackedWrites": 4,
+        "refusedCommands": "redis hset:5,redis eval:2,redis watch:1,memcached unknown:1",
+    }
+    browser.open(node.url)
+    browser.wait_for_text("#verdict", "No peers yet")
+    facts = dict(zip(browser.texts("#facts dt"), browser.texts("#facts dd"), strict=True))
+    assert (facts["Refused commands"], facts["Writes with too few acks"]) == ("9 (hset, eval, watch, …)", "4")
+
+
 def test_peer_out_of_sync_is_marked_until_it_agrees(browser: Browser, node: FakeNode) -> None:
     fill(node, peers=3)
     browser.open(node.url)
