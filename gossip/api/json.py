@@ -2,16 +2,19 @@
 
 import base64
 import json
+import logging
 import math
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from email.utils import formatdate
 from itertools import accumulate
 from typing import Any
 
 from gossip.api.parameters import validate_key
-from gossip.clock import MICROS
+from gossip.api.text import ONE_OBJECT, explain_json_error, to_utf8
+from gossip.clock import MICROS, wall_micros
 from gossip.http.parser import RequestHead
 from gossip.http.request import Endpoint, Router
 from gossip.http.response import OCTETS, TEXT, Headers, HttpError, Response
@@ -57,10 +60,18 @@ _NO_BRACKETS = bytes(set(range(256)) - set(b"[]{}"))
 _ITEM = '{"value": "text"} or {"base64": "dGV4dA=="}'
 _FORM = 'a JSON object is needed, such as {"key": {"value": "text"}}'
 
+_KNOWN_FIELDS = {"value", "base64", "ttl", "expiry", "contentType", "stamp", "origin", "etag", "key", "event", "id"}
+"""Fields of an entry in a write, and in the output of the node and its commands."""
+
+MIN_EXPIRY, MAX_EXPIRY = 10**15, 10**17
+"""Bounds of `expiry` in a write: the years 2001 and 5138. Times in seconds, milliseconds or nanoseconds are outside."""
+
 _JSON_IN_URL = re.compile(rb"(^|&)format=json(&|$)")
 
 _CONTENT_TYPE = re.compile(rb"[\x21-\x7e][\x20-\x7e]*")
 """Safe in a response header, whichever node accepted it."""
+
+log = logging.getLogger("gossipcar.json")
 
 
 def json_response(content: object) -> Response:
@@ -190,21 +201,25 @@ def parse_items(
 ) -> dict[bytes, tuple[bytes, bytes]]:
     """Parses a JSON object of values by key. Returns each value with its attributes. Raises HttpError.
 
-    `expiry_after` returns the expiry for a `ttl` in seconds. Values without a `ttl` get the default.
+    `expiry_after` returns the expiry for a `ttl` in seconds. Values without a `ttl` get the default expiry. If that is
+    0, they keep their own `expiry`, even one in the past.
     """
     _check_structure(body, max_items)
     try:
         items = json.loads(body.decode("utf-8-sig"), parse_int=_parse_whole)
     except ValueError as error:
-        raise HttpError(422, f"this is not valid JSON in UTF-8: {error}") from None
-    if not isinstance(items, dict):
-        raise HttpError(422, _FORM)
-    return {
+        raise HttpError(422, f"this is not valid JSON in UTF-8: {explain_json_error(body, error)}") from None
+    _check_form(items)
+    parsed = {
         validate_key(key.encode(errors="surrogatepass")): _parse_item(
             key, item, max_value_bytes, expiry_after, default_expiry
         )
         for key, item in items.items()
     }
+    # Not an error, because the API promises to ignore other fields.
+    if unknown := {name for item in items.values() for name in item} - _KNOWN_FIELDS:
+        log.warning("unknown JSON fields ignored", extra={"fields": ",".join(sorted(unknown))[:100]})
+    return parsed
 
 
 def parse_json(text: bytes) -> Any:
@@ -257,36 +272,66 @@ def _check_structure(body: bytes, max_items: int) -> None:
         raise too_many
 
 
+def _check_form(items: object) -> None:
+    """Raises HttpError 422 if the JSON is no object, or is output of the node that has another form."""
+    if not isinstance(items, dict):
+        raise HttpError(422, _FORM)
+    if isinstance(items.get("keys"), list) and "next" in items:
+        raise HttpError(422, 'this is a page of /keys; use only its "entries", which it has with values=1')
+    if isinstance(items.get("key"), str):
+        raise HttpError(422, f"this is a single entry or event; {ONE_OBJECT}")
+
+
 def _parse_item(
     key: str, item: object, max_value_bytes: int, expiry_after: Callable[[float | None], int], default_expiry: int
 ) -> tuple[bytes, bytes]:
-    if not isinstance(item, dict) or (value := _parse_value(item)) is None:
+    if not isinstance(item, dict) or (item.get("value") is None) == (item.get("base64") is None):
         raise HttpError(422, f"the value of {key[:100]!r} must be an object such as {_ITEM}")
+    value = _parse_base64(key, item["base64"]) if item.get("value") is None else _parse_text(key, item["value"])
     if len(value) > max_value_bytes:
         raise HttpError(413, f"the value of {key!r} is too long: {len(value)} bytes (limit {max_value_bytes})")
-    ttl, content_type = item.get("ttl"), item.get("contentType", "")
+    ttl, content_type = item.get("ttl"), item.get("contentType")
+    if content_type is None:
+        content_type = ""
     encoded_type = content_type.encode(errors="replace") if isinstance(content_type, str) else b"\0"
     validate_content_type(encoded_type)
     if ttl is None:
-        return value, encode_attributes(default_expiry, encoded_type)
+        return value, encode_attributes(default_expiry or _parse_expiry(key, item.get("expiry")), encoded_type)
     is_number = isinstance(ttl, (int, float)) and not isinstance(ttl, bool) and 0 < ttl < 10**15
     return value, encode_attributes(expiry_after(float(ttl) if is_number else None), encoded_type)
 
 
-def _parse_value(item: dict[str, object]) -> bytes | None:
-    text, encoded = item.get("value"), item.get("base64")
+def _parse_text(key: str, text: object) -> bytes:
+    if not isinstance(text, str):
+        typed = json.dumps(text)
+        example = json.dumps({"value": typed if len(typed) <= 40 else "text"})
+        raise HttpError(422, f"the value of {key[:100]!r} must be a string; put it in quotes: {example}")
     try:
-        if isinstance(text, str) and encoded is None:
-            return text.encode()
-        if isinstance(encoded, str) and text is None:
+        return text.encode()
+    except UnicodeEncodeError:
+        raise HttpError(422, f"the value of {key[:100]!r} has an unpaired surrogate; for bytes, use base64") from None
+
+
+def _parse_base64(key: str, encoded: object) -> bytes:
+    if isinstance(encoded, str):
+        with suppress(ValueError):
             return base64.b64decode("".join(encoded.split()), validate=True)  # programs break long lines
-    except ValueError:
-        pass
-    return None
+    raise HttpError(422, f"the base64 of {key[:100]!r} is not valid; use the standard alphabet, with padding")
+
+
+def _parse_expiry(key: str, expiry: Any) -> int:
+    """Returns microseconds since the Unix epoch, or 0 for no expiry. Raises HttpError 422."""
+    if expiry is None:
+        return 0
+    is_number = isinstance(expiry, (int, float)) and not isinstance(expiry, bool)
+    if is_number and (expiry == 0 or MIN_EXPIRY <= expiry <= MAX_EXPIRY):
+        return int(expiry)
+    allowed = "a number of microseconds since 1970, or null"
+    raise HttpError(422, f"the expiry of {key[:100]!r} must be {allowed}; for seconds from now, use ttl")
 
 
 def read_seeds(settings: Settings) -> dict[bytes, tuple[bytes, bytes]]:
-    """Returns each value in the file with its attributes. Raises SettingError if the file cannot be used."""
+    """Returns each unexpired value in SEED_FILE with its attributes. Raises SettingError if the file is unusable."""
     if not settings.seed_file:
         return {}
     limit = _SEED_FILE_RATIO * settings.max_store_bytes + _SEED_FILE_BYTES
@@ -295,10 +340,22 @@ def read_seeds(settings: Settings) -> dict[bytes, tuple[bytes, bytes]]:
             size = os.fstat(file.fileno()).st_size
             if size > limit:
                 raise HttpError(413, f"it has {size} bytes (limit {limit}, which follows MAX_STORE_BYTES)")
-            return parse_items(file.read(limit), settings.max_value_bytes, _refuse_ttl, max_items=limit)
-    except (HttpError, OSError) as error:
+            items = parse_items(to_utf8(file.read(limit)), settings.max_value_bytes, _refuse_ttl, max_items=limit)
+        return _without_expired(items)
+    except (HttpError, OSError, UnicodeDecodeError) as error:
         reason = getattr(error, "strerror", None) or error
         raise SettingError(f"SEED_FILE={settings.seed_file} cannot be used: {reason}") from None
+
+
+def _without_expired(seeds: dict[bytes, tuple[bytes, bytes]]) -> dict[bytes, tuple[bytes, bytes]]:
+    """Raises HttpError for an expiry in the future. Nodes limit an expiry to `MAX_TTL_SECONDS` after the entry's
+    timestamp, which is in 1970 for a seed, so they would drop the value at once."""
+    now = wall_micros()
+    for key, (_, attributes) in seeds.items():
+        if expiry_of(attributes) > now:
+            problem = f"{key.decode()[:100]!r} has an expiry, but values to start with cannot expire"
+            raise HttpError(422, f"{problem}; remove the field or the key, or send the file to POST /map instead")
+    return {key: seed for key, seed in seeds.items() if not expiry_of(seed[1])}
 
 
 def _refuse_ttl(ttl: float | None) -> int:

@@ -16,7 +16,7 @@ from typing import Any
 
 from gossip import __version__
 from gossip.api.flags import EVENTS_PATH, FLAGS_PATH
-from gossip.api.json import JSON, json_response
+from gossip.api.json import JSON, MAX_EXPIRY, MIN_EXPIRY, json_response
 from gossip.api.keys import DEFAULT_LIMIT, MAX_LIMIT
 from gossip.api.services import Services
 from gossip.api.status import HTML
@@ -115,6 +115,7 @@ ERRORS = {
     411: "The body has no length.",
     412: "A condition (`If-…`) does not hold.",
     413: "The value, the body or the number of keys is over its limit.",
+    415: "The body is compressed.",
     421: "`Host` is not localhost, an IP address or one of `CLIENT_HOSTS`.",
     422: "A key, a parameter, a header or the JSON is missing or wrong.",
     429: "The rate limit is reached.",
@@ -123,7 +124,7 @@ ERRORS = {
 }
 _COMMON_ERRORS = (401, 403, 421, 503)
 """Any request may get these."""
-_BODY_ERRORS = (411, 413, 507)
+_BODY_ERRORS = (411, 413, 415, 507)
 
 
 def openapi_document(services: Services, request: Request) -> Response:
@@ -304,7 +305,7 @@ def _publish() -> Spec:
     parameters = [_parameter("channel", CHANNEL, "the channel", required=True)]
     responses = {204: _response("the message is on its way", {})}
     summary = "Send the body to the subscribers in all pods"
-    return _operation("publish", summary, parameters, responses, 411, 413, 422, body=BODY)
+    return _operation("publish", summary, parameters, responses, 411, 413, 415, 422, body=BODY)
 
 
 def _subscribe() -> Spec:
@@ -323,7 +324,7 @@ def _evaluate_flag() -> Spec:
         400: _response("the request or the value is malformed", {JSON: _ref("Flag")}),
         404: _response("there is no such flag", {JSON: _ref("Flag")}),
     }
-    return _operation("evaluateFlag", "Read a feature flag (OFREP)", [name], responses, 413, body=EVALUATION)
+    return _operation("evaluateFlag", "Read a feature flag (OFREP)", [name], responses, 413, 415, body=EVALUATION)
 
 
 def _evaluate_flags() -> Spec:
@@ -334,7 +335,9 @@ def _evaluate_flags() -> Spec:
         400: _response("the request is malformed", {JSON: _ref("Flag")}),
     }
     parameters = [IF_NONE_MATCH]
-    return _operation("evaluateFlags", "Read all feature flags (OFREP)", parameters, responses, 413, body=EVALUATION)
+    return _operation(
+        "evaluateFlags", "Read all feature flags (OFREP)", parameters, responses, 413, 415, body=EVALUATION
+    )
 
 
 def _operation(
@@ -400,7 +403,13 @@ def _schemas() -> Spec:
     value = {"value": {**STRING, "description": "the value, if it is valid UTF-8"}, "base64": BASE64}
     entry = {**value, "stamp": MICROS, "origin": ORIGIN, "expiry": _or_null(MICROS), "contentType": STRING}
     content_type = {"type": "string", "maxLength": 255, "pattern": "^([!-~][ -~]*)?$"}
-    item = {**value, "ttl": TTL, "contentType": content_type}
+    expiry = {
+        **MICROS,
+        "minimum": MIN_EXPIRY,
+        "maximum": MAX_EXPIRY,
+        "description": "when the value expires, in microseconds since 1970; `ttl` overrides it",
+    }
+    item = {**value, "ttl": TTL, "contentType": content_type, "expiry": _or_null(expiry)}
     page = {"keys": _array(KEY), "next": _or_null(KEY), "entries": _by_key(_ref("Entry"))}
     flag = {
         "key": STRING,

@@ -283,7 +283,7 @@ def test_json_of_a_read_can_be_written_back(api: Api) -> None:
 
 def test_one_invalid_item_prevents_the_whole_write(api: Api) -> None:
     sentence = """the value of 'b' must be an object such as {"value": "text"} or {"base64": "dGV4dA=="}"""
-    assert outcome(api.post("/map", {"a": {"value": "1"}, "b": {"value": 1}})) == (422, sentence)
+    assert outcome(api.post("/map", {"a": {"value": "1"}, "b": 1})) == (422, sentence)
     assert api.values() == {}
 
 
