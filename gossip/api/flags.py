@@ -15,6 +15,7 @@ from gossip.api.json import JSON, max_json_bytes, parse_json
 from gossip.api.keys import entries_below
 from gossip.api.parameters import parse_path_key
 from gossip.api.services import Services
+from gossip.api.text import to_utf8
 from gossip.api.watch import STREAM, KeyFilter, Watcher
 from gossip.http.limits import SMALL_BODY_BYTES
 from gossip.http.request import BodyLimit, Request
@@ -182,7 +183,7 @@ def _check_context(request: Request) -> None:
 def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
     """Returns the value of a flag with its type. Raises _Failure if the value is not text."""
     try:
-        text = (entry.value or b"").decode()
+        text = to_utf8(entry.value or b"").decode()
     except UnicodeDecodeError:
         raise _Failure("PARSE_ERROR", "the value of this flag is not valid UTF-8; write it as text or JSON") from None
     value: Any = _SWITCHES.get(text.strip())
@@ -190,7 +191,8 @@ def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
         try:
             value = parse_json(text.encode())
         except ValueError:
-            value = text
+            line = text.rstrip("\r\n")  # editors and `echo` end a single line with a line break
+            value = text if "\n" in line else line
     # null stands for the default in the code of the application, which OFREP expresses by leaving the value out
     content = {"reason": "DEFAULT"} if value is None else {"value": value, "reason": "STATIC"}
     return {"key": _name(key), **content, "variant": "default"}  # some providers need a variant

@@ -45,6 +45,23 @@ def test_value_has_the_type_that_it_looks_like(api: Api, stored: bytes, value: o
     assert parsed(api.post(PATH))[1]["flags"] == [expected]
 
 
+@pytest.mark.parametrize(
+    ("stored", "value"),
+    [
+        (b"\xef\xbb\xbfoff", False), (b"\xef\xbb\xbfblue\r\n", "blue"), (b"blue\n", "blue"),
+        (b"\xff\xfeo\0f\0f\0\r\0\n\0", False), (b"\xfe\xff\x005", 5),
+        (b"two\nlines\n", "two\nlines\n"), (b'"blue\\n"\n', "blue\n"),
+    ],
+)  # fmt: skip
+def test_value_from_a_saved_file_loses_what_the_editor_added(api: Api, stored: bytes, value: object) -> None:
+    api.put("/map?k=flags/a", stored)
+    assert parsed(api.post(f"{PATH}/a")) == (
+        200,
+        {"key": "a", "value": value, "reason": "STATIC", "variant": "default"},
+    )
+    assert api.values() == {b"flags/a": stored}
+
+
 def test_null_leaves_the_value_to_the_application(api: Api) -> None:
     api.put("/map?k=flags/a", b"null")
     assert parsed(api.post(f"{PATH}/a")) == (200, {"key": "a", "reason": "DEFAULT", "variant": "default"})
