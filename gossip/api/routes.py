@@ -3,7 +3,8 @@
 To add an endpoint, write its function, add its line here, and describe it in `openapi.py` and `docs/api.md`.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+import re
+from collections.abc import Callable, Sequence
 from functools import partial
 from types import MethodType
 from typing import NamedTuple
@@ -38,6 +39,14 @@ from gossip.http.response import Headers, HttpError, Response
 from gossip.settings import DEFAULT_PEER_PORT
 
 _NO_ETAG = "this request has no ETag that If-Match could match; leave it out, or use /map/<key>"
+
+_CODINGS = re.compile(
+    rb"\b(gzip|deflate|compress|br|brotli|zstd|zlib|zip|bzip2|xz|lzma|lz4|snappy|dcb|dcz|exi|aes128gcm|aws-chunked)\b",
+    re.IGNORECASE,
+)
+"""Content codings that change the body. Other names are ignored, because clients put charsets into Content-Encoding."""
+
+_RANGE_FROM_START = re.compile(rb"bytes[ =](?:0-([0-9]{1,18})|\*)/([0-9]{1,18})", re.IGNORECASE)
 
 
 class Route(NamedTuple):
@@ -154,7 +163,7 @@ class Router:
         route, endpoint = methods[head.method]
         if b"if-match" in head.headers and not route.has_etags:
             return failing_endpoint(412, _NO_ETAG)
-        if route.body and not route.decodes and (refusal := _refuse_body(head.headers)):
+        if route.body and not route.decodes and (refusal := _refuse_body(head)):
             return refusal
         if not self._services.first_sync.is_over and (_holds(route.reads_map, head) or has_condition(head.headers)):
             return _after_first_sync(self._services, endpoint)
@@ -163,16 +172,25 @@ class Router:
         return endpoint
 
 
-def _refuse_body(headers: Mapping[bytes, bytes]) -> Endpoint | None:
+def _refuse_body(head: RequestHead) -> Endpoint | None:
     """Returns the response to a body that would be stored as something else than the client means."""
-    if headers.get(b"content-encoding", b"").lower() not in (b"", b"identity"):
+    if _CODINGS.search(head.headers.get(b"content-encoding", b"")):
         sentence = (
             "compressed bodies are not supported, because readers would get them as they are; send the plain data"
         )
         return failing_endpoint(415, sentence, (("Accept-Encoding", "identity"),))
-    if b"content-range" in headers:
+    if b"content-range" in head.headers and not _is_whole(head.headers[b"content-range"], head.framing.length):
         return failing_endpoint(400, "a part of a value can't be written; send all of it, without Content-Range")
     return None
+
+
+def _is_whole(content_range: bytes, body_length: int | None) -> bool:
+    """Returns whether a Content-Range covers the whole value. The length of a chunked body is None."""
+    match = _RANGE_FROM_START.fullmatch(content_range)
+    if not match:
+        return False
+    covered = int(match[1]) + 1 if match[1] else 0
+    return covered == int(match[2]) and body_length in (covered, None)
 
 
 def _blocks_now(rule: Callable[[Services, Request], bool], services: Services, request: Request) -> bool:

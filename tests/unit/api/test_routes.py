@@ -69,6 +69,52 @@ def test_body_that_readers_would_not_understand_is_refused(target: str) -> None:
     assert outcome(api.put(target, b"plain", Content_Encoding="identity"))[0] == 204
 
 
+@pytest.mark.parametrize("coding", ["utf-8", "UTF8", "binary", "ISO-8859-1", "none", "8bit", "identity, utf-8"])
+def test_content_encoding_that_is_no_compression_is_ignored(coding: str) -> None:
+    api = Api()
+    assert api.put("/map/a", b"plain", Content_Encoding=coding).status == 201
+    assert api.values() == {b"a": b"plain"}
+
+
+@pytest.mark.parametrize(
+    "coding", ["GZIP", "x-gzip", "deflate", "br", "zstd", "compress", "snappy", "utf-8, gzip", "aws-chunked"]
+)
+def test_compressed_body_is_refused(coding: str) -> None:
+    api = Api()
+    assert api.put("/map/a", b"packed", Content_Encoding=coding).status == 415
+    assert api.values() == {}
+
+
+@pytest.mark.parametrize(
+    ("content_range", "value"),
+    [("bytes 0-0/1", b"x"), ("bytes 0-4/5", b"whole"), ("Bytes=0-4/5", b"whole"), ("bytes */0", b"")],
+)
+def test_range_of_the_whole_value_is_stored(content_range: str, value: bytes) -> None:
+    api = Api()
+    assert api.put("/map/a", value, Content_Range=content_range).status == 201
+    assert api.values() == {b"a": value}
+
+
+@pytest.mark.parametrize(
+    "content_range",
+    [
+        "bytes 0-4/6",
+        "bytes 1-5/6",
+        "bytes 0-4/*",
+        "bytes 0-5/6",
+        "bytes */5",
+        "items 0-4/5",
+        "",
+        "bytes 0-4/" + "9" * 5000,
+    ],
+    ids=range(8),
+)
+def test_range_that_may_be_a_part_is_refused(content_range: str) -> None:
+    api = Api()
+    assert api.put("/map/a", b"whole", Content_Range=content_range).status == 400
+    assert api.values() == {}
+
+
 @pytest.mark.parametrize(
     ("method", "target", "blocks"),
     [
