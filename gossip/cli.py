@@ -5,6 +5,7 @@ import atexit
 import difflib
 import logging
 import os
+import re
 import select
 import signal
 import socket
@@ -24,11 +25,14 @@ from gossip.output import LineWriter
 from gossip.security.credentials import warn_about_open_ports
 from gossip.settings import (
     DEFAULTS,
+    ENVIRONMENT,
     SETTINGS,
+    USE_TOKEN_FILE,
     WITHOUT_KEYS,
     SettingError,
     Settings,
     add_flags,
+    find_ignored_passwords,
     find_misspelled,
     load_settings,
 )
@@ -40,6 +44,8 @@ STOPPED, CANNOT_START, BAD_SETTING = 0, 1, 2
 SWITCH_SECONDS = 0.0002
 """How long a thread may hold Python's global lock while another waits for it. With the default of 5 ms, requests wait
 that long at each receive and send while a peer's entries are merged. `bench/bootstrap.py` measures it."""
+
+_PASSWORD_FLAG = re.compile(r"--(requirepass|([a-z]+[-_])?password)\b")
 
 log = logging.getLogger("gossipcar.node")
 
@@ -64,10 +70,13 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
     except DnsUnavailable as error:
         return _fail(errors, f"SERVICE_DNS_NAME={settings.service_dns_name} cannot be looked up: {error}", BAD_SETTING)
     except PortUnavailable as error:
-        return _fail(errors, str(error), CANNOT_START)
+        return _fail(errors, _explain_port_error(error, settings), CANNOT_START)
     _announce(node, settings)
     if misspelled := find_misspelled(environ):
         log.warning("environment variables ignored; did you mean these settings?", extra=misspelled)
+    if passwords := find_ignored_passwords(settings, environ):
+        message = f"password ignored, so clients need none; {USE_TOKEN_FILE}"
+        log.warning(message, extra={"variables": ",".join(passwords)})
     try:
         node.start()
     except RuntimeError as error:
@@ -90,6 +99,9 @@ class _Parser(argparse.ArgumentParser):
     def parse(self, argv: Sequence[str] | None) -> dict[str, str | None]:
         """Returns the flags by the field of their setting. Raises SettingError."""
         flags, unknown = self.parse_known_args(argv)
+        for argument in unknown:
+            if match := _PASSWORD_FLAG.match(argument):  # the general error would put the password into the log
+                raise SettingError(f"{match[0]} is not a setting; {USE_TOKEN_FILE}")
         if unknown:
             typed = unknown[0].partition("=")[0].lower().replace("_", "-")
             similar = difflib.get_close_matches(typed, [setting.flag for setting in SETTINGS], n=1, cutoff=0.8)
@@ -114,6 +126,15 @@ def _parser() -> _Parser:
     parser.add_argument("--version", action="version", version=f"gossipcar {__version__}")
     add_flags(parser)
     return parser
+
+
+def _explain_port_error(error: PortUnavailable, settings: Settings) -> str:
+    """Adds advice for REDIS_PORT and MEMCACHED_PORT, which a node may inherit from an application's environment."""
+    name = str(error).partition(" ")[0]
+    if name not in ("REDIS_PORT", "MEMCACHED_PORT") or settings.sources[name.lower()] != ENVIRONMENT:
+        return str(error)
+    flag = "--" + name.lower().replace("_", "-")
+    return f"{error}; if the environment variable {name} is meant for another program, start the node with {flag}=''"
 
 
 def _fail(errors: LineWriter, sentence: str, status: int) -> int:

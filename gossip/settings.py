@@ -380,6 +380,23 @@ def find_misspelled(environ: Mapping[str, str]) -> dict[str, str]:
     return {name: found[0] for name, found in close.items() if found}
 
 
+USE_TOKEN_FILE = "put the password into a file, and set CLIENT_TOKEN_FILE to its path"  # noqa: S105
+
+_PASSWORD_VARIABLES = {
+    "REDIS_PORT": re.compile(r"(REDIS|VALKEY)_((PASSWORD|PASS|AUTH|REQUIREPASS)(_FILE)?=.|\w+=.*requirepass)", re.S),
+    "MEMCACHED_PORT": re.compile(r"MEMCACHED_(PASSWORD|PASSWORD_FILE|SASL_PWDB)=."),
+}
+"""For each port, how images of the original server take a password from the environment, as `NAME=value`."""
+
+
+def find_ignored_passwords(settings: Settings, environ: Mapping[str, str]) -> list[str]:
+    """Returns the names of environment variables that hold a password for a port that is open without a token."""
+    if settings.client_token_file:
+        return []
+    patterns = [pattern for port, pattern in _PASSWORD_VARIABLES.items() if port in settings.ports]
+    return sorted(name for name, value in environ.items() if any(p.match(f"{name}={value}") for p in patterns))
+
+
 def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -> Settings:
     """Returns the settings from flags (by field name, None if not given), the environment and the defaults.
 

@@ -50,6 +50,17 @@ def test_defaults_and_misspelled_variables_are_in_the_log() -> None:
     )
 
 
+def test_ignored_password_is_one_warning_without_the_password() -> None:
+    environ = {"REDIS_PASSWORD": "sesame", "REDIS_ARGS": "--requirepass sesame"}
+    with RunningNode("--redis-port=0", "--log-level=debug", environ=environ) as node:
+        wait_until(lambda: "is up" in node.log)
+        assert events(node.log, "REDIS_PASSWORD") == [
+            'level=warning logger=node msg="password ignored, so clients need none; put the password into a file, and '
+            'set CLIENT_TOKEN_FILE to its path" variables=REDIS_ARGS,REDIS_PASSWORD'
+        ]
+        assert "sesame" not in node.log
+
+
 def test_start_logs_variables_that_kubernetes_made_from_services() -> None:
     environ = {"HEALTH_PORT": "tcp://10.96.190.168:80"}
     with RunningNode(environ=environ) as node:

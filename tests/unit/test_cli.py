@@ -11,6 +11,8 @@ from gossip import __version__, cli, logs
 from gossip.cli import main
 from gossip.settings import SETTINGS
 
+USE_A_TOKEN = "put the password into a file, and set CLIENT_TOKEN_FILE to its path"
+
 
 @pytest.fixture(autouse=True)
 def keep_logging(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -37,6 +39,10 @@ def keep_signal_handlers() -> Iterator[None]:
         (["--client=1"], {}, "unrecognized arguments: --client=1; see --help"),
         (["--peer=a"], {}, "unrecognized arguments: --peer=a; did you mean --peers?"),
         (["--client_port", "81"], {}, "unrecognized arguments: --client_port 81; did you mean --client-port?"),
+        (["--requirepass", "sesame"], {}, f"--requirepass is not a setting; {USE_A_TOKEN}"),
+        (["--save=", "--requirepass=sesame"], {}, f"--requirepass is not a setting; {USE_A_TOKEN}"),
+        (["--requirepass sesame"], {}, f"--requirepass is not a setting; {USE_A_TOKEN}"),
+        (["--redis-password", "sesame"], {}, f"--redis-password is not a setting; {USE_A_TOKEN}"),
         (["start"], {}, "unrecognized arguments: start; see --help"),
         (["--peers"], {}, "argument --peers: expected one argument; see --help"),
     ],
@@ -56,6 +62,16 @@ def test_busy_port_is_one_line_and_status_1(name: str, capfd: pytest.CaptureFixt
         assert main([], {**environ, name: str(port)}) == 1
     line = f"gossipcar: {name} {port} cannot be opened at 127.0.0.1 (Address already in use)\n"
     assert capfd.readouterr() == ("", line)
+
+
+def test_busy_port_from_an_applications_variable_says_how_to_close_it(capfd: pytest.CaptureFixture[str]) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+        assert main([], {"CLIENT_HOST": "127.0.0.1", "CLIENT_PORT": "0", "REDIS_PORT": str(port)}) == 1
+    assert capfd.readouterr().err == (
+        f"gossipcar: REDIS_PORT {port} cannot be opened at 127.0.0.1 (Address already in use); if the environment "
+        "variable REDIS_PORT is meant for another program, start the node with --redis-port=''\n"
+    )
 
 
 def test_repeats_in_the_log_are_summarized_until_a_signal_comes(monkeypatch: pytest.MonkeyPatch) -> None:

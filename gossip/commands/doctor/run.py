@@ -28,7 +28,16 @@ from gossip.http.limits import raise_open_files_limit
 from gossip.http.request import Endpoint
 from gossip.http.response import text_response
 from gossip.http.server import PortUnavailable, Server, open_servers
-from gossip.settings import FALLBACK_CLIENT_PORT, SETTINGS, SettingError, Settings, find_misspelled, load_settings
+from gossip.settings import (
+    FALLBACK_CLIENT_PORT,
+    SETTINGS,
+    USE_TOKEN_FILE,
+    SettingError,
+    Settings,
+    find_ignored_passwords,
+    find_misspelled,
+    load_settings,
+)
 from gossip.store.table import StoreLimits
 from gossip.sync.messages import NotAuthenticated, OtherCluster, PeerFault, SignatureRejected, TlsFailed
 
@@ -64,6 +73,8 @@ def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
     yield check_settings(settings)
     for variable, setting in find_misspelled(os.environ).items():
         yield warning("settings", f"the environment variable {variable} is ignored; did you mean {setting}?")
+    if passwords := ", ".join(find_ignored_passwords(settings, os.environ)):
+        yield warning("settings", f"the password in {passwords} is ignored, so clients need none: {USE_TOKEN_FILE}")
     yield check_python(settings)
     yield check_open_files(settings)
     yield check_threads(settings)
@@ -179,9 +190,10 @@ class PortCheck:
             if reports:
                 self._serves_clients = True
                 yield ok(subject, f"a node runs here, at {url}")
-                stats, peers = reports
-                yield from check_memory(stats, settings.max_store_bytes)
+                sizes, stats, peers = reports
+                yield from check_memory(sizes, settings.max_store_bytes)
                 yield check_agreement(peers)
+                yield from check_refusals(stats)
                 return
         yield self._try_port("CLIENT_PORT", fallback)
 
@@ -252,8 +264,8 @@ def _port_advice(error: BaseException | None, name: str) -> str:
     return f"stop the program that uses it, or choose another {name}"
 
 
-def _query_node(url: str, token: str | None) -> tuple[dict[str, int], dict[str, Any]] | None:
-    """Returns a node's memory use and its report on its peers, or None if no node serves clients at this URL.
+def _query_node(url: str, token: str | None) -> tuple[dict[str, int], dict[str, str], dict[str, Any]] | None:
+    """Returns a node's memory use, statistics and report on its peers, or None if no node serves clients at this URL.
 
     Raises RequestRefused if the node requires another token.
     """
@@ -261,7 +273,8 @@ def _query_node(url: str, token: str | None) -> tuple[dict[str, int], dict[str, 
         with Client(url, _TIMEOUT_SECONDS, token) as client:
             stats = client.stats()  # fails at the port for peers
             peers = client.peers()
-        return ({name: int(stats[name]) for name in ("bytes", "entries")}, peers) if "notHeard" in peers else None
+        sizes = {name: int(stats[name]) for name in ("bytes", "entries")}
+        return (sizes, stats, peers) if "notHeard" in peers else None
     except RequestRefused as refused:
         if refused.status == 401:
             raise
@@ -276,6 +289,25 @@ def check_memory(stats: Mapping[str, int], max_store_bytes: int) -> Iterator[Fin
         if used >= _NEARLY_FULL:
             advice = f"delete keys, or raise MAX_STORE_BYTES ({max_store_bytes}) on all nodes"
             yield warning("store", f"the node here has reached {used:.0%} of its limit for {name}: {advice}")
+
+
+def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
+    """Warns of failures that applications may not notice. Nodes before 0.6.0 don't count them."""
+    if refused := stats.get("refusedCommands"):
+        counts = (item.rpartition(":") for item in refused.split(","))
+        commands = ", ".join(f"{command} ({count})" for command, _, count in counts)
+        yield warning(
+            "commands",
+            f"the node here has refused commands since it started: {commands}. Client libraries may swallow the "
+            "error, so a lock or a rate limit may not work: see docs/runbook.md#gossipcarcommandsrefused",
+        )
+    if (unacked := stats.get("nUnackedWrites", "0")) != "0":
+        writes = "1 write" if unacked == "1" else f"{unacked} writes"
+        yield warning(
+            "acks",
+            f"the node here has answered {writes} with too few acks since it started, so other pods may have returned "
+            "old values: if the number grows while no pod starts or stops, check the peers and the network",
+        )
 
 
 def check_agreement(report: dict[str, Any]) -> Finding:

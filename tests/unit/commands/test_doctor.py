@@ -1,13 +1,16 @@
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from gossip.commands.doctor import warning, wrong
 from gossip.commands.doctor.peers import check_reply
-from gossip.commands.doctor.run import check_agreement, check_memory
+from gossip.commands.doctor.run import check_agreement, check_memory, check_refusals
 from gossip.settings import load_settings
 from gossip.sync.messages import Message, Sender
 from gossip.sync.transport import Reply
+from tests.commands import doctor
+from tests.unit.test_node import running
 
 
 def reply(cluster: str = "mine", offset: float = 0.0, max_value_bytes: int = 2**20, leaving: bool = False) -> Reply:
@@ -75,3 +78,58 @@ def test_nearly_full_memory_is_a_warning() -> None:
 def test_finding_is_one_printable_line() -> None:
     assert str(warning("names", "one\ntwo")) == "warning  names: one two"
     assert str(wrong("peer", "\x1b[2J\x07")) == "wrong    peer: ?[2J?"
+
+
+@pytest.mark.parametrize(
+    ("flag", "variable", "value"),
+    [
+        ("--redis-port=0", "REDIS_PASSWORD", "sesame"),
+        ("--redis-port=0", "REDIS_PASSWORD_FILE", "/run/secrets/sesame"),
+        ("--redis-port=0", "VALKEY_PASSWORD", "sesame"),
+        ("--redis-port=0", "REDIS_ARGS", "--save 60 1 --requirepass sesame"),
+        ("--memcached-port=0", "MEMCACHED_PASSWORD", "sesame"),
+    ],
+)
+def test_ignored_password_is_a_warning(flag: str, variable: str, value: str) -> None:
+    report = doctor(flag, **{variable: value})
+    assert report.status == 0
+    assert report.about("settings")[1:] == [
+        f"warning settings: the password in {variable} is ignored, so clients need none: put the password into a "
+        "file, and set CLIENT_TOKEN_FILE to its path"
+    ]
+    assert "sesame" not in "".join(report.lines)
+
+
+def test_password_is_no_warning_if_its_port_is_closed_or_needs_a_token(tmp_path: Path) -> None:
+    (tmp_path / "tokens").write_text("sesame\n")
+    reports = [
+        doctor("--memcached-port=0", REDIS_PASSWORD="sesame"),
+        doctor("--redis-port=0", REDIS_PASSWORD="", REDIS_ARGS="--save 60 1"),
+        doctor("--redis-port=0", f"--client-token-file={tmp_path}/tokens", REDIS_PASSWORD="sesame"),
+    ]
+    assert [report.about("settings")[1:] for report in reports] == [[], [], []]
+
+
+def test_refused_commands_and_unacked_writes_of_a_running_node_are_warnings() -> None:
+    with running() as node:
+        flags = f"--client-port={node.servers['clients'][0].port}", f"--peer-port={node.servers['peers'][0].port}"
+        before = doctor(*flags)
+        for protocol, command in (("redis", "hset"), ("redis", "eval"), ("redis", "hset"), ("memcached", "unknown")):
+            node.metrics.refused_commands.add(protocol, command)
+        node.metrics.unacked_writes.add("redis")
+        report = doctor(*flags)
+    assert report.about("commands") == [
+        "warning commands: the node here has refused commands since it started: redis hset (2), memcached unknown (1), "
+        "redis eval (1). Client libraries may swallow the error, so a lock or a rate limit may not work: see "
+        "docs/runbook.md#gossipcarcommandsrefused"
+    ]
+    assert report.about("acks") == [
+        "warning acks: the node here has answered 1 write with too few acks since it started, so other pods may have "
+        "returned old values: if the number grows while no pod starts or stops, check the peers and the network"
+    ]
+    assert report.status == 0
+    assert before.about("commands") == before.about("acks") == []
+
+
+def test_node_of_an_earlier_release_reports_no_refusals() -> None:
+    assert [*check_refusals({"bytes": "0", "entries": "0"})] == []
