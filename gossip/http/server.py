@@ -12,6 +12,7 @@ import math
 import queue
 import socket
 import socketserver
+import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -44,6 +45,7 @@ class Server(ThreadingHTTPServer):
 
     daemon_threads = True
     block_on_close = False
+    allow_reuse_address = sys.platform not in ("win32", "cygwin")  # there, it allows binding a port that is in use
     allow_reuse_port = False  # two nodes on one port would each get half of the requests
     request_queue_size = 1024
 

@@ -20,7 +20,6 @@ whole answer.
 
 import errno
 import re
-import select
 import socket
 import ssl
 import threading
@@ -34,6 +33,7 @@ from gossip.security.signing import SIGNATURE_HEADER
 from gossip.sync.codec import CODING
 from gossip.sync.heads import match_confirmation
 from gossip.sync.messages import CertificateExpired, PeerNotRunning, PeerSilent, PeerUnreachable, TlsFailed
+from gossip.sync.sockets import READ, WRITE, ready_sockets
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -132,9 +132,9 @@ class PeerConnection:
         self.is_ready = False
         self._deadline = time.monotonic() + self.seconds
         try:
-            sent = self._act(self._socket.send, request, select.POLLOUT)
+            sent = self._act(self._socket.send, request, WRITE)
             while sent < len(request):
-                sent += self._act(self._socket.send, memoryview(request)[sent:], select.POLLOUT)
+                sent += self._act(self._socket.send, memoryview(request)[sent:], WRITE)
         except OSError as error:
             self._failure = error
         self.seconds = self._deadline - time.monotonic()
@@ -180,18 +180,17 @@ class PeerConnection:
             try:
                 return act(argument)
             except ssl.SSLWantReadError:
-                event = select.POLLIN
+                event = READ
             except ssl.SSLWantWriteError:
-                event = select.POLLOUT
+                event = WRITE
             except BlockingIOError:
                 pass
-            poller, left = select.poll(), self._deadline - time.monotonic()
-            poller.register(self._socket, event)
-            if left <= 0 or not poller.poll(1000 * left):
+            left = self._deadline - time.monotonic()
+            if left <= 0 or not ready_sockets((self.number,), event, left):
                 raise TimeoutError("timed out")
 
     def _receive(self) -> bytes:
-        received = self._act(self._socket.recv, _RECEIVE_BYTES, select.POLLIN)
+        received = self._act(self._socket.recv, _RECEIVE_BYTES, READ)
         if not received:
             raise ConnectionError("the connection was closed")
         return received
@@ -215,7 +214,7 @@ class PeerConnection:
         self._buffer = b""
         view = memoryview(whole)
         while filled < length:
-            count = self._act(self._socket.recv_into, view[filled:], select.POLLIN)
+            count = self._act(self._socket.recv_into, view[filled:], READ)
             if not count:
                 raise ValueError(f"it ends {length - filled} bytes too early")
             filled += count
@@ -314,13 +313,12 @@ class ConnectionPool:
 
     def close_ended(self) -> None:
         """Closes idle connections that peers have ended: nothing else arrives on these."""
-        poller, idle = select.poll(), {}
+        idle = {}
         for connections in [*self._kept.values()]:
             for connection in connections:
                 if connection.in_use.acquire(blocking=False):
                     idle[connection.number] = connection
-                    poller.register(connection.number, select.POLLIN)
-        for number, _ in poller.poll(0):
+        for number in ready_sockets(idle, READ, 0):
             self._close(idle.pop(number))
         for connection in idle.values():
             connection.in_use.release()

@@ -1,0 +1,27 @@
+"""Waits for sockets, on any system.
+
+It uses `poll` where that exists, because `select` fails on Unix for file descriptors from 1024 on. Windows has only
+`select`, without that limit. The module `selectors` would choose, too, but its bookkeeping would slow down each push.
+"""
+
+import select
+from collections.abc import Collection
+
+_HAS_POLL = hasattr(select, "poll")
+
+READ, WRITE = (select.POLLIN, select.POLLOUT) if _HAS_POLL else (1, 4)
+
+
+def ready_sockets(descriptors: Collection[int], event: int, seconds: float) -> list[int]:
+    """Waits until a socket is ready to `READ` or `WRITE`, or has failed. Returns the descriptors of all such sockets;
+    none after `seconds`."""
+    if not descriptors:
+        return []  # `select` raises an error on Windows
+    if _HAS_POLL:
+        poller = select.poll()
+        for descriptor in descriptors:
+            poller.register(descriptor, event)
+        return [descriptor for descriptor, _ in poller.poll(1000 * seconds)]
+    readers, writers = (descriptors, ()) if event == READ else ((), descriptors)
+    readable, writable, failed = select.select(readers, writers, descriptors, seconds)
+    return [*{*readable, *writable, *failed}]
