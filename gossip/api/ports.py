@@ -90,7 +90,7 @@ def open_client_port(settings: Settings, services: Services, trust: Credentials)
     make = partial(
         Server,
         route=with_json_errors(access),
-        route_version=lambda: (access.version(), services.first_sync.missing() is None),
+        route_version=lambda: (access.version(), services.first_sync.missing() is None, services.first_sync.holds),
         limits=client_limits(settings),
         requests=services.metrics.requests,
         connection_class=LoggedConnection if settings.access_log else Connection,

@@ -73,6 +73,8 @@ class Server(ThreadingHTTPServer):
         self.request_cache = RequestCache(route_version) if heads_repeat else RequestCache(max_head_bytes=0)
         self.memory_budgets = MemoryBudgets(limits.large_bytes, limits.client_bytes)
         self.stopping = False
+        self.before_serving: Callable[[], object] = lambda: None
+        """Called by the event loop after each wait, before it serves anything. It must be quick."""
         files = open_files_limit()
         self._first_reserved = max(files / 2, files - limits.reserved_files)
         """The lowest descriptor that connections leave for others."""
@@ -136,6 +138,7 @@ class Server(ThreadingHTTPServer):
         tally = self.requests.of_this_thread
         while not self.stopping:
             ready = self._poller.wait(poll_interval)
+            self.before_serving()
             started = time.monotonic()
             is_sweep_due = started >= next_sweep
             if is_sweep_due:

@@ -258,7 +258,7 @@ class AntiEntropy:
         if not (
             sender
             and 0 <= store.clock.wall() - sender.time < REPEAT_MICROS
-            and (sender.leaving, sender.starting) == (store.frozen, not self._first_sync.is_over)
+            and (sender.leaving, sender.starting) == (store.frozen, not self._first_sync.is_ready)
             and sender.evicted == (store.cache.horizon, store.cache.legacy_until)
         ):
             sender = self._repeated = self._describe_node()
@@ -286,7 +286,7 @@ class AntiEntropy:
             fingerprint=store.fingerprint(),
             max_value_bytes=store.limits.value_bytes,
             leaving=store.frozen,
-            starting=self._first_sync.missing() is not None,
+            starting=self._first_sync.why_not_ready() is not None,
             sync_window=sync_window,
             forgotten=Forgotten(tombstones.forgotten_until, tombstones.legacy_until),
             evicted=Evicted(store.cache.horizon, store.cache.legacy_until),

@@ -1,0 +1,78 @@
+"""Which gaps between heartbeats are pauses, and who learns of them."""
+
+import threading
+
+from gossip.clock import MICROS
+from gossip.sync.pauses import PauseDetector
+from tests.nodes import wait_until
+from tests.unit.fakes import FakeMonotonicClock, FakeWallClock
+
+
+class Process:
+    def __init__(self) -> None:
+        self.clock, self.wall = FakeMonotonicClock(), FakeWallClock()
+        self.pauses: list[float] = []
+        self.detector = PauseDetector(self.pauses.append, self.clock, self.wall)
+        self.detector.check()
+
+    def check_after(self, seconds: float) -> None:
+        self.clock.now += seconds
+        self.wall.now += round(seconds * MICROS)
+        self.detector.check()
+
+
+def test_pause_is_reported_once() -> None:
+    process = Process()
+    for seconds in (0.5, 6, 0, 0.5, 1.5):
+        process.check_after(seconds)
+    assert process.pauses == [6, 1.5]
+
+
+def test_slow_event_loop_without_the_heartbeat_thread_is_no_pause() -> None:
+    process = Process()
+    for seconds in (0.125, 1, 1.25, 0.125) * 10:
+        process.check_after(seconds)
+    assert process.pauses == []
+
+
+def test_suspend_that_only_the_wall_clock_shows_is_a_pause() -> None:
+    process = Process()
+    process.wall.now += 60 * MICROS
+    process.check_after(0)
+    assert process.pauses == [60]
+
+
+def test_wall_clock_that_is_set_back_is_no_pause_and_hides_none() -> None:
+    process = Process()
+    process.wall.now -= 60 * MICROS
+    for seconds in (0.5, 0.5, 3):
+        process.check_after(seconds)
+    assert process.pauses == [3]
+
+
+def test_no_thread_goes_on_before_the_pause_is_reported() -> None:
+    clock, order = FakeMonotonicClock(), []
+
+    def serve() -> None:
+        detector.check()
+        order.append("served")
+
+    def report(_: float) -> None:
+        other.start()
+        other.join(0.1)
+        order.append("reported")
+
+    detector, other = PauseDetector(report, clock, FakeWallClock()), threading.Thread(target=serve)
+    detector.check()
+    clock.now += 5
+    detector.check()
+    other.join()
+    assert order == ["reported", "served"]
+
+
+def test_idle_node_notices_a_pause() -> None:
+    process = Process()
+    process.clock.now += 5
+    process.detector.start()
+    wait_until(lambda: process.pauses == [5])
+    process.detector.stop()
