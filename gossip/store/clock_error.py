@@ -12,7 +12,7 @@ Rule 3: nodes on the same machine have the same wrong clock, and accept each oth
 Rule 4: a clock is right if it was not set for some seconds, and a peer's clock agrees.
 """
 
-from gossip.store.entry import NEVER, Entry, expiry_of, last_use, latest_time, renew_use, replace_expiry
+from gossip.store.entry import NEVER, Entry, expiry_of, last_use, latest_time, renew_use, replace_expiry, revision_of
 from gossip.store.parts import INTERNAL, decode_part, encode_part
 from gossip.store.table import SLICE, Table
 
@@ -76,6 +76,9 @@ def date_back(key: bytes, entry: Entry, micros: int, latest_known: int) -> Entry
     used = last_use(entry)
     if used != time and used > latest_known:
         attributes = renew_use(attributes, used - micros)
+        if time <= latest_known and revision_of(attributes) and used < expiry_of(attributes) < NEVER:
+            # A first TTL keeps the stamp. Only the last use shows that the wrong clock gave it.
+            attributes = replace_expiry(attributes, expiry_of(attributes) - micros)
     if time <= latest_known:
         return entry._replace(attributes=attributes)
     time -= micros

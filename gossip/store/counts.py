@@ -9,8 +9,18 @@ Rule 2: few may wait, so that the next reader of the store has little to do.
 from collections.abc import Callable
 
 from gossip.clock import MICROS
-from gossip.store.entry import NEVER, Entry, add_older_expiry, replace_expiry
-from gossip.store.parts import RATE_LIMIT, Part, Parts, superseded
+from gossip.store.entry import NEVER, Entry, add_older_expiry, has_value, newest
+from gossip.store.parts import (
+    COUNTER,
+    RATE_LIMIT,
+    Part,
+    Parts,
+    client_key,
+    decode_part,
+    encode_part,
+    follow,
+    superseded,
+)
 from gossip.store.rate_limits import RateLimits, SharedHits
 from gossip.store.table import Table
 
@@ -33,6 +43,8 @@ class Counts:
         self.rate_limits = RateLimits(table.node_id, table.clock)
         self._unwritten: dict[bytes, Callable[[bytes, Entry | None], Entry | None]] = {}
         """The keys of this node's parts that have changed in memory only. The functions make their new entries."""
+        self._is_following = False
+        """Whether `_follow` is storing parts. Each of them makes the table call `replace_outdated` again."""
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> bytes:
         """The store has another entry under an internal key, or none any more. Returns the key that clients see."""
@@ -92,19 +104,43 @@ class Counts:
                 self.write()
             self._table.after_change()
 
-    def extend(self, name: bytes, plain: Entry, expiry: int) -> None:
-        """Gives the parts of a number a later expiry, also those of other nodes. So no addition is lost."""
-        for key in self.parts.ending_early(name, plain, expiry):
-            if key in self._unwritten:
-                self.write()
-            if old := self._table.find(key):
-                self._table.send(key, old._replace(attributes=replace_expiry(old.attributes, expiry)))
+    def admit(self, key: bytes, entry: Entry, now: int) -> Entry | None:
+        """Returns what a peer's entry under an internal key becomes here; None if it must wait for its plain entry.
+
+        A part follows the plain entry before it is compared with the stored part, which has done so already.
+        """
+        name = client_key(key)
+        part = decode_part(key, entry) if name else None
+        if part is None:
+            return entry
+        plain = self._table.find(name)
+        if part.revision and (plain is None or plain[:2] < part.base[:2]) and self.parts.is_ahead(name, part, plain):
+            return None
+        followed = follow(part, plain, now) if plain and has_value(plain, now) else None
+        return newest(entry, encode_part(followed)) if followed else entry
+
+    def _follow(self, name: bytes, plain: Entry) -> None:
+        """Gives the parts of a number the TTL of its plain entry, and rebases them if that is a revision."""
+        table, now = self._table, self._table.clock.wall()
+        if not plain.attributes or not has_value(plain, now):
+            return
+        self._is_following = True
+        try:
+            for key, part in [*self.parts.of(name).items()]:
+                if followed := follow(part, plain, now):
+                    table.clock.observe(followed.write[0])
+                    table.set(key, encode_part(followed))
+                    if followed.base != part.base and key == self.parts.own_key(COUNTER, name):
+                        table.outbox.add(key)  # nodes of earlier releases don't rebase it
+        finally:
+            self._is_following = False
 
     def replace_outdated(self, name: bytes) -> None:
-        """Replaces the parts of a number that its plain entry supersedes by tombstones."""
+        """Brings the parts of a number in line with its plain entry. Those that it supersedes become tombstones."""
         table, plain = self._table, self._table.find(name)
-        if plain is None:
+        if plain is None or self._is_following:
             return
+        self._follow(name, plain)
         outdated = self.parts.outdated(name, plain, REPLACED_AT_ONCE)
         for key, part in table.find_all(outdated):
             table.set(key, superseded(part, plain))

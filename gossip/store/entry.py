@@ -2,7 +2,7 @@
 
 Each key has one entry: a value, or a tombstone that stands for its absence. Its stamp says when it was written, and its
 origin which node did it. Together they order all writes of all nodes: no node issues a stamp twice, and no two
-processes share a node ID.
+processes share a node ID. A TTL change is no write: it keeps the stamp (see `gossip.store.ttl`).
 
 An expired entry becomes a tombstone with the same stamp and origin. Nodes don't tell each other: each one goes by its
 own clock.
@@ -39,13 +39,15 @@ _ATTRIBUTE = struct.Struct(">BH")
 _MICROS = struct.Struct(">Q")
 _FLAGS = struct.Struct(">I")
 _VERSION_AND_MARKS = struct.Struct(">QB")
+_REVISION_NUMBER = struct.Struct(">I")
 EXPIRY_BYTES = _ATTRIBUTE.size + _MICROS.size
 """The length of attributes that are only an expiry."""
 _FLAGS_BYTES = _ATTRIBUTE.size + _FLAGS.size
 """The length of attributes that are only the flags of a cache entry."""
-_EXPIRY, _CONTENT_TYPE, _OLDER_EXPIRY, _CACHE, _VERSION, _KEPT = range(1, 7)
+_EXPIRY, _CONTENT_TYPE, _OLDER_EXPIRY, _CACHE, _VERSION, _KEPT, _REVISION = range(1, 8)
 """The tags of attributes. Times have 8 bytes. A cache entry has the client's flags (4), and its last use if that is not
-its write. A version has what to mix into stamp and origin (8), and marks (1)."""
+its write. A version has what to mix into stamp and origin (8), and marks (1). A revision has its number (4)."""
+_REVISION_HEAD = _ATTRIBUTE.pack(_REVISION, _REVISION_NUMBER.size)
 _EXPIRY_HEAD, _OLDER_HEAD = (_ATTRIBUTE.pack(tag, _MICROS.size) for tag in (_EXPIRY, _OLDER_EXPIRY))
 _CACHE_SIZES = _FLAGS.size, _FLAGS.size + _MICROS.size
 _CACHE_HEADS = _ATTRIBUTE.pack(_CACHE, _CACHE_SIZES[0]), _ATTRIBUTE.pack(_CACHE, _CACHE_SIZES[1])
@@ -61,6 +63,13 @@ MAX_ATTRIBUTES = 16
 SEED_TIME = 1
 """The stamp of values to start with: below every write. Instead of a node ID they have a hash. So all nodes agree, and
 a changed value is another version."""
+
+REVISED_SEED_TIME = 1_600_000_000 * MICROS
+"""The stamp of a revision whose write has no real time: a seed, or a counter without a plain entry. It is in 2020, so
+it is below every write too, but `MAX_TTL_SECONDS` lets the entry live until 2052."""
+
+MAX_ORIGIN = 2**64 - 1
+MAX_REVISION = 2**32 - 1
 
 NEVER = 2**64 - 1
 """The last expiry of a key that has, or had, a value without an expiry."""
@@ -80,12 +89,16 @@ class Entry(NamedTuple):
     """When it was written, in microseconds since the Unix epoch, by the writer's hybrid logical clock. Values to start
     with have the stamp `SEED_TIME`."""
     origin: int
-    """The ID of the node that wrote it: 64 random bits, drawn at each process start."""
+    """The ID of the node that wrote it: 64 random bits, drawn at each process start. A revision adds its number;
+    `write_of` returns the ID without it."""
     value: bytes | None
     """The value; None marks a tombstone."""
     attributes: bytes = b""
     """Expiry and content type, encoded. Unknown attributes are kept and passed on, so that versions can mix."""
 
+
+WriteId = tuple[int, int]
+"""The stamp and the origin of an entry."""
 
 new_entry: Callable[[tuple[int, int, bytes | None, bytes]], Entry] = partial(tuple.__new__, Entry)
 """Makes an entry from its four fields, in half the time of `Entry(...)`."""
@@ -127,21 +140,44 @@ def replace_expiry(attributes: bytes, expiry: int) -> bytes:
     return encode_attributes(expiry) + _join(item for item in _decode_attributes(attributes) if item[0] != _EXPIRY)
 
 
-def is_extended(old: bytes, new: bytes) -> bool:
-    """Whether the new attributes differ from the old ones only in a later expiry."""
-    expiry = expiry_of(new)
-    return 0 < expiry_of(old) < expiry and new == replace_expiry(old, expiry)
+def encode_revision(number: int) -> bytes:
+    """Encodes the number of a revision (see `gossip.store.revisions`)."""
+    return _REVISION_HEAD + _REVISION_NUMBER.pack(number)
+
+
+def has_revision(attributes: bytes) -> bool:
+    """Whether the attributes include the number of a revision, even if it is 0."""
+    return _REVISION_HEAD in attributes and bool(_find(attributes, _REVISION, _REVISION_NUMBER.size))
+
+
+def revision_of(attributes: bytes) -> int:
+    """The number of the revision; 0 for an entry as it was written."""
+    if _REVISION_HEAD not in attributes:  # the common case
+        return 0
+    return int.from_bytes(_find(attributes, _REVISION, _REVISION_NUMBER.size), "big")
+
+
+def split_history(attributes: bytes) -> tuple[bytes, bytes]:
+    """Returns the attributes that clients decide, and those that the store adds: revision and older expiry."""
+    if _REVISION_HEAD not in attributes and _OLDER_HEAD not in attributes:  # the common case
+        return attributes, b""
+    items, history = [*_decode_attributes(attributes)], (_REVISION, _OLDER_EXPIRY)
+    return _join(item for item in items if item[0] not in history), _join(item for item in items if item[0] in history)
+
+
+def write_of(entry: Entry) -> WriteId:
+    """The stamp and the node ID of the write that the value comes from. No TTL change alters them."""
+    revision = revision_of(entry.attributes)
+    if not revision:
+        return entry.stamp, entry.origin
+    stamp = entry.stamp - (revision > entry.origin)  # the origin has carried over into the stamp
+    return SEED_TIME if stamp == REVISED_SEED_TIME else stamp, (entry.origin - revision) & MAX_ORIGIN
 
 
 def version_of(entry: Entry) -> int:
     """A number that changes with each write of the value, but stays if only its attributes change."""
-    return entry.stamp ^ entry.origin ^ _version_and_marks(entry.attributes)[0]
-
-
-def keep_version(entry: Entry, old: Entry) -> Entry:
-    """Returns the new entry with the version of the old one, although they come from different writes."""
-    difference = entry.stamp ^ entry.origin ^ version_of(old)
-    return entry._replace(attributes=_set_version(entry.attributes, difference, marks_of(entry.attributes)))
+    stamp, origin = write_of(entry)
+    return stamp ^ origin ^ _version_and_marks(entry.attributes)[0]
 
 
 def marks_of(attributes: bytes) -> int:
@@ -155,7 +191,10 @@ def replace_marks(attributes: bytes, marks: int) -> bytes:
 
 
 def _version_and_marks(attributes: bytes) -> tuple[int, int]:
-    """What to mix into stamp and origin to get the version, and the marks."""
+    """What to mix into stamp and origin to get the version, and the marks.
+
+    Only release 0.5 writes something to mix in, when a TTL change gives a value a new stamp.
+    """
     if len(attributes) < _ATTRIBUTE.size + _VERSION_AND_MARKS.size:  # the common cases
         return 0, 0
     content = _find(attributes, _VERSION, _VERSION_AND_MARKS.size)

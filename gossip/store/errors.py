@@ -22,6 +22,10 @@ class NotANumber(WriteRefused):
     """The key has a value that is no number, or a number of another type."""
 
 
+class OutOfRange(WriteRefused):
+    """The total of a number would be one that the client does not accept."""
+
+
 class HasParts(WriteRefused):
     """The key is that of a number with parts, such as a counter. Each part has an expiry of its own."""
 

@@ -19,10 +19,12 @@ from gossip.store.entry import (
     Entry,
     add_past,
     apply_expiry,
+    has_revision,
     hides_too_early,
     last_expiry,
     last_use,
     newest,
+    revision_of,
 )
 from gossip.store.parts import INTERNAL, client_key
 from gossip.store.table import Table
@@ -73,6 +75,17 @@ class MergeResult:
         return self
 
 
+def _needs_past(key: bytes, entry: Entry) -> bool:
+    """Whether an entry notes the older expiry of its key. The plain entry of a number does so for its bound parts."""
+    return key[0] != INTERNAL or not has_revision(entry.attributes)
+
+
+def _is_ttl_change(key: bytes, entry: Entry, old: Entry | None) -> bool:
+    """Whether an entry is a revision or a rebased part. Its stamp then doesn't say when it was sent."""
+    revision = revision_of(entry.attributes)
+    return revision > 0 and (key[0] != INTERNAL or old is None or revision != revision_of(old.attributes))
+
+
 class Merger:
     def __init__(self, table: Table) -> None:
         self._table = table
@@ -95,6 +108,14 @@ class Merger:
             if table.unsettled:
                 table.settle([client_key(key)])
             old, latest = table.find(key), entry[0]
+            if key[0] == INTERNAL:
+                followed = table.counts.admit(key, entry, now)
+                if followed is None:
+                    result.stale += 1
+                    continue
+                if followed[:2] != entry[:2]:
+                    result.changed.append(key)
+                entry = followed
             if entry[2] is None or entry[3] or (old and old[0] >= latest):  # others are plain and newer
                 admitted = self._admit(key, entry, old, now, result)
                 if admitted is None:
@@ -108,7 +129,8 @@ class Merger:
             table.clock.observe(latest)
             table.set(key, entry)
             stamp = entry[0]
-            if stamp == latest and stamp != (old[0] if old else SEED_TIME):  # a renewal isn't a write
+            is_new = stamp == latest and stamp != (old[0] if old else SEED_TIME)
+            if is_new and not (entry[3] and _is_ttl_change(key, entry, old)):
                 self.replication_lag.add(now - stamp)
             result.applied += 1
 
@@ -136,13 +158,13 @@ class Merger:
                 return None
         if old is not None:
             if newest(entry, old) == old:
-                if entry.attributes != old.attributes:
+                if entry.attributes != old.attributes and _needs_past(key, old):
                     attributes = add_past(old.attributes, entry, last_expiry(entry))
                     if attributes != old.attributes:
                         table.set(key, old._replace(attributes=attributes))
                         result.changed.append(key)
                 return None
-            if entry.attributes:
+            if entry.attributes and _needs_past(key, entry):
                 attributes = add_past(entry.attributes, old, table.expiry.last(key, old))
                 if attributes != entry.attributes:
                     result.changed.append(key)

@@ -18,6 +18,15 @@ Rule 4: a node changes its parts in memory, and writes their entries later (see 
 Rule 5: most numbers are not busy, and there may be a million. So only the parts of those that changed lately are kept
         decoded. For the others, there is only a list of nodes, which all numbers with the same nodes share.
 
+The plain entry owns the TTL of a number (see `gossip.store.ttl`):
+
+Rule 6: a part that was added to a live plain entry is *bound* to it, unless an HTTP client gave the part a TTL of its
+        own. A bound part counts exactly as long as the plain entry lives. Its stored expiry follows that of the plain
+        entry, for the sweep and for nodes of earlier releases.
+Rule 7: a revision of the plain entry supersedes no part. Each node *rebases* the part instead: it gets the revision as
+        its base, is bound to it, and its stamp grows by one for each revision. So all nodes make the same entry, the
+        parts of a node keep their order, and the entry beats the tombstone that an earlier release makes by Rule 3.
+
 To add a type of number, add its mark, and a line to `COMBINE`. The function also combines what a node adds with what it
 had, so the order must not matter. A plain value that is no number counts as 0.
 """
@@ -31,14 +40,22 @@ from gossip.clock import MICROS, Clock
 from gossip.store.entry import (
     KEPT,
     MAX_KEY_BYTES,
+    MAX_ORIGIN,
     Entry,
+    WriteId,
     effective_expiry,
     encode_attributes,
+    encode_revision,
     expiry_of,
     flags_of,
+    has_revision,
     has_value,
     is_kept_value,
+    replace_expiry,
+    revision_of,
+    write_of,
 )
+from gossip.store.revisions import ANCHOR_VALUE, anchor_base, revisions_between
 
 INTERNAL = 0
 """The first byte of internal keys. Keys of clients can't begin with it."""
@@ -60,16 +77,12 @@ MAX_DECODED = 1_000
 MAX_SHARED = 10_000
 """So many lists of nodes are known, to share them."""
 
-WriteId = tuple[int, int]
-"""The stamp and the origin of an entry."""
-
 Base = tuple[int, int, bytes]
 """The write of the plain entry that a part adds to, and the part's mark, so that parts of different types don't mix."""
 
 _PART = re.compile(rb"(-?[0-9]{1,100}) ([0-9]{1,20})-([0-9a-f]{16})")
 """The value of a part's entry: the amount, and the stamp and origin of the base."""
 _NUMBER = re.compile(rb"[+-]?[0-9]{1,100}")
-_MAX_NODE_ID = 2**64 - 1
 _GOLDEN_RATIO = 0x9E37_79B9_7F4A_7C15
 
 
@@ -85,6 +98,10 @@ class Part(NamedTuple):
     """Whether the plain entry is a cache entry. The part counts only together with it, and is evicted with it."""
     is_kept: bool = False
     """Whether a client of Redis began the number (see `KEPT`)."""
+    is_bound: bool = False
+    """Whether it has the TTL of the plain entry (Rule 6). Each part of a cache entry has."""
+    revision: int = 0
+    """The revision number of the base, if the part is bound."""
 
 
 def part_key(mark: bytes, node_id: int, name: bytes) -> bytes:
@@ -103,8 +120,10 @@ def client_key(key: bytes) -> bytes:
 def encode_part(part: Part) -> Entry:
     """The entry of a part."""
     time, node_id, _ = part.base
-    attributes = encode_attributes(part.expiry, flags=0 if part.is_cached else None)
-    return Entry(*part.write, b"%d %d-%016x" % (part.amount, time, node_id), attributes + KEPT * part.is_kept)
+    attributes = encode_attributes(part.expiry, flags=0 if part.is_cached else None) + KEPT * part.is_kept
+    if part.revision or (part.is_bound and not part.is_cached):
+        attributes += encode_revision(part.revision)
+    return Entry(*part.write, b"%d %d-%016x" % (part.amount, time, node_id), attributes)
 
 
 def decode_part(key: bytes, entry: Entry) -> Part | None:
@@ -113,13 +132,59 @@ def decode_part(key: bytes, entry: Entry) -> Part | None:
     if not match or int(match[2]) > entry.stamp:
         return None
     base = int(match[2]), int(match[3], 16), key[1:2]
-    is_cached, is_kept = flags_of(entry.attributes) is not None, is_kept_value(entry.attributes)
-    return Part(int(match[1]), base, expiry_of(entry.attributes), entry[:2], is_cached, is_kept)
+    attributes = entry.attributes
+    is_cached, is_kept = flags_of(attributes) is not None, is_kept_value(attributes)
+    revision = revision_of(attributes)
+    is_bound = is_cached or has_revision(attributes)
+    return Part(int(match[1]), base, expiry_of(attributes), entry[:2], is_cached, is_kept, is_bound, revision)
 
 
 def superseded(part: Entry, plain: Entry) -> Entry:
     """The tombstone that replaces a part whose base is below this plain entry (Rule 3)."""
-    return Entry(max(part.stamp, plain.stamp), _MAX_NODE_ID, None)
+    return Entry(max(part.stamp, plain.stamp), MAX_ORIGIN, None)
+
+
+def follow(part: Part, plain: Entry, now: int) -> Part | None:
+    """What a part becomes after a TTL change of the live plain entry (Rules 6 and 7); None if it stays as it is."""
+    if part.base[:2] != plain[:2]:
+        return _rebase(part, plain, now)
+    if not part.is_bound or not _expires_early(part.expiry, expiry_of(plain.attributes), now):
+        return None
+    return _bind(part, plain)
+
+
+def _rebase(part: Part, plain: Entry, now: int) -> Part | None:
+    """The part with a live plain entry as its base; None unless that is a revision of the part's base."""
+    revision = revision_of(plain.attributes)
+    if not revision or (not part.is_bound and 0 < part.expiry <= now):
+        return None
+    distance = revisions_between(part.base[:2], plain[:2], revision)
+    if not distance and not part.is_bound:  # bound parts have expired with the entry that an anchor replaces
+        distance = revisions_between(anchor_base(part.base[:2]), plain[:2], revision)
+    if not distance:
+        return None
+    stamp, origin = part.write
+    write = max(stamp + distance, plain.stamp), origin
+    return _bind(part._replace(base=(plain.stamp, plain.origin, part.base[2]), write=write), plain)
+
+
+def _bind(part: Part, plain: Entry) -> Part:
+    attributes = plain.attributes
+    is_cached = flags_of(attributes) is not None
+    return part._replace(
+        expiry=expiry_of(attributes), is_cached=is_cached, is_bound=True, revision=revision_of(attributes)
+    )
+
+
+def _expires_early(stored: int, wanted: int, now: int) -> bool:
+    """Whether the stored expiry of a bound part must become that of the plain entry. 0 stands for never.
+
+    It may lag within the second in which the sweep removes both, by up to an eighth of the TTL. Otherwise a counter
+    whose TTL is renewed at each increment would cost a message for each node and increment.
+    """
+    if not stored or 0 < wanted <= stored:
+        return False
+    return not wanted or (stored - 1) // MICROS != (wanted - 1) // MICROS or wanted - stored > (wanted - now) // 8
 
 
 class Parts:
@@ -207,25 +272,31 @@ class Parts:
         """Returns the entry that readers see: the number if parts of it count, or else the plain value.
 
         Its stamp is that of the latest part. Its origin is mixed from those of all parts, so that the version changes
-        whenever other parts count.
+        whenever other parts count, but not with the TTL.
         """
         now = self._clock.wall()
-        base, counting = self._counting(key, plain, now)
-        if plain is None:  # what was added to a cache entry is gone with it
-            counting = [part for part in counting if not part.is_cached]
-        if not counting:
+        base, parts = self.counting(key, plain, now)
+        if not parts:
             return plain if has_value(plain, now) else None
-        counting += _as_part(plain, base, now)
-        writes = [part.write for part in counting]
+        counting = [*parts.values()]
+        writes = [(part.write[0] - part.revision, part.write[1]) for part in counting]
+        start = _live_base(plain, base, now)
+        revision = revision_of(start.attributes) if start else 0
+        if start:
+            counting.append(_as_part(start, base))
+            if start.value != ANCHOR_VALUE:
+                writes.append(write_of(start))
         mixed_id = 0
         for time, node_id in writes:
-            mixed_id ^= (time * _GOLDEN_RATIO ^ node_id) & _MAX_NODE_ID
+            mixed_id ^= (time * _GOLDEN_RATIO ^ node_id) & MAX_ORIGIN
         total = b"%d" % COMBINE[base[2]]([part.amount for part in counting])
-        if plain and _is_cached(plain, base, now):
-            attributes = plain.attributes
+        if start and flags_of(start.attributes) is not None:
+            attributes = start.attributes
+        elif start and revision:
+            attributes = replace_expiry(start.attributes, _end(counting, start))
         else:
-            attributes = encode_attributes(_end(counting)) + KEPT * any(part.is_kept for part in counting)
-        return Entry(max(writes)[0], mixed_id, total, attributes)
+            attributes = encode_attributes(_end(counting, start)) + KEPT * any(part.is_kept for part in counting)
+        return Entry(max(writes)[0], (mixed_id + revision) & MAX_ORIGIN, total, attributes)
 
     def add(
         self, key: bytes, own_key: bytes, amount: int, expiry: int | None, plain: Entry | None, is_kept: bool = False
@@ -237,39 +308,29 @@ class Parts:
         """
         now, mark = self._clock.wall(), own_key[1:2]
         combine = COMBINE[mark]
-        base, counting = self._counting(key, plain, now)
-        if plain:
-            start = _as_part(plain, base, now)
-            if start and not _NUMBER.fullmatch(plain.value or b""):
-                return None
-            counting += start
-        if base[2] not in (b"", mark):
+        base, parts = self.counting(key, plain, now)
+        start = _live_base(plain, base, now)
+        if base[2] not in (b"", mark) or (start and not _NUMBER.fullmatch(start.value or b"")):
             return None
-        is_cached = _is_cached(plain, base, now)
-        if plain and is_cached:
-            expiry = expiry_of(plain.attributes)  # because they are also evicted together
+        counting = [*parts.values(), _as_part(start, base)] if start else [*parts.values()]
+        is_cached = start is not None and flags_of(start.attributes) is not None
+        is_bound, revision = False, 0
+        if start and is_cached:  # even with an expiry of its own, because they are evicted together
+            expiry, is_bound, revision = expiry_of(start.attributes), True, revision_of(start.attributes)
         elif expiry is None:
-            expiry = _end(counting)
-        own = self.of(key).get(own_key)
+            expiry = _end(counting, start)
+            # Without the plain entry, which may arrive later, a part that is bound to it stands in.
+            if owner := next((part for part in reversed(counting) if part.is_bound and part.expiry == expiry), None):
+                is_bound, revision = True, owner.revision
         is_kept = is_kept or any(part.is_kept for part in counting)
-        if own in counting:
+        if own := parts.get(own_key):
             counting.remove(own)
             amount = combine((own.amount, amount))
         write = self._clock.issue(), self._node_id
-        part = Part(amount, (base[0], base[1], mark), expiry, write, is_cached, is_kept)
+        part = Part(amount, (base[0], base[1], mark), expiry, write, is_cached, is_kept, is_bound, revision)
         if not 0 < expiry <= now:
             counting.append(part)
         return part, combine([part.amount for part in counting]) if counting else 0
-
-    def ending_early(self, key: bytes, plain: Entry, expiry: int) -> list[bytes]:
-        """The internal keys of parts that add to this plain entry and would stop counting much before this expiry.
-
-        Parts that end within the last second are left alone. Otherwise a counter that is renewed at each addition would
-        cost a message for each node and addition.
-        """
-        latest = expiry - min(MICROS, (expiry - self._clock.wall()) // 8)
-        parts = self.of(key).items()
-        return [own_key for own_key, part in parts if part.base[:2] == plain[:2] and 0 < part.expiry < latest]
 
     def make_entry(self, key: bytes, _: Entry | None) -> Entry | None:
         """The entry for a part that has changed in memory; None if a plain value has superseded it since."""
@@ -280,24 +341,52 @@ class Parts:
         """Up to `limit` internal keys of parts that this plain entry supersedes."""
         return [own_key for own_key, part in self.of(key).items() if part.base < plain[:2]][:limit]
 
-    def _counting(self, key: bytes, plain: Entry | None, now: int) -> tuple[Base, list[Part]]:
-        """Returns the greatest base, and the parts with it that have not expired (Rule 2)."""
-        parts = [*self.of(key).values()]
-        base = max([(*plain[:2], b"") if plain else (0, 0, b""), *[part.base for part in parts]])
-        return base, [part for part in parts if part.base == base and not 0 < part.expiry <= now]
+    def is_ahead(self, key: bytes, part: Part, plain: Entry | None) -> bool:
+        """Whether a peer's part adds to a revision of this node's base that has not arrived yet.
+
+        Such a part must wait. Otherwise it would hide the parts that this node can't rebase yet (Rule 2).
+        """
+        bases = [other.base[:2] for other in self.of(key).values()]
+        if not part.revision or not (plain or bases):
+            return False
+        base = max([*bases, plain[:2]] if plain else bases)
+        return any(revisions_between(earlier, part.base[:2], part.revision) for earlier in (base, anchor_base(base)))
+
+    def counting(self, key: bytes, plain: Entry | None, now: int) -> tuple[Base, dict[bytes, Part]]:
+        """Returns the greatest base, and the parts with it that have not expired, by their internal keys (Rule 2)."""
+        parts = self.of(key).copy()
+        if plain is None:
+            base = max([part.base for part in parts.values()], default=(0, 0, b""))
+            # what was added to a cache entry is gone with it
+            return base, {
+                own_key: part
+                for own_key, part in parts.items()
+                if part.base == base and not part.is_cached and not 0 < part.expiry <= now
+            }
+        write, is_live = plain[:2], has_value(plain, now)
+        base = (*write, b"")
+        for own_key, part in parts.items():
+            if is_live and part.base < write:  # a reader without the lock may come before the parts are rebased
+                parts[own_key] = part = _rebase(part, plain, now) or part
+            if part.base > base:
+                base = part.base
+        has_plain = base[:2] == write
+        return base, {
+            own_key: part
+            for own_key, part in parts.items()
+            if part.base == base and (is_live if has_plain and part.is_bound else not 0 < part.expiry <= now)
+        }
 
 
-def _end(parts: list[Part]) -> int:
-    """When the last of these parts expires; 0 for never."""
-    expiries = [part.expiry for part in parts]
+def _end(parts: list[Part], start: Entry | None) -> int:
+    """When the last of these parts expires; 0 for never. `start` is the live plain entry that they add to, if any."""
+    expiries = [expiry_of(start.attributes) if start and part.is_bound else part.expiry for part in parts]
     return 0 if 0 in expiries else max(expiries, default=0)
 
 
-def _is_cached(plain: Entry | None, base: Base, now: int) -> bool:
-    """Whether parts with this base add to the value of a cache entry."""
-    if plain is None or plain[:2] != base[:2] or not has_value(plain, now):
-        return False
-    return flags_of(plain.attributes) is not None
+def _live_base(plain: Entry | None, base: Base, now: int) -> Entry | None:
+    """The plain entry, if it is this base and has a value."""
+    return plain if plain and plain[:2] == base[:2] and has_value(plain, now) else None
 
 
 def is_orphan(part: Part, plain: Entry | None) -> bool:
@@ -307,9 +396,9 @@ def is_orphan(part: Part, plain: Entry | None) -> bool:
     return plain is None or plain[:2] < part.base[:2] or (plain.value is None and not effective_expiry(plain))
 
 
-def _as_part(plain: Entry | None, base: Base, now: int) -> list[Part]:
-    """The plain value as one more part, if it is the base. It counts as 0 if it is no number."""
-    if plain is None or plain[:2] != base[:2] or not has_value(plain, now):
-        return []
+def _as_part(plain: Entry, base: Base) -> Part:
+    """The value of a live plain entry as one more part. It counts as 0 if it is no number."""
     amount = int(plain.value or b"") if _NUMBER.fullmatch(plain.value or b"") else 0
-    return [Part(amount, base, expiry_of(plain.attributes), plain[:2])]
+    attributes = plain.attributes
+    expiry, is_kept = expiry_of(attributes), is_kept_value(attributes)
+    return Part(amount, base, expiry, plain[:2], is_kept=is_kept, is_bound=True, revision=revision_of(attributes))

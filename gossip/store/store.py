@@ -1,7 +1,7 @@
 """The store: a lock-guarded map of entries with timestamps.
 
-`Store` decides whether a client's write is made, and makes it. Each other feature has a module of its own: expiry, the
-cache, numbers, listings, merging, and the correction of a clock. All features share the table of entries.
+`Store` decides whether a client's write is made, and makes it. Each other feature has a module of its own: expiry, TTL
+changes, the cache, numbers, listings, merging, and the correction of a clock. All features share the table of entries.
 
 Rule 1: every change happens under the one lock, so stamps, entries and sizes always match.
 Rule 2: plain reads take no lock.
@@ -33,20 +33,26 @@ from gossip.store.entry import (
     encode_deleted,
     expiry_of,
     flags_of,
-    is_extended,
     is_flushable,
-    is_renewable,
-    keep_version,
     new_entry,
     replace_expiry,
 )
-from gossip.store.errors import ConditionFailed, HasParts, MessageTooLong, NotANumber, StoreFrozen, TooManyMessages
+from gossip.store.errors import (
+    ConditionFailed,
+    HasParts,
+    MessageTooLong,
+    NotANumber,
+    OutOfRange,
+    StoreFrozen,
+    TooManyMessages,
+)
 from gossip.store.expiry import Expiry
 from gossip.store.hash_tree import ROOT, fingerprint
 from gossip.store.key_index import KeyListing
 from gossip.store.merge import Merger
 from gossip.store.parts import COUNTER, encode_part
 from gossip.store.table import SLICE, StoreLimits, Table
+from gossip.store.ttl import BaseMissing, plan_change, store_change
 
 _FOR_GOOD = encode_attributes(NEVER)
 """Attributes of a tombstone that nodes keep for as long as possible: it is dropped some time after its expiry."""
@@ -230,11 +236,13 @@ class Store:
         attributes: bytes = b"",
         condition: Condition | None = None,
         mark: bytes = COUNTER,
+        accepts: Callable[[int], bool] | None = None,
     ) -> int:
         """Changes this node's part of a number, and returns what readers then see. By default, adds to a counter.
 
         `mark` names the type of the number (see `gossip.store.parts`). The attributes become those of the part. Without
-        an expiry, it lasts as long as the number. Raises like `write`, and NotANumber if the key has another value.
+        an expiry, it lasts as long as the number. Raises like `write`, NotANumber if the key has another value, and
+        OutOfRange if `accepts` returns False for the new total.
         """
         with self._lock:
             if self.frozen:
@@ -250,6 +258,8 @@ class Store:
             if added is None:
                 raise NotANumber
             part, total = added
+            if accepts and not accepts(total):
+                raise OutOfRange
             if not self._counts.change(key, own_key, part):
                 entry = encode_part(part)
                 attributes = self.expiry.add_past(own_key, self._find(own_key), entry.attributes)
@@ -264,8 +274,7 @@ class Store:
     def renew(self, key: bytes, expiry: int, condition: Condition | None = None) -> Entry | None:
         """Gives the current value another expiry. Returns the new entry, or None if there is no value.
 
-        A later expiry doesn't change the stamp. So the renewal wins over the same value elsewhere, but not over a newer
-        write or delete that has not arrived here yet. Raises like `write`, and HasParts.
+        Raises like `change_attributes`, and HasParts.
         """
 
         def change(entry: Entry) -> bytes:
@@ -280,30 +289,30 @@ class Store:
     ) -> Entry | None:
         """Gives the current value the attributes that `change` returns. Returns the new entry, or None without a value.
 
-        The stamp changes only if the new attributes would not win otherwise; the version never does. A number with
-        parts begins again from its current value, unless it only gets a later expiry. Raises like `write`.
+        The change wins over the same value at other nodes, but not over a newer write or delete, and loses no
+        increment. `write_of` and `version_of` return the same as before. `change` gets the entry that a reader sees,
+        with only the attributes that clients decide. Raises like `write`.
         """
         with self._lock:
+            now = self.clock.wall()
             visible = self._see([key], condition)[key]
             if visible is None:
                 return None
-            if self.frozen:  # before the parts of a number change
+            if self.frozen:
                 raise StoreFrozen
-            old, changed = self._find(key), change(visible)
-            attributes = self.expiry.add_past(key, old, changed)
-            if old and visible is not old and is_extended(old.attributes, changed):
-                self._counts.extend(key, old, expiry_of(changed))
-                attributes, visible = changed, old
-            if visible is old and is_renewable(old.attributes) and attributes >= old.attributes:
-                entry = old._replace(attributes=attributes)
-            else:
-                entry = keep_version(Entry(self.clock.issue(), self.node_id, visible.value, attributes), visible)
-            self._check_room({key: entry[2:]})
-            self._table.send(key, entry)
-            if flags_of(attributes) is not None:
+            try:
+                entry = plan_change(self._table, key, visible, change, now)
+            except BaseMissing:  # as if the change had come before the write
+                return None
+            if entry:
+                self.capacity.check({key: entry[2:]})
+                store_change(self._table, key, entry)
+                # The new expiry may have passed already.
+                visible = self._visible(key, entry) or entry._replace(value=visible.value)
+            if flags_of(visible.attributes) is not None:
                 self.note_use(key)
         self._table.after_change()
-        return entry
+        return visible
 
     def count_request(self, key: bytes, quota: int, seconds: int, cost: int = 1) -> tuple[bool, int, int]:
         """Counts a request if it is within a rate limit, and returns what `SharedHits.count` does.
@@ -426,6 +435,14 @@ class Store:
         """The key of the entry for this node's part of a counter."""
         with self._lock:
             return self._counts.parts.own_key(COUNTER, key)
+
+    def entry_keys(self, key: bytes) -> list[bytes]:
+        """The keys of all entries that a write of this key may have changed: itself, and the parts of its number.
+
+        This node's part is among them even if its entry is not written yet. Some of the keys may have no entry.
+        """
+        parts = self._counts.parts
+        return [*dict.fromkeys((key, parts.own_key(COUNTER, key), *parts.keys_of(key)))]
 
     def recent_writes(self) -> list[bytes]:
         """Returns the keys last written here, the latest first. A key may come several times."""

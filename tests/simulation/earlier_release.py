@@ -57,6 +57,37 @@ class NodeOf030:
         return SyncResult()
 
 
+class NodeOf050:
+    """A node of release 0.5.0 that can take the place of an `AntiEntropy`. Messages pass through both codecs."""
+
+    def __init__(self, release: Path, node_id: int, wall: Callable[[], int], limits: StoreLimits, rng: object) -> None:
+        names = (
+            "clock",
+            "store.table",
+            "store.store",
+            "sync.anti_entropy",
+            "sync.codec",
+            "sync.first_sync",
+            "sync.peers",
+        )
+        clock, table, store, anti_entropy, self._codec, first_sync, peers = _import_from(release, names)
+        old_limits = table.StoreLimits(*limits[: len(table.StoreLimits._fields)])
+        self.store: Any = store.Store(node_id, clock.Clock(wall, wall), old_limits)
+        done = first_sync.FirstSync(peers.PeerTable(list, (), rng))
+        self._exchange = anti_entropy.AntiEntropy(self.store, done, "test", rng, now=lambda: wall() / clock.MICROS)
+
+    def answer(self, message: Message) -> tuple[Message, None]:
+        answer, _ = self._exchange.answer(self._codec.decode(codec.encode(message)))
+        return codec.decode(self._codec.encode(answer)), None
+
+    def sync_with(self, send: Callable[[Message], Message]) -> SyncResult:
+        exchange = self._exchange.begin()
+        while exchange.message:
+            answer = send(codec.decode(self._codec.encode(exchange.message)))
+            exchange.receive(self._codec.decode(codec.encode(answer)))
+        return SyncResult()
+
+
 def _import_from(folder: Path, names: tuple[str, ...]) -> list[ModuleType]:
     """Imports modules of the package `gossip` in this folder, beside this version's with the same names."""
     current = _take_modules()

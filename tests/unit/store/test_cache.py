@@ -8,7 +8,6 @@ from gossip.store.entry import (
     encode_attributes,
     expiry_of,
     flags_of,
-    keep_version,
     marks_of,
     replace_marks,
     version_of,
@@ -47,7 +46,7 @@ def test_flags_are_an_attribute() -> None:
 def test_version_is_an_attribute_once_the_stamp_no_longer_gives_it() -> None:
     marked = replace_marks(encode_attributes(EXPIRY, flags=7), 1)
     assert marked == encode_attributes(EXPIRY) + b"\x05\x00\x09" + bytes(8) + b"\x01" + FLAGS
-    renewed = keep_version(Entry(9, 2, b"", marked), Entry(5, 1, b"", FLAGS))
+    renewed = Entry(9, 2, b"", marked.replace(bytes(8), (9 ^ 2 ^ 5 ^ 1).to_bytes(8, "big")))  # as 0.5 writes it
     assert (version_of(renewed), marks_of(renewed.attributes)) == (5 ^ 1, 1)
     assert (flags_of(renewed.attributes), expiry_of(renewed.attributes)) == (7, EXPIRY)
 
