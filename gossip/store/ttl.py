@@ -20,6 +20,7 @@ from collections.abc import Callable
 from gossip.store.entry import (
     MAX_REVISION,
     NEVER,
+    RENEWAL_MICROS,
     Entry,
     WriteId,
     add_past,
@@ -87,7 +88,10 @@ def _change_plain(table: Table, plain: Entry, wanted: bytes) -> Entry:
     wins = is_renewable(plain.attributes) and changed.attributes >= plain.attributes
     if lives_as_long and wins and last_use(changed) == last_use(plain):
         return changed
-    return _revise(table, plain, wanted, last_expiry(plain))
+    older_expiry = last_expiry(plain)
+    if 0 < expiry < old_expiry:  # a disconnected node may renew the revised entry
+        older_expiry = max(older_expiry, table.clock.wall() + RENEWAL_MICROS)
+    return _revise(table, plain, wanted, older_expiry)
 
 
 def _revise(table: Table, plain: Entry, wanted: bytes, older_expiry: int) -> Entry:
