@@ -379,24 +379,32 @@ class Store:
         """How long a message and the name of its channel may be together."""
         return min(self.limits.value_bytes, self.batches.limit) - HEAD_BYTES
 
-    def publish(self, message: Message) -> None:
+    def has_room_for(self, message: Message) -> bool:
+        """Whether a message fits into this node's batches now. Raises StoreFrozen or MessageTooLong."""
+        with self._lock:
+            self._check_message(message)
+            return self.batches.has_room(message)
+
+    def publish(self, message: Message, force: bool = False) -> None:
         """Sends a message to all other nodes, with the next push. `Channels` also brings it to the clients of this one.
 
-        Raises StoreFrozen, MessageTooLong or TooManyMessages.
+        Raises StoreFrozen, MessageTooLong, or TooManyMessages if there is no room and `force` is not set.
         """
+        with self._lock:
+            self._check_message(message)
+            if not (force or self.batches.has_room(message)):
+                raise TooManyMessages
+            if key := self.batches.add(message):
+                self.outbox.add(key)
+
+    def _check_message(self, message: Message) -> None:
         channel, data = message
         if len(channel) > MAX_CHANNEL_BYTES or len(channel) + len(data) > self.max_message_bytes:
             raise MessageTooLong
-        with self._lock:
-            if self.frozen:
-                raise StoreFrozen
-            key = self.batches.add(message)
-            if key is None:
-                raise TooManyMessages
-            if key:
-                self.outbox.add(key)
+        if self.frozen:
+            raise StoreFrozen
 
-    def tell_subscribers(self, notice: bytes) -> None:
+    def tell_subscribers(self, notice: Callable[[], bytes]) -> None:
         """Tells all other nodes about the subscribers of this one, with the next push."""
         with self._lock:
             if not self.frozen:
