@@ -52,15 +52,21 @@ def message_limit(services: Services) -> BodyLimit:
     return BodyLimit(services.store.max_message_bytes, _TOO_LONG)
 
 
-def publish(services: Services, request: Request) -> Response:
-    """Sends the body to the subscribers of a channel, in all pods."""
-    store, names = services.store, _parse_names(request.head.query, "channel")
-    if len(names) != 1:
-        raise HttpError(422, "name one channel: POST /publish?channel=<name>")
+def publisher_must_wait(services: Services, request: Request) -> bool:
     try:
-        services.channels.publish(names[0], request.body)
+        return services.channels.must_wait(_parse_channel(request.head.query), request.body)
+    except WriteRefused:
+        return False  # the endpoint says why
+
+
+def publish(services: Services, request: Request) -> Response:
+    """Sends the body to the subscribers of a channel, in all pods. Waits for room, except on the event loop."""
+    store, channels, channel = services.store, services.channels, _parse_channel(request.head.query)
+    send = channels.publish if request.may_block else channels.publish_now
+    try:
+        send(channel, request.body)
     except MessageTooLong:
-        raise HttpError(413, _TOO_LONG.format(store.max_message_bytes - len(names[0]))) from None
+        raise HttpError(413, _TOO_LONG.format(store.max_message_bytes - len(channel))) from None
     except TooManyMessages:
         raise HttpError(503, _TOO_MANY, (("Retry-After", "1"),)) from None
     except WriteRefused as error:
@@ -80,6 +86,14 @@ def subscribe(services: Services, request: Request) -> Response:
 
 
 @lru_cache(maxsize=128)
+def _parse_channel(query: bytes) -> bytes:
+    """Returns the channel to publish to. Raises HttpError 422."""
+    names = _parse_names(query, "channel")
+    if len(names) != 1:
+        raise HttpError(422, "name one channel: POST /publish?channel=<name>")
+    return names[0]
+
+
 def _parse_names(query: bytes, parameter: str) -> tuple[bytes, ...]:
     """Returns all values of a parameter. Raises HttpError 422."""
     names = all_values(query, parameter)

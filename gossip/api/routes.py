@@ -22,7 +22,7 @@ from gossip.api.flags import (
 from gossip.api.json import asks_for_json
 from gossip.api.keys import delete_prefix, list_keys
 from gossip.api.map import delete_keys, delete_value, read_value, read_values, write_key, write_many, write_value
-from gossip.api.messages import message_limit, publish, subscribe
+from gossip.api.messages import message_limit, publish, publisher_must_wait, subscribe
 from gossip.api.metrics import prometheus_metrics
 from gossip.api.openapi import openapi_document
 from gossip.api.parameters import has_parameter
@@ -90,7 +90,7 @@ CLIENT_ROUTES = (
     Route("GET", "/keys", list_keys, blocks=True, reads_map=True),
     Route("DELETE", "/keys", delete_prefix, blocks=True, reads_map=True),
     Route("GET", "/watch", watch, blocks=True),
-    Route("POST", "/publish", publish, body=message_limit),
+    Route("POST", "/publish", publish, blocks_now=publisher_must_wait, body=message_limit),
     Route("GET", "/subscribe", subscribe, blocks=True),
     Route("POST", FLAGS_PATH, evaluate_flags, blocks=True, body=context_limit, reads_map=True),
     Route("POST", f"{FLAGS_PATH}/", evaluate_flag, blocks_now=is_large_flag, body=context_limit, reads_map=True),

@@ -7,7 +7,8 @@ Rule 1: a node collects messages until its next push, and writes them as one bat
         messages of a batch are new to a node if the batch is.
 Rule 2: a node numbers its batches, and writes them under a few keys in turn. So others know their order, and there are
         never many of them.
-Rule 3: batches have room of their own, and take none from the map. A node refuses messages that don't fit.
+Rule 3: batches have room of their own, which the publishing nodes share. Publishers wait for room. A message that is
+        larger than its node's share fits once the node has no other batch. Only an excess takes room from the map.
 Rule 4: a batch stays for at least as long as other nodes wait for it. Then its node may empty it, to free its room. It
         also expires, but late, because the clock of another node may be ahead.
 """
@@ -15,6 +16,7 @@ Rule 4: a batch stays for at least as long as other nodes wait for it. Then its 
 import re
 import struct
 from collections import deque
+from collections.abc import Callable
 from typing import NamedTuple
 
 from gossip.clock import MICROS, Clock
@@ -106,8 +108,8 @@ class Batches:
     ) -> None:
         self.arrived: deque[Batch | Notice] | None = None
         """What other nodes have sent. None until somebody delivers it."""
-        self.notice: bytes | None = None
-        """What to say about the subscribers of this node; None if that was said."""
+        self.notice: Callable[[], bytes] | None = None
+        """Encodes this node's notice, with the store's lock held. None if the latest notice is written."""
         self.count = 0
         """Stored entries of all nodes, besides tombstones."""
         self.size = 0
@@ -138,35 +140,38 @@ class Batches:
 
     # What this node's clients publish
 
-    def add(self, message: Message) -> bytes | None:
-        """Adds a message to the next batch. Returns the key if that begins with it, else none; None without room."""
-        channel, data = message
-        encoded = _MESSAGE.pack(len(channel), len(data)) + channel + data
-        pending, size = self._pending, len(encoded)
-        begins = not pending or len(pending[-1]) + size > self.max_bytes
-        if (begins or self.size + self._own_size + size > self.limit) and not self._make_room(size, begins):
-            return None
-        self._own_size += size
-        if not begins:
-            pending[-1] += encoded
-            return b""
-        pending.append(bytearray(encoded))
-        self._next_number += 1
-        return self._key(self._next_number - 1)
-
-    def _make_room(self, size: int, begins: bool) -> bool:
-        """Gives up the oldest batches until there is room, but none that others may still wait for (Rule 4)."""
-        slots = len(self._written) + len(self._pending) + begins
-        if slots <= SLOTS and self.size + self._own_size + size <= self.limit:
+    def has_room(self, message: Message) -> bool:
+        """Whether a message fits. Gives up the oldest batches for it, but none that others may wait for (Rule 4)."""
+        size = _MESSAGE.size + len(message.channel) + len(message.data)
+        slots = SLOTS - len(self._pending) - self._begins_batch(size)
+        if len(self._written) <= slots and self.size + self._own_size + size <= self.limit:
             return True  # the usual case
         others = self.size - self._sizes.get(self._own_id, 0)
         publishers = len(self._sizes.keys() | {self._own_id})
-        allowed = max(self.limit // publishers, self.limit - others)
-        while self._own_size + size > allowed or len(self._written) + len(self._pending) + begins > SLOTS:
-            if not self._written or self._clock.steady() < self._written[0].at + WAIT_MICROS:
+        allowed = max(self.limit // publishers, self.limit - others, size)
+        while self._own_size + size > allowed or len(self._written) > slots:
+            if not self._is_oldest_older_than(WAIT_MICROS):
                 return False
             self._give_up_oldest()
         return True
+
+    def add(self, message: Message) -> bytes:
+        """Adds a message to the next batch, even without room. Returns the batch's key if it is new, else no bytes."""
+        channel, data = message
+        encoded = _MESSAGE.pack(len(channel), len(data)) + channel + data
+        self._own_size += len(encoded)
+        if not self._begins_batch(len(encoded)):
+            self._pending[-1] += encoded
+            return b""
+        self._pending.append(bytearray(encoded))
+        self._next_number += 1
+        return self._key(self._next_number - 1)
+
+    def _begins_batch(self, size: int) -> bool:
+        return not self._pending or len(self._pending[-1]) + size > self.max_bytes
+
+    def _is_oldest_older_than(self, micros: int) -> bool:
+        return bool(self._written) and self._clock.steady() >= self._written[0].at + micros
 
     def _give_up_oldest(self) -> None:
         oldest = self._written.popleft()
@@ -174,21 +179,22 @@ class Batches:
         self._emptied.append(oldest.number)
 
     def take(self) -> dict[bytes, Entry]:
-        """Returns the entries to write, by key: the pending batches, and empty ones in place of old ones."""
+        """Returns the entries to write, by key: pending batches with a free key, and empty ones for old batches."""
         now = self._clock.steady()
-        while self._written and now >= self._written[0].at + _KEPT_MICROS:
+        is_crowded = self.size > self.limit or len(self._written) + len(self._pending) > SLOTS
+        while self._is_oldest_older_than(WAIT_MICROS if is_crowded else _KEPT_MICROS):
             self._give_up_oldest()
         values = {self._key(number): b"" for number in self._emptied}
         self._emptied.clear()
-        first = self._next_number - len(self._pending)
-        for number, messages in enumerate(self._pending, first):
+        while self._pending and len(self._written) < SLOTS:
+            number = self._next_number - len(self._pending)
+            messages = self._pending.popleft()
             follows = now < self._last_written + WAIT_MICROS
             values[self._key(number)] = _HEAD.pack(number, follows) + messages
             self._written.append(_Written(number, len(messages), now))
             self._last_written = now
-        self._pending.clear()
         if self.notice is not None:
-            values[self.notice_key] = self.notice
+            values[self.notice_key] = self.notice()
             self.notice = None
         attributes = encode_attributes(self._clock.wall() + self._lifetime)
         return {key: Entry(self._clock.issue(), self._node_id, value, attributes) for key, value in values.items()}

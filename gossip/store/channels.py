@@ -10,12 +10,15 @@ Rule 3: subscribers are called one after the other, on whichever thread has the 
 Rule 4: nodes tell each other how many subscribers a channel has only if somebody asks for it. Some applications have a
         channel for each of their users, and nobody ever asks.
 Rule 5: the store's lock may be taken while this one is held, but never the other way round.
+Rule 6: a publisher whose message has no room waits, in FIFO order. So small messages don't starve a large one.
 """
 
+import logging
 import re
 import struct
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
 from operator import itemgetter
@@ -23,6 +26,7 @@ from typing import NamedTuple
 
 from gossip.clock import MICROS
 from gossip.store.batches import MAX_CHANNEL_BYTES, WAIT_MICROS, Batch, Message, Notice
+from gossip.store.errors import TooManyMessages
 from gossip.store.patterns import compile_pattern
 from gossip.store.store import Store
 
@@ -54,7 +58,15 @@ other in each notice. The one asked about longest ago makes room."""
 RENEWAL_MICROS, GONE_MICROS = 3 * MICROS, 10 * MICROS
 """How often a node repeats its notice, and after how much silence its subscribers don't count any more."""
 
+MAX_STALL_MICROS = 30 * MICROS
+"""Waiting publishers give up if none of them got room for this long. Normally, there is room within 3 s."""
+
+_POLL_SECONDS = 0.01
+"""How often the first waiting publisher looks for room, which comes with time and with the merges of other threads."""
+
 _COUNT = struct.Struct(">H?I")
+
+log = logging.getLogger("gossipcar.streams")
 
 
 class _Publisher:
@@ -104,10 +116,16 @@ class _Notice(NamedTuple):
 class Channels:
     """The subscriptions of this node's clients. Safe to use from any thread."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, is_alone: Callable[[], bool] = lambda: False) -> None:
+        """`is_alone` returns whether the node has no peers. Its publishers then never wait."""
         self._store = store
+        self._is_alone = is_alone
         self._clock = store.clock
         self._lock = threading.RLock()
+        self._turns: deque[threading.Condition] = deque()
+        """A condition for each publisher that waits for room, in the order of arrival."""
+        self._progress_at = 0
+        """When a waiting publisher last got room, on the steady clock."""
         self.published = 0
         """Messages of this node's clients."""
         self.delivered = 0
@@ -131,16 +149,78 @@ class Channels:
         """When the last notice was sent, and when this node last looked whether another is due."""
         store.receive_batches(self._on_arrival)
 
+    # Publishing
+
+    def try_publish(self, channel: bytes, data: bytes) -> int | None:
+        """Publishes like `publish`, but never blocks: returns None and sends nothing if the publisher must wait."""
+        message = Message(channel, data)
+        with self._lock:
+            if self._turns and self.must_wait(channel, data):
+                return None
+            try:
+                self._store.publish(message)
+            except TooManyMessages:
+                if not self._is_alone():
+                    return None
+            return self._send_locally(message)
+
     def publish(self, channel: bytes, data: bytes) -> int:
         """Sends a message to the subscribers in all pods, and returns how many this node has.
 
-        Doesn't block. Raises StoreFrozen, MessageTooLong or TooManyMessages.
+        Blocks until there is room. Raises MessageTooLong, StoreFrozen, or TooManyMessages after `MAX_STALL_MICROS`.
         """
-        message = Message(channel, data)
-        self._store.publish(message)
+        count = self.try_publish(channel, data)
+        if count is not None:
+            return count
+        log.warning(
+            "publishers are slowed down, because messages of the last 2 s fill their buffer; see MAX_STORE_BYTES",
+            extra={"limit": self._store.batches.limit},
+        )
+        message, turn = Message(channel, data), threading.Condition(self._lock)
         with self._lock:
-            self.published += 1
-            return self._deliver([(message,)])
+            self._turns.append(turn)
+            try:
+                self._wait_for_room(message, turn)
+                return self._send(message)
+            finally:
+                self._turns.remove(turn)
+                if self._turns:
+                    self._turns[0].notify()
+
+    def must_wait(self, channel: bytes, data: bytes) -> bool:
+        """Whether `publish` would block now. Raises MessageTooLong or StoreFrozen."""
+        has_room = self._store.has_room_for(Message(channel, data)) and not self._turns
+        return not (has_room or self._is_alone())
+
+    def publish_now(self, channel: bytes, data: bytes) -> int:
+        """Publishes like `publish`, but exceeds the room instead of blocking. Later publishers wait longer for it.
+
+        For a caller that has asked `must_wait`, and can't wait if another thread has taken the room since.
+        """
+        count = self.try_publish(channel, data)
+        if count is not None:
+            return count
+        with self._lock:
+            return self._send(Message(channel, data))
+
+    def _wait_for_room(self, message: Message, turn: threading.Condition) -> None:
+        began = self._clock.steady()
+        turn.wait_for(lambda: self._turns[0] is turn)
+        while not self._store.has_room_for(message):
+            if self._clock.steady() >= max(began, self._progress_at) + MAX_STALL_MICROS:
+                raise TooManyMessages
+            turn.wait(_POLL_SECONDS)
+        self._progress_at = self._clock.steady()
+
+    def _send(self, message: Message) -> int:
+        self._store.publish(message, force=True)
+        return self._send_locally(message)
+
+    def _send_locally(self, message: Message) -> int:
+        self.published += 1
+        return self._deliver([(message,)])
+
+    # Subscribing
 
     def subscribe(self, name: bytes, subscriber: Subscriber, is_pattern: bool = False) -> None:
         """Calls a subscriber for each message from now on, in this channel or in all that match a pattern.
@@ -293,7 +373,7 @@ class Channels:
         notice = encoded[: self._store.batches.max_bytes]  # readers ignore an incomplete item
         if notice != self._last_notice or (notice and now >= self._notice_at + RENEWAL_MICROS):
             self._last_notice, self._notice_at = notice, now
-            self._store.tell_subscribers(notice)
+            self._store.tell_subscribers(lambda: notice)
 
 
 def _encode_notice(counts: Iterable[tuple[bytes, bool, int]]) -> bytes:

@@ -1,12 +1,15 @@
 import base64
+import itertools
 import json
 
 import pytest
 
 from gossip.api.messages import Subscription
+from gossip.http.request import Request
 from gossip.http.response import StreamResponse
 from gossip.store.table import StoreLimits
 from tests.unit.api.api import Api, outcome
+from tests.unit.fakes import request_of
 from tests.unit.logged import logged
 
 
@@ -148,13 +151,20 @@ def test_wrong_names_are_refused(api: MessagesApi, method: str, target: str, sen
     assert outcome(api.request(method, target, b"" if method == "POST" else None)) == (422, sentence)
 
 
-def test_messages_that_are_too_long_or_too_many_are_refused() -> None:
+def test_messages_that_are_too_long_or_too_late_are_refused() -> None:
     api = MessagesApi(limits=StoreLimits(store_bytes=160_000))
     assert outcome(api.post("/publish?channel=news", b"v" * 9_982)) == (
         413,
         "the message is too long (limit 9981 bytes); write it to the map, and publish its key",
     )
-    api.publish(b"v" * 9_000)
+    api.store.freeze()
+    assert outcome(api.post("/publish?channel=news", b"v"))[0] == 503
+
+
+def test_publisher_that_gets_no_room_for_30_seconds_is_refused() -> None:
+    api = MessagesApi(limits=StoreLimits(store_bytes=160_000))
+    api.publish(b"v" * 9_000)  # and nothing pushes it
+    api.store.clock.steady = itertools.count(api.wall.now, 10_000_000).__next__
     response = api.post("/publish?channel=news", b"v" * 9_000)
     assert outcome(response) == (
         503,
@@ -162,8 +172,19 @@ def test_messages_that_are_too_long_or_too_many_are_refused() -> None:
         "raise it on all nodes",
     )
     assert response.headers == (("Retry-After", "1"),)
-    api.store.freeze()
-    assert outcome(api.post("/publish?channel=news", b"v"))[0] == 503
+
+
+def test_publisher_waits_on_a_worker_thread_and_never_on_the_event_loop() -> None:
+    api = MessagesApi(limits=StoreLimits(store_bytes=160_000))
+    feed = api.subscribe()
+    head = request_of(b"POST /publish?channel=news HTTP/1.1\r\nHost: x\r\nContent-Length: 6000\r\n\r\n").head
+    on_event_loop, endpoint = Request(head, received_body=b"v" * 6000), api.route(head)
+    assert endpoint.blocks_now
+    assert not endpoint.blocks_now(on_event_loop)
+    api.publish(b"w" * 6000)  # another thread takes the room
+    assert endpoint.answer(on_event_loop).status == 204
+    assert api.take(feed).count("data: ") == 2
+    assert endpoint.blocks_now(on_event_loop)
 
 
 def test_any_message_arrives_as_it_was_sent(api: MessagesApi) -> None:

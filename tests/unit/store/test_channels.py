@@ -6,7 +6,7 @@ from gossip.clock import MICROS
 from gossip.store.batches import BATCH, Batch, Message
 from gossip.store.channels import Channels
 from gossip.store.entry import Entry
-from gossip.store.errors import MessageTooLong, StoreFrozen, TooManyMessages
+from gossip.store.errors import MessageTooLong, StoreFrozen
 from gossip.store.parts import part_key
 from gossip.store.table import StoreLimits
 from tests.unit.fakes import FakeWallClock, exchange_between, make_store
@@ -168,11 +168,10 @@ def test_messages_are_no_keys_and_take_no_room_of_the_map() -> None:
         assert [key for key, entry in store.items() if entry.value is not None] == []
 
 
-def test_more_messages_than_there_is_room_for_are_refused_for_two_seconds() -> None:
+def test_more_messages_than_there_is_room_for_wait_for_two_seconds() -> None:
     wall, here, _ = make_nodes(SMALL)
     here.publish(b"v" * 6000)
-    with pytest.raises(TooManyMessages):
-        here.publish(b"v" * 6000)
+    assert here.channels.try_publish(b"news", b"v" * 6000) is None
     here.publish(b"short")
     wall.now += 2 * MICROS
     here.publish(b"w" * 6000)
@@ -192,8 +191,7 @@ def test_busy_nodes_share_the_room() -> None:
     here.publish(b"v" * 6000)
     exchange_between(here.store, there.store)
     there.publish(b"v" * 4000)
-    with pytest.raises(TooManyMessages):
-        there.publish(b"v" * 2000)
+    assert there.channels.try_publish(b"news", b"v" * 2000) is None
 
 
 def test_peers_can_not_fill_the_memory_with_messages() -> None:
