@@ -126,3 +126,17 @@ def test_flush_of_a_memcached_client_is_complete_everywhere_when_it_is_answered(
                 assert here.recv(100) == b"OK\r\n"
                 there.sendall(b"get k\r\n")
                 assert there.recv(100) == b"END\r\n"
+
+
+@pytest.mark.parametrize(("end", "status"), [(signal.SIGKILL, 202), (signal.SIGTERM, 204)], ids=["killed", "left"])
+def test_write_for_all_without_an_ack_succeeds_only_if_the_peer_has_left(end: signal.Signals, status: int) -> None:
+    with cluster([[]] * 2) as (node, peer):
+
+        def put() -> tuple[int, str]:
+            response = requests.put(f"{node.url}/map/key?wait=all&timeout=30", b"value", timeout=20)
+            return response.status_code, response.headers["Gossip-Confirmed"]
+
+        wait_until(lambda: put() == (204, "1"), what="an ack")
+        peer.process.send_signal(end)
+        peer.process.wait(30)
+        assert put() == (status, "0")
