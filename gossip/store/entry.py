@@ -161,8 +161,13 @@ def split_history(attributes: bytes) -> tuple[bytes, bytes]:
     """Returns the attributes that clients decide, and those that the store adds: revision and older expiry."""
     if _REVISION_HEAD not in attributes and _OLDER_HEAD not in attributes:  # the common case
         return attributes, b""
-    items, history = [*_decode_attributes(attributes)], (_REVISION, _OLDER_EXPIRY)
-    return _join(item for item in items if item[0] not in history), _join(item for item in items if item[0] in history)
+    decided = history = b""
+    for tag, content in _decode_attributes(attributes):
+        if tag in (_REVISION, _OLDER_EXPIRY):
+            history += _ATTRIBUTE.pack(tag, len(content)) + content
+        else:
+            decided += _ATTRIBUTE.pack(tag, len(content)) + content
+    return decided, history
 
 
 def write_of(entry: Entry) -> WriteId:
@@ -308,8 +313,16 @@ def _cache_content(attributes: bytes) -> bytes:
 
 def _find(attributes: bytes, tag: int, *sizes: int) -> bytes:
     """The content of the first attribute with this tag, and with one of these sizes if given; empty without one."""
-    found = (content for other, content in _decode_attributes(attributes) if other == tag)
-    return next((content for content in found if not sizes or len(content) in sizes), b"")
+    at, end = 0, len(attributes)
+    for _ in range(MAX_ATTRIBUTES):  # `_decode_attributes`, inlined: each read of a counter with a TTL comes here
+        start = at + _ATTRIBUTE.size
+        if start > end:
+            break
+        other, length = _ATTRIBUTE.unpack_from(attributes, at)
+        at = start + length
+        if other == tag and at <= end and (not sizes or length in sizes):
+            return attributes[start:at]
+    return b""
 
 
 def _decode_attributes(attributes: bytes) -> Iterator[tuple[int, bytes]]:

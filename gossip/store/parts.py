@@ -135,7 +135,7 @@ def decode_part(key: bytes, entry: Entry) -> Part | None:
     attributes = entry.attributes
     is_cached, is_kept = flags_of(attributes) is not None, is_kept_value(attributes)
     revision = revision_of(attributes)
-    is_bound = is_cached or has_revision(attributes)
+    is_bound = is_cached or revision > 0 or has_revision(attributes)
     return Part(int(match[1]), base, expiry_of(attributes), entry[:2], is_cached, is_kept, is_bound, revision)
 
 
@@ -380,7 +380,8 @@ class Parts:
 
 def _end(parts: list[Part], start: Entry | None) -> int:
     """When the last of these parts expires; 0 for never. `start` is the live plain entry that they add to, if any."""
-    expiries = [expiry_of(start.attributes) if start and part.is_bound else part.expiry for part in parts]
+    bound_expiry = expiry_of(start.attributes) if start else 0
+    expiries = [bound_expiry if start and part.is_bound else part.expiry for part in parts]
     return 0 if 0 in expiries else max(expiries, default=0)
 
 
