@@ -8,7 +8,7 @@ from gossip.clock import MICROS
 from gossip.store.entry import KEPT, encode_attributes, replace_expiry, version_of, write_of
 from gossip.store.errors import OutOfRange
 from gossip.store.table import StoreLimits
-from tests.unit.fakes import NOON, make_store
+from tests.unit.fakes import NOON, FakeWallClock, make_store
 from tests.unit.store.ttl_cluster import (
     DEL,
     INCR,
@@ -324,3 +324,29 @@ def test_total_that_is_not_accepted_changes_nothing() -> None:
     with pytest.raises(OutOfRange):
         store.add(KEY, 1, KEPT, accepts=lambda total: total <= 10)
     assert store.get(KEY) == before
+
+
+def test_reader_sees_the_total_while_parts_are_rebased(monkeypatch: pytest.MonkeyPatch) -> None:
+    stores = Stores()
+    for store in stores.all:
+        run(store, INCR)
+    stores.converge()
+    seen = []
+    monkeypatch.setattr(stores.a.clock, "observe", lambda _: seen.append(state(stores.a)))  # before each entry changes
+    run(stores.a, ("EXPIRE", 60))
+    assert seen == [(b"3", 0), (b"3", 60), (b"3", 60), (b"3", 60)]
+
+
+@pytest.mark.parametrize("beginning", [("SET", 1), INCR])
+def test_first_ttl_from_a_clock_that_was_ahead_is_corrected(beginning: Command) -> None:
+    wall, steady = FakeWallClock(), FakeWallClock()
+    store, peer = make_store(1, wall=wall, steady=steady), make_store(2, wall=wall)
+    run(store, beginning)
+    wall.now = at(3600)
+    run(store, ("EXPIRE", 3660))
+    wall.now = steady.now = at(10)
+    store.clock_error.correct(wall.now)
+    peer.merge(store.items())
+    assert (state(store), state(peer)) == ((b"1", 70), (b"1", 70))
+    wall.now = at(71)
+    assert (state(store), state(peer)) == (None, None)
