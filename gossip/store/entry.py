@@ -44,7 +44,7 @@ EXPIRY_BYTES = _ATTRIBUTE.size + _MICROS.size
 """The length of attributes that are only an expiry."""
 _FLAGS_BYTES = _ATTRIBUTE.size + _FLAGS.size
 """The length of attributes that are only the flags of a cache entry."""
-_EXPIRY, _CONTENT_TYPE, _OLDER_EXPIRY, _CACHE, _VERSION, _KEPT, _REVISION = range(1, 8)
+_EXPIRY, _CONTENT_TYPE, _OLDER_EXPIRY, _CACHE, _VERSION, _KEPT, _REVISION, _REBASES = range(1, 9)
 """The tags of attributes. Times have 8 bytes. A cache entry has the client's flags (4), and its last use if that is not
 its write. A version has what to mix into stamp and origin (8), and marks (1). A revision has its number (4)."""
 _REVISION_HEAD = _ATTRIBUTE.pack(_REVISION, _REVISION_NUMBER.size)
@@ -56,6 +56,8 @@ KEPT = _ATTRIBUTE.pack(_KEPT, 0)
 evicted."""
 PERMANENT = b"", KEPT
 """The usual attributes of values that neither expire nor are evicted."""
+REBASES = _ATTRIBUTE.pack(_REBASES, 0)
+"""An attribute of a counter's part: its node rebases parts (see `gossip.store.parts`). Releases up to 0.5 don't."""
 MAX_ATTRIBUTES_BYTES = 65_535
 MAX_ATTRIBUTES = 16
 """How many attributes of an entry are read. Others are ignored, because reading thousands would block the store."""
@@ -239,6 +241,13 @@ def flags_of(attributes: bytes) -> int | None:
 
 def is_kept_value(attributes: bytes) -> bool:
     return attributes == KEPT or (KEPT in attributes and any(tag == _KEPT for tag, _ in _decode_attributes(attributes)))
+
+
+def has_rebases(attributes: bytes) -> bool:
+    """Whether the attributes of a part include `REBASES`."""
+    if REBASES not in attributes:
+        return False
+    return attributes in (REBASES, KEPT + REBASES) or any(tag == _REBASES for tag, _ in _decode_attributes(attributes))
 
 
 def is_flushable(attributes: bytes) -> bool:

@@ -41,6 +41,7 @@ from gossip.store.entry import (
     KEPT,
     MAX_KEY_BYTES,
     MAX_ORIGIN,
+    REBASES,
     Entry,
     WriteId,
     effective_expiry,
@@ -48,6 +49,7 @@ from gossip.store.entry import (
     encode_revision,
     expiry_of,
     flags_of,
+    has_rebases,
     has_revision,
     has_value,
     is_kept_value,
@@ -102,6 +104,8 @@ class Part(NamedTuple):
     """Whether it has the TTL of the plain entry (Rule 6). Each part of a cache entry has."""
     revision: int = 0
     """The revision number of the base, if the part is bound."""
+    rebases: bool = False
+    """Whether the part's node follows Rule 7. Nodes of releases up to 0.5 follow Rule 3 instead."""
 
 
 def part_key(mark: bytes, node_id: int, name: bytes) -> bytes:
@@ -123,7 +127,7 @@ def encode_part(part: Part) -> Entry:
     attributes = encode_attributes(part.expiry, flags=0 if part.is_cached else None) + KEPT * part.is_kept
     if part.revision or (part.is_bound and not part.is_cached):
         attributes += encode_revision(part.revision)
-    return Entry(*part.write, b"%d %d-%016x" % (part.amount, time, node_id), attributes)
+    return Entry(*part.write, b"%d %d-%016x" % (part.amount, time, node_id), attributes + REBASES * part.rebases)
 
 
 def decode_part(key: bytes, entry: Entry) -> Part | None:
@@ -136,7 +140,8 @@ def decode_part(key: bytes, entry: Entry) -> Part | None:
     is_cached, is_kept = flags_of(attributes) is not None, is_kept_value(attributes)
     revision = revision_of(attributes)
     is_bound = is_cached or revision > 0 or has_revision(attributes)
-    return Part(int(match[1]), base, expiry_of(attributes), entry[:2], is_cached, is_kept, is_bound, revision)
+    expiry, rebases = expiry_of(attributes), has_rebases(attributes)
+    return Part(int(match[1]), base, expiry, entry[:2], is_cached, is_kept, is_bound, revision, rebases)
 
 
 def superseded(part: Entry, plain: Entry) -> Entry:
@@ -327,7 +332,7 @@ class Parts:
             counting.remove(own)
             amount = combine((own.amount, amount))
         write = self._clock.issue(), self._node_id
-        part = Part(amount, (base[0], base[1], mark), expiry, write, is_cached, is_kept, is_bound, revision)
+        part = Part(amount, (base[0], base[1], mark), expiry, write, is_cached, is_kept, is_bound, revision, True)
         if not 0 < expiry <= now:
             counting.append(part)
         return part, combine([part.amount for part in counting]) if counting else 0

@@ -17,6 +17,7 @@ The functions are called with the store's lock held.
 
 from collections.abc import Callable
 
+from gossip.clock import MICROS
 from gossip.store.entry import (
     MAX_REVISION,
     NEVER,
@@ -27,6 +28,7 @@ from gossip.store.entry import (
     encode_revision,
     expiry_of,
     flags_of,
+    has_rebases,
     has_value,
     is_renewable,
     last_expiry,
@@ -37,6 +39,11 @@ from gossip.store.entry import (
 )
 from gossip.store.revisions import ANCHOR_VALUE, anchor_base, next_revision
 from gossip.store.table import Table
+
+LEAD_MICROS = MICROS // 10
+"""How far ahead of the wall clock the rebased part of a node of an earlier release is stamped: more than the usual
+replication lag and clock skew. That node drops its whole part when the revision arrives. If it has just incremented,
+only a later stamp gives the part back, without these last increments."""
 
 
 class BaseMissing(Exception):
@@ -75,9 +82,15 @@ def store_change(table: Table, key: bytes, entry: Entry) -> None:
     table.clock.observe(entry.stamp)
     table.send(key, entry)
     for part_key, old in before:
-        if table.find(part_key) is not old:
-            table.recent.append(part_key)
-            table.outbox.add(part_key)
+        part = table.find(part_key)
+        if part is None or part is old:
+            continue
+        if part.value is not None and part.stamp > old.stamp and not has_rebases(part.attributes):
+            part = part._replace(stamp=max(part.stamp, table.clock.wall() + LEAD_MICROS))
+            table.clock.observe(part.stamp)
+            table.set(part_key, part)
+        table.recent.append(part_key)
+        table.outbox.add(part_key)
 
 
 def _change_plain(table: Table, plain: Entry, wanted: bytes) -> Entry:

@@ -112,3 +112,23 @@ def test_nodes_converge_whatever_old_nodes_do_at_the_same_time(release_0_5: Path
                 run(rng.choice(cluster.stores), rng.choice(commands))
             rng.choice([cluster.push, cluster.converge])()
         cluster.converge()
+
+
+@pytest.mark.parametrize("beginning", [[], [("EXPIRE", 90)]], ids=["first", "shorter"])
+def test_old_node_loses_only_the_increment_that_races_with_a_ttl_change(
+    release_0_5: Path, beginning: list[Command]
+) -> None:
+    cluster = MixedCluster(release_0_5, 1)
+    run(cluster.new[0], INCR, *beginning)
+    cluster.converge()
+    run(cluster.old, ("INCRBY", 500))
+    cluster.converge()
+    cluster.move_to(1)
+    run(cluster.new[0], ("EXPIRE", 60))
+    cluster.wall.now += MICROS // 100
+    run(cluster.old, INCR)
+    run(cluster.new[1], ("INCRBY", 20))
+    cluster.push()
+    run(cluster.old, ("INCRBY", 3000))
+    cluster.converge()
+    assert cluster.states() == {(b"3521", 60)}
