@@ -44,7 +44,7 @@ EXPIRY_BYTES = _ATTRIBUTE.size + _MICROS.size
 """The length of attributes that are only an expiry."""
 _FLAGS_BYTES = _ATTRIBUTE.size + _FLAGS.size
 """The length of attributes that are only the flags of a cache entry."""
-_EXPIRY, _CONTENT_TYPE, _OLDER_EXPIRY, _CACHE, _VERSION, _KEPT, _REVISION = range(1, 8)
+_EXPIRY, _CONTENT_TYPE, _OLDER_EXPIRY, _CACHE, _VERSION, _KEPT, _REVISION, _REBASES = range(1, 9)
 """The tags of attributes. Times have 8 bytes. A cache entry has the client's flags (4), and its last use if that is not
 its write. A version has what to mix into stamp and origin (8), and marks (1). A revision has its number (4)."""
 _REVISION_HEAD = _ATTRIBUTE.pack(_REVISION, _REVISION_NUMBER.size)
@@ -56,6 +56,8 @@ KEPT = _ATTRIBUTE.pack(_KEPT, 0)
 evicted."""
 PERMANENT = b"", KEPT
 """The usual attributes of values that neither expire nor are evicted."""
+REBASES = _ATTRIBUTE.pack(_REBASES, 0)
+"""An attribute of a counter's part: its node rebases parts (see `gossip.store.parts`). Releases up to 0.5 don't."""
 MAX_ATTRIBUTES_BYTES = 65_535
 MAX_ATTRIBUTES = 16
 """How many attributes of an entry are read. Others are ignored, because reading thousands would block the store."""
@@ -161,8 +163,13 @@ def split_history(attributes: bytes) -> tuple[bytes, bytes]:
     """Returns the attributes that clients decide, and those that the store adds: revision and older expiry."""
     if _REVISION_HEAD not in attributes and _OLDER_HEAD not in attributes:  # the common case
         return attributes, b""
-    items, history = [*_decode_attributes(attributes)], (_REVISION, _OLDER_EXPIRY)
-    return _join(item for item in items if item[0] not in history), _join(item for item in items if item[0] in history)
+    decided = history = b""
+    for tag, content in _decode_attributes(attributes):
+        if tag in (_REVISION, _OLDER_EXPIRY):
+            history += _ATTRIBUTE.pack(tag, len(content)) + content
+        else:
+            decided += _ATTRIBUTE.pack(tag, len(content)) + content
+    return decided, history
 
 
 def write_of(entry: Entry) -> WriteId:
@@ -234,6 +241,13 @@ def flags_of(attributes: bytes) -> int | None:
 
 def is_kept_value(attributes: bytes) -> bool:
     return attributes == KEPT or (KEPT in attributes and any(tag == _KEPT for tag, _ in _decode_attributes(attributes)))
+
+
+def has_rebases(attributes: bytes) -> bool:
+    """Whether the attributes of a part include `REBASES`."""
+    if REBASES not in attributes:
+        return False
+    return attributes in (REBASES, KEPT + REBASES) or any(tag == _REBASES for tag, _ in _decode_attributes(attributes))
 
 
 def is_flushable(attributes: bytes) -> bool:
@@ -308,8 +322,16 @@ def _cache_content(attributes: bytes) -> bytes:
 
 def _find(attributes: bytes, tag: int, *sizes: int) -> bytes:
     """The content of the first attribute with this tag, and with one of these sizes if given; empty without one."""
-    found = (content for other, content in _decode_attributes(attributes) if other == tag)
-    return next((content for content in found if not sizes or len(content) in sizes), b"")
+    at, end = 0, len(attributes)
+    for _ in range(MAX_ATTRIBUTES):  # `_decode_attributes`, inlined: each read of a counter with a TTL comes here
+        start = at + _ATTRIBUTE.size
+        if start > end:
+            break
+        other, length = _ATTRIBUTE.unpack_from(attributes, at)
+        at = start + length
+        if other == tag and at <= end and (not sizes or length in sizes):
+            return attributes[start:at]
+    return b""
 
 
 def _decode_attributes(attributes: bytes) -> Iterator[tuple[int, bytes]]:
