@@ -1,19 +1,22 @@
-"""Which entries of memcached clients are evicted when the store is full: those that were used least recently.
+"""LRU eviction of cache entries when values fill the store, and flushing the cache.
 
 Nodes that evict different entries would send them to each other in each round. So all nodes evict the same ones:
 
-Rule 1: nodes share a time, the *horizon*. Cache entries last used at this time or earlier are gone. They leave no
+Rule 1: nodes share a watermark, the *horizon*. Cache entries last used at this time or earlier are gone. They leave no
         tombstone, and are ignored if a peer sends them.
 Rule 2: a node without room raises the horizon, entry by entry. Nodes tell each other, and all adopt the latest one.
-Rule 3: the last use of an entry is its write, or another time in its attributes. Only nodes that read the entry know
-        that it is in use. So they renew this time when the entry has become one of the older ones, and has been read
-        since. That costs one message each time the cache fills anew, not one per read. The entry keeps its timestamp.
-Rule 4: a new entry begins in the middle, as if it was last used some time ago. If nobody reads it, it is evicted in
-        half the time. So keys that are needed only once don't displace others.
-Rule 5: a node that was cut off for some time renews nothing. It may have values that others have overwritten since. If
-        it renewed these, they would return when the newer ones are evicted.
+        Only live values take room: expired values go first, and tombstones are shed (see `gossip.store.tombstones`).
+Rule 3: the last use of an entry is its write, or another time in its attributes. Only the node that reads an entry
+        knows of the read (see `gossip.store.recency`). It *renews* the entry when the entry nears eviction: it sets the
+        last use to the time of the read, and replicates that. So a key in use costs about two messages each time the
+        cache turns over, not one per read. The entry keeps its timestamp.
+Rule 4: a node also renews an entry instead of evicting it, and before it adopts a horizon that has passed it. A peer
+        that has evicted the entry then gets it back. So no read depends on the timing of Rule 3 to count.
+Rule 5: a node that is cut off from its peers renews only entries that it would evict itself. It may have values that
+        others have overwritten since. Renewed, these return if the newer values were evicted.
 Rule 6: a client may flush the cache, which sets the horizon to the present. Nobody reads the entries from then on. They
-        are removed later, in slices, as this takes some seconds for a million.
+        are removed later, in slices, as this takes some seconds for a million. A node that has renewed an entry
+        before it learns of the flush deletes the entry.
 Rule 7: earlier releases don't know the horizon, and would bring evicted entries back. So nobody evicts for some time
         after contact with such a node.
 """
@@ -27,28 +30,36 @@ from gossip.store.entry import (
     SPREAD_MICROS,
     Entry,
     encode_attributes,
+    encode_deleted,
     entry_size,
+    last_expiry,
     last_use,
     remains_of,
     renew_use,
 )
 from gossip.store.parts import INTERNAL, client_key, decode_part, is_orphan
-from gossip.store.table import SLICE, TOMBSTONE_ALLOWANCE, Table
-from gossip.store.time_index import TimeIndex
+from gossip.store.recency import Recency
+from gossip.store.table import SLICE, Table
 
 LEGACY_MICROS = 120 * MICROS
 """How long Rule 7 holds after contact with a node of an earlier release. Each node calls a peer every second."""
 
-OLDER_SHARE = 1 / 4
-"""The part of the time since the oldest last use in which entries are renewed. A smaller one costs fewer messages, but
-these might arrive too late when a cache turns over within seconds."""
+RENEWAL_MARGIN = 1 / 2
+"""Entries near eviction are those that new values would displace by filling this share of the store. A smaller share
+costs fewer messages, but these might arrive too late when a cache turns over within seconds."""
+
+RENEWAL_STEPS = 16
+"""How often a node looks for entries to renew while the cache turns over once."""
 
 MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.05, 1.0
-"""How often a node looks for entries to renew: 16 times while the cache turns over, within these bounds."""
-
+"""Bounds for the pause between two calls of `renew_used`."""
 
 EVICTED_AT_ONCE = 10
 """Entries that a write evicts to make room, so that the next ones need not: a hundredth of them, up to this number."""
+
+FLUSH_MICROS = 100
+"""A horizon this close to its node's latest timestamp comes from a flush, as no cache turns over that fast. An earlier
+one may come from a flush too: the entry `_FLUSHED` tells."""
 
 _FLUSHED = b"\0!"
 """An internal key without a value, written when the cache is flushed."""
@@ -73,7 +84,7 @@ class Cache:
         self._table = table
         self._read_with = read_with
         self.max_memory = table.limits.memory_bytes
-        """Entries are evicted if the whole store takes more memory, in bytes."""
+        """Entries are evicted if values take more memory, in bytes."""
         self.count = 0
         self.size = 0
         """Bytes of their keys, values and attributes."""
@@ -82,23 +93,40 @@ class Cache:
         self.horizon = 0
         """Entries last used up to this time are gone."""
         self.flushed_until = 0
-        """Entries last used up to this time were flushed, here or at a peer."""
+        """Entries last used up to this time were flushed, here or at a peer. They are neither read nor renewed."""
         self.is_flushing = False
         """Whether flushed entries may still be stored. Readers must not see them."""
         self.legacy_until = 0
         """Until this time, the horizon doesn't count (Rule 7)."""
         self.starting_age = 0
-        """How long ago a new entry counts as last used (Rule 4), in microseconds; 0 while there is much room."""
         self.compared_at = 0
         """When a peer last told its horizon, on the steady clock; 0 if there are no peers."""
-        self.reads: set[bytes] = set()
-        """Keys that were read lately. Adding one needs no lock. `renew_used` empties it."""
-        self._by_use = TimeIndex()
-        """Entries by their last use. Those that were read since then are marked."""
+        self._recency = Recency(table.clock, self._last_use_of)
+        self._by_use = self._recency.by_use
+        self.reads = self._recency.reads
+        """Keys that were read lately, of any kind. Adding one needs no lock. `renew_used` empties the set."""
+        self._flush: Entry | None = None
+        """The entry that announces the latest flush, while it is stored."""
+        self._has_escapees = False
+        """Whether entries may be stored that were renewed past that flush."""
+        self._near_eviction_until = 0
+        """Entries last used up to this time are near eviction."""
+        self._measured_fill = 0.0
+        """How full the store was when `_near_eviction_until` was set."""
+        self._turnover = 0
+        """Entries added and evicted since `_near_eviction_until` was set."""
+        self._renewal_cursor: tuple[int, bytes] | None = None
+        """The last use and key up to which the running pass has renewed entries; None if no pass is running."""
+
+    def _last_use_of(self, key: bytes) -> int:
+        entry = self._table.find(key)
+        return _order(entry) if entry else 0
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
         """The store has another entry under this key, or none any more. It has grown by this many bytes."""
         if key[0] == INTERNAL:  # parts don't count, as they go with their plain value
+            if key == _FLUSHED:
+                self._flush, self._has_escapees = new, new is not None and new.origin != self._table.node_id
             return
         old_time = _order(old) if old else 0
         new_time = _order(new) if new else 0
@@ -109,10 +137,14 @@ class Cache:
             self.size -= entry_size(key, old)
         elif new and new_time:
             self.count += 1
+            self._turnover += 1
             self.size += entry_size(key, new)
-        if old_time != new_time:
-            self._by_use.move(key, old_time, new_time)
-            self.reads.discard(key)
+        if old_time == new_time:
+            return
+        if old and new and old_time and new_time and old.stamp == new.stamp:
+            self._recency.on_renewed(key, old_time, new_time)
+        else:
+            self._recency.on_written(key, old_time, new_time)
 
     # Evicting
 
@@ -120,27 +152,49 @@ class Cache:
     def may_evict(self) -> bool:
         return self._table.clock.wall() >= self.legacy_until
 
-    def place(self, attributes: bytes) -> bytes:
-        """Returns the attributes of a new entry, with its place among the others if it is a cache entry (Rule 4)."""
-        used = self._table.clock.issue() - self.starting_age
-        return renew_use(attributes, used) if used > self.horizon else attributes
-
     def make_room(self) -> None:
-        """Evicts entries until there is room for one more. Takes the lock itself, in slices."""
-        table = self._table
-        while self.count and self._is_full() and self.may_evict:
-            with table.lock:
-                oldest = table.find_all(self._by_use.until(NEVER, min(EVICTED_AT_ONCE, 1 + self.count // 100)))
-                if oldest:  # another thread may have been faster
-                    self._raise_horizon(_order(oldest[-1][1]))
-                    self.remove_due(len(oldest))
+        """Evicts entries and sheds tombstones until there is room for one more entry. Call this after each change.
 
-    def _is_full(self) -> bool:
+        Takes the lock itself, in slices.
+        """
         table = self._table
-        if table.entries <= table.max_entries // 2 and table.total_bytes < table.max_bytes:
-            return False  # the usual case: so few can't take too much memory
-        has_room = table.has_room_without_tombstones(1, 1) and table.has_room(1, 1, TOMBSTONE_ALLOWANCE)
-        return not has_room or table.memory > self.max_memory
+        if self._has_escapees:
+            self._delete_escapees()
+        if table.entries <= table.max_entries // 2 and table.total_bytes <= table.max_bytes // 2:
+            return  # the usual case: so few can't take too much memory
+        if self.count:
+            fill = self._fill()
+            if self._renewal_cursor or self._has_turned_over(fill):
+                with table.lock:
+                    self._renew_some(fill)
+            while fill >= 1 and self._must_evict():
+                with table.lock:
+                    if not table.expiry.expire_early():
+                        self._evict_some()
+        table.expiry.shed_tombstones()
+
+    def _fill(self) -> float:
+        """The share of the store that values take, by the limit that is nearest."""
+        table = self._table
+        size, entries = table.live
+        return max(size / table.max_bytes, entries / table.max_entries, table.live_memory / self.max_memory)
+
+    def _must_evict(self) -> bool:
+        if not self.count or not self.may_evict:
+            return False
+        if self.count > 1:
+            return self._fill() >= 1
+        size, entries = self._table.live  # the last entry may be the write that was just accepted
+        return size > self._table.max_bytes or entries > self._table.max_entries
+
+    def _evict_some(self) -> None:
+        """Evicts the least recently used entries, but renews those of them that were read since their last use."""
+        self._date_reads()
+        oldest = self._table.find_all(self._by_use.until(NEVER, min(EVICTED_AT_ONCE, 1 + self.count // 100)))
+        unused = [entry for key, entry in oldest if not self._renew(key, entry)]
+        if unused:
+            self.horizon = max(self.horizon, _order(unused[-1]))
+            self.remove_due(len(unused))
 
     @property
     def _gone_until(self) -> int:
@@ -157,10 +211,13 @@ class Cache:
         return self.is_flushing or self._by_use.has_until(self._gone_until)
 
     def remove_due(self, limit: int) -> None:
-        """Removes up to `limit` entries up to the horizon."""
+        """Removes up to `limit` entries up to the horizon, unless they were read since."""
+        self._date_reads()
         for key, entry in self._table.find_all(self._by_use.until(self._gone_until, limit)):
-            self.evictions += _order(entry) > self.flushed_until
-            self._remove(key, entry)
+            if not self._renew(key, entry):
+                self.evictions += _order(entry) > self.flushed_until
+                self._turnover += 1
+                self._remove(key, entry)
         self._hide_flushed()
 
     def _remove(self, key: bytes, entry: Entry) -> None:
@@ -176,11 +233,6 @@ class Cache:
         else:
             table.drop(key, entry)
 
-    def _raise_horizon(self, time: int) -> None:
-        if time > self.horizon:
-            self.horizon = time
-            self.starting_age = max(0, self._table.clock.latest - time) // 2
-
     # Flushing
 
     def flush(self, time: int) -> bool:
@@ -188,10 +240,38 @@ class Cache:
         if not self.may_evict:
             return False
         self.horizon = self.flushed_until = time
-        self.starting_age = 0
         self._hide_flushed()
         self._table.write(_FLUSHED, None, _BRIEF)  # pushes need an entry, and this one makes peers learn the horizon
         return True
+
+    def _delete_escapees(self) -> None:
+        """Deletes the entries that were written before a peer's flush, but renewed past it. Takes the lock itself."""
+        table = self._table
+        with table.lock:
+            self._has_escapees = False
+            if not (flushed_at := self._flushed_at):
+                return
+            self.flushed_until = max(self.flushed_until, flushed_at)
+            self._hide_flushed()
+            later = self._by_use.after(flushed_at)
+
+        def delete(keys: list[bytes]) -> None:
+            for key, entry in table.find_all(keys):
+                if tombstone := self._tombstone_of_escapee(entry):
+                    table.send(key, tombstone)
+
+        table.in_slices(later, delete)
+
+    @property
+    def _flushed_at(self) -> int:
+        """The time of the flush that an entry announces; 0 if there is none."""
+        return min(self._flush.stamp - 1, self.horizon) if self._flush and self.may_evict else 0
+
+    def _tombstone_of_escapee(self, entry: Entry) -> Entry | None:
+        """The tombstone for an entry that was renewed past the latest flush; None for other entries."""
+        if not self._flush or not entry.stamp <= self._flushed_at < _order(entry):
+            return None
+        return self._flush._replace(attributes=encode_deleted(entry, last_expiry(entry)))
 
     def is_flushed(self, entry: Entry) -> bool:
         """Whether this entry must not be read, although it may still be stored."""
@@ -235,7 +315,7 @@ class Cache:
         wrong, and with it the horizon.
         """
         table, clock = self._table, self._table.clock
-        self.compared_at = clock.steady()
+        was_cut_off, self.compared_at = self._is_cut_off, clock.steady()
         if horizon <= self.horizon and legacy_until <= self.legacy_until:
             return
         with table.lock:
@@ -244,11 +324,18 @@ class Cache:
                 return
             clock.observe(latest_time)  # so that the next entry is not evicted at once
             time = min(horizon, latest_time)
+            if time <= self.horizon:
+                return
             # A flush has a time of its own. Whoever evicts raises the horizon to the last use of an entry.
-            if time > self.horizon and clock.latest >= self.legacy_until and not self._by_use.has(time):
-                self.flushed_until = time
+            may_be_flush = clock.latest >= self.legacy_until and not self._by_use.has(time)
+        is_flush = may_be_flush and latest_time - time < FLUSH_MICROS
+        if not was_cut_off and not is_flush:
+            self._renew_until(time)
+        with table.lock:
+            self.horizon = max(self.horizon, time)
+            if may_be_flush or (was_cut_off and self.may_evict):
+                self.flushed_until = max(self.flushed_until, time)
                 self._hide_flushed()
-            self._raise_horizon(time)
 
     def admit(self, key: bytes, entry: Entry, old: Entry | None) -> Entry | None:
         """Returns what a peer's cache entry becomes here: if it is evicted, nothing, or maybe a tombstone."""
@@ -258,7 +345,7 @@ class Cache:
             part = decode_part(key, entry)
             return None if part and is_orphan(part, self._table.find(client_key(key))) else entry
         if _order(entry) > self.horizon or not self.may_evict:
-            return entry
+            return self._tombstone_of_escapee(entry) or entry
         remains = remains_of(entry)
         if remains is None and old is not None:
             self._remove(key, old)
@@ -269,54 +356,97 @@ class Cache:
     def was_used(self, key: bytes) -> bool:
         """Whether a client has read an entry since its last use was noted. Takes the lock itself."""
         with self._table.lock:
-            entry = self._table.find(key)
-            return key in self.reads or (entry is not None and self._by_use.is_marked(key, _order(entry)))
+            return key in self.reads or self._recency.read_at(key, self._last_use_of(key)) > 0
 
     def renew_used(self) -> float:
-        """Renews the last use of entries that clients have read, if these are among the older ones.
+        """Renews the entries near eviction that clients have read, so that peers don't evict them (Rule 3).
 
-        So the other nodes know it before they would evict them. Returns the number of seconds until this is due again.
-        Takes the lock itself, in slices.
+        Returns the number of seconds until this is due again. Takes the lock itself, in slices.
         """
         table = self._table
-        table.in_slices([*self.reads], self._mark_read)
         with table.lock:
-            until, pause = self._older()
-        has_room = table.has_room(table.max_bytes // 2, table.max_entries // 2)
-        if has_room and table.memory <= self.max_memory // 2:  # nothing is evicted soon
-            until = self.starting_age = 0
-            pause = max(pause, 1.0)
-        if 0 < self.compared_at < table.clock.steady() - SPREAD_MICROS:  # it is cut off (Rule 5)
-            until = 0
-        while until and self._renew_some(until):
-            table.after_change()
+            if self._has_turned_over(fill := self._fill()):
+                self._measure(fill)
+            until = 0 if self._is_cut_off else self._near_eviction_until
+        self._renew_until(until)
+        table.after_change()
+        if not until:
+            return MAX_PAUSE_SECONDS
+        with table.lock:
+            turnover_seconds = (table.clock.wall() - self._by_use.first) / MICROS
+        return min(max(turnover_seconds / RENEWAL_STEPS, MIN_PAUSE_SECONDS), MAX_PAUSE_SECONDS)
+
+    @property
+    def _is_cut_off(self) -> bool:
+        return 0 < self.compared_at < self._table.clock.steady() - SPREAD_MICROS
+
+    def _has_turned_over(self, fill: float) -> bool:
+        """Whether other entries are near eviction by now. Reads don't change that, or each would be replicated."""
+        if self._near_eviction_until > self._table.clock.latest:  # the clock was ahead, and has been repaired
+            return True
+        return self._turnover * RENEWAL_STEPS > self.count or abs(fill - self._measured_fill) * RENEWAL_STEPS > 1
+
+    def _measure(self, fill: float) -> None:
+        """Determines which entries are near eviction."""
+        table = self._table
+        # Values that can't be evicted leave the cache only a part of the store.
+        used = max(self.size / table.max_bytes, self.count / table.max_entries)
+        room = used + max(0.0, 1 - fill)
+        share = 1 - (1 - RENEWAL_MARGIN) * room / used if used else 0
+        self._near_eviction_until = self._by_use.time_at(int(self.count * share))
+        self._measured_fill, self._turnover = fill, 0
+
+    def _renew_some(self, fill: float) -> None:
+        """Continues a pass over the entries near eviction by one slice, or starts a pass.
+
+        Writes call this, so renewals keep pace with them however fast the cache turns over.
+        """
+        if self._has_turned_over(fill):
+            self._measure(fill)
+            self._date_reads()
+            self._renewal_cursor = self._renewal_cursor or (0, b"")
+        if self._is_cut_off:
+            self._renewal_cursor = None
+        elif self._renewal_cursor:
+            self._renewal_cursor = self._renew_slice(self._renewal_cursor, self._near_eviction_until)
+
+    def _renew_until(self, until: int) -> None:
+        """Renews all entries last used up to this time that clients have read. Takes the lock itself, in slices."""
+        cursor: tuple[int, bytes] | None = (0, b"")
+        with self._table.lock:
+            self._date_reads()
+            slices = len(self._recency.pending) // SLICE  # a fixed number, as clients go on reading
+        for _ in range(slices):
+            with self._table.lock:
+                self._recency.index_some(SLICE)
             time.sleep(0)
-        return pause
+        while cursor:
+            with self._table.lock:
+                cursor = self._renew_slice(cursor, until)
+            if cursor:
+                time.sleep(0)
 
-    def _mark_read(self, keys: list[bytes]) -> None:
-        self._by_use.sort()
-        for key, entry in self._table.find_all(self.reads.intersection(keys)):
-            self._by_use.mark(key, _order(entry))
-        self.reads.difference_update(keys)
+    def _renew_slice(self, after: tuple[int, bytes], until: int) -> tuple[int, bytes] | None:
+        """Renews a slice of the read entries after this last use and key. Returns the next cursor; None at the end."""
+        self._recency.index_some(SLICE)
+        marked = self._by_use.marked(after, until, SLICE)
+        for key, entry in self._table.find_all(key for _, key in marked):
+            self._renew(key, entry)
+        return marked[-1] if len(marked) == SLICE else None
 
-    def _older(self) -> tuple[int, float]:
-        """Returns up to which last use entries are among the older ones, and for how many seconds this holds."""
-        now = max(self._table.clock.wall(), self._table.clock.latest)
-        oldest = self._by_use.first or now
-        age = max(0, now - oldest)
-        return oldest + int(age * OLDER_SHARE), min(max(age / MICROS / 16, MIN_PAUSE_SECONDS), MAX_PAUSE_SECONDS)
+    def _date_reads(self) -> None:
+        if self.reads:
+            self._recency.date_reads(self._table.clock.issue())
 
-    def _renew_some(self, until: int) -> bool:
-        """Renews some entries that were read since their last use, if that was up to this time. Returns whether it did.
-
-        Takes the lock itself.
-        """
-        table = self._table
-        with table.lock:
-            keys = self._by_use.take_marked(self.flushed_until, until, SLICE)
-            for key, entry in table.find_all(keys):
-                attributes = renew_use(entry.attributes, table.clock.issue())
-                table.set(key, entry._replace(attributes=attributes))
-                for needed in (key, *table.counts.parts.keys_of(key)):  # a peer may have evicted the parts
-                    table.outbox.add(needed)
-        return bool(keys)
+    def _renew(self, key: bytes, entry: Entry) -> bool:
+        """Sets the last use of an entry to its last read at this node, if that is later. Returns whether it did."""
+        table, used = self._table, _order(entry)
+        read_at = self._recency.read_at(key, used)
+        if read_at <= max(used, self.horizon) or used <= self.flushed_until:
+            return False
+        if read_at > table.clock.latest:  # the clock was ahead, and has been repaired
+            read_at = table.clock.issue()
+        table.set(key, entry._replace(attributes=renew_use(entry.attributes, read_at)))
+        for needed in (key, *table.counts.parts.keys_of(key)):  # a peer may have evicted the parts
+            table.outbox.add(needed)
+        return True

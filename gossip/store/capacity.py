@@ -1,12 +1,17 @@
-"""Admission control: whether the store has room for a client's write."""
+"""Admission control: whether the store has room for a client's write.
 
-from collections.abc import Iterator, Mapping
+A write is refused only if values that can't be evicted leave no room for it. Cache entries are evicted and tombstones
+are shed after the write.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from threading import get_ident
 
-from gossip.clock import MICROS
+from gossip.store.entry import entry_size, last_use
 from gossip.store.errors import StoreFull
-from gossip.store.table import TOMBSTONE_ALLOWANCE, Table
+from gossip.store.parts import INTERNAL
+from gossip.store.table import Table
 
 
 class Capacity:
@@ -24,20 +29,23 @@ class Capacity:
             size, count = self._table.growth(key, *item)
             growth += size
             new_keys += count
-        self.check_growth(growth, new_keys)
+        self.check_growth(growth, new_keys, items)
 
-    def check_growth(self, growth: int, new_keys: int) -> None:
-        """Raises StoreFull unless the store may grow by this many bytes and entries."""
+    def check_growth(self, growth: int, new_keys: int, keys: Collection[bytes] = ()) -> None:
+        """Raises StoreFull unless the store may grow by this many bytes and entries, by writes to these keys."""
         table, cache = self._table, self._table.cache
         if table.has_room(growth, new_keys) or get_ident() in self._admitted_threads:
             return
-        if cache.may_evict:  # it makes room after the write
+        if cache.may_evict:
             growth -= cache.size
             new_keys -= cache.count
-        if not table.has_room_without_tombstones(growth, new_keys):
+        for key, old in table.find_all(keys):
+            # The room of a tombstone or of an evictable entry counts as free already, so replacing it frees nothing.
+            if old.value is None or (cache.may_evict and key[0] != INTERNAL and last_use(old)):
+                growth += entry_size(key, old)
+                new_keys += 1
+        if not table.has_room_for_values(growth, new_keys):
             raise StoreFull
-        if not table.has_room(growth, new_keys, TOMBSTONE_ALLOWANCE):
-            raise StoreFull(1 + max(0, table.expiry.tombstones.next_forgotten() - table.clock.wall()) // MICROS)
 
     @contextmanager
     def admit(self, sizes: Mapping[bytes, int]) -> Iterator[None]:
@@ -53,7 +61,8 @@ class Capacity:
         growths = [table.growth(key, None, b"") for key in sizes]
         if growths:
             with table.lock:
-                self.check_growth(sum(sizes.values()) + sum(size for size, _ in growths), sum(n for _, n in growths))
+                growth = sum(sizes.values()) + sum(size for size, _ in growths)
+                self.check_growth(growth, sum(count for _, count in growths), sizes)
         self._admitted_threads.add(thread)
         try:
             yield

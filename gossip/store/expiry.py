@@ -1,27 +1,10 @@
-"""When values expire, which tombstones a node remembers, and for how long.
-
-A tombstone keeps older values of its key from returning. Two nodes that remember different tombstones are not in sync,
-and send them to each other in each round. So all nodes drop the same ones, at the same whole second:
-
-Rule 1: a tombstone is dropped once all older values of its key have expired (see `gossip.store.entry`). So a key that
-        had only short-lived values leaves nothing.
-Rule 2: any other tombstone is dropped after its lifetime, `TOMBSTONE_TTL`.
-Rule 3: if there are too many, the oldest ones are dropped early, second by second. Nodes tell each other up to which
-        time they have done so, and all adopt the latest one. Each tombstone is kept for some minutes in any case.
-Rule 4: nodes of release 0.2.0 know only Rule 2. One that was disconnected would bring keys back whose tombstones the
-        others have dropped early. So for a lifetime after contact with such a node, all nodes follow only Rule 2. They
-        follow Rule 3 as well if tombstones take half of the store.
-
-`gossip.sync.stale_node` recognizes nodes that missed a delete which the others have forgotten.
-"""
+"""Expires values, and drops tombstones. `gossip.store.tombstones` has the rules for which tombstones are dropped."""
 
 import itertools
 import math
 import secrets
 import time
-from collections.abc import Collection
 
-from gossip.clock import MICROS
 from gossip.store.entry import (
     EXPIRY_BYTES,
     NEVER,
@@ -33,125 +16,13 @@ from gossip.store.entry import (
     effective_expiry,
     encode_attributes,
     entry_size,
+    expiry_of,
     keeps_past,
     last_expiry,
-    needed_until,
 )
-from gossip.store.table import SLICE, StoreLimits, Table
-from gossip.store.time_index import TimeIndex
-
-TOMBSTONE_QUOTA = 16
-"""Tombstones may take one part in so many of the store. Beyond that, the oldest ones are dropped early."""
-
-LEGACY_FACTOR = 8
-"""Under Rule 4, nodes remember so many times as many tombstones: up to half of the store."""
-
-
-class ExpiryQueue(TimeIndex):
-    """Keys by the time at which the store must expire or drop them. They are due at the next whole second."""
-
-    @property
-    def first_due(self) -> int:
-        """When the first key is due; 0 if there is none."""
-        return -(-self.first // MICROS) * MICROS
-
-    def is_due(self, now: int) -> bool:
-        """Whether `take` may find something. Needs no lock."""
-        return self.has_until(now // MICROS * MICROS)
-
-    def take(self, now: int, limit: int) -> list[bytes]:
-        """Removes and returns up to `limit` keys that are due, the earliest first."""
-        return self.take_until(now // MICROS * MICROS, limit)
-
-
-class Tombstones:
-    """The tombstones of a store. The store's lock guards it."""
-
-    def __init__(self, limits: StoreLimits) -> None:
-        self.lifetime = limits.tombstone_micros
-        """How long they are kept, unless there are too many."""
-        self.min_lifetime = min(limits.min_tombstone_micros, self.lifetime)
-        """How long each is kept in any case."""
-        self._max_count, self._max_size = limits.entries // TOMBSTONE_QUOTA, limits.store_bytes // TOMBSTONE_QUOTA
-        self.count = 0
-        self.forgotten_until = 0
-        """Those up to this whole second were dropped because of their age (Rules 2 and 3)."""
-        self.kept: Collection[bytes] = ()
-        """Keys that have a value to start with. Their tombstones are kept for good."""
-        self.legacy_until = 0
-        """Until this time, nodes of release 0.2.0 may be there or return (Rule 4)."""
-        self.size = 0
-        """Bytes of their keys and attributes."""
-        self._by_age = ExpiryQueue()
-        """All tombstones by the time of the delete or expiry."""
-        self._by_need = ExpiryQueue()
-        """Those that Rule 1 drops, by the time at which it does."""
-
-    def add(self, key: bytes, tombstone: Entry) -> None:
-        self.count += 1
-        self.size += entry_size(key, tombstone)
-        self._by_age.add(key, absent_since(tombstone))
-        self._by_need.add(key, needed_until(tombstone))
-
-    def discard(self, key: bytes, tombstone: Entry) -> None:
-        """Removes what was added with the same key and tombstone."""
-        self.count -= 1
-        self.size -= entry_size(key, tombstone)
-        self._by_age.discard(key, absent_since(tombstone))
-        self._by_need.discard(key, needed_until(tombstone))
-
-    def is_forgotten(self, tombstone: Entry, now: int) -> bool:
-        """Whether this tombstone is to be dropped, or to be ignored if a peer sends it."""
-        if absent_since(tombstone) <= self._oldest(now):
-            return True
-        return now >= self.legacy_until and 0 < needed_until(tombstone) <= now
-
-    def is_due(self, now: int) -> bool:
-        """Whether `take` may find something. Needs no lock."""
-        return self._by_age.is_due(self._oldest(now)) or (now >= self.legacy_until and self._by_need.is_due(now))
-
-    def take(self, now: int, limit: int) -> list[bytes]:
-        """Returns the keys of up to `limit` forgotten tombstones. The caller must drop them."""
-        found = self._by_age.take(self._oldest(now), limit)
-        if found:  # peers that were disconnected must know
-            self.forgotten_until = max(self.forgotten_until, (now - self.lifetime) // MICROS * MICROS)
-        return found or (self._by_need.take(now, limit) if now >= self.legacy_until else [])
-
-    def forget_early(self, now: int) -> bool:
-        """If there are too many, forgets those of the earliest second. Returns whether it did."""
-        factor = LEGACY_FACTOR if now < self.legacy_until else 1
-        if self.count <= self._max_count * factor and self.size <= self._max_size * factor:
-            return False
-        first = self._by_age.first_due
-        if not self.forgotten_until < first <= now - self.min_lifetime:
-            return False
-        self.forgotten_until = first
-        return True
-
-    def next_forgotten(self) -> int:
-        """The time when the next ones are forgotten, if there are too many."""
-        oldest = self._by_age.first_due
-        early = min(oldest + self.min_lifetime, self._by_need.first_due or oldest + self.lifetime)
-        return min(max(early, self.legacy_until), oldest + self.lifetime)
-
-    def adopt(self, forgotten_until: int, legacy_until: int, now: int) -> None:
-        """Adopts a peer's times if they are later. Those too far in the future are limited, as they are wrong."""
-        self.legacy_until = max(self.legacy_until, min(legacy_until, now + self.lifetime))
-        self.forgotten_until = max(self.forgotten_until, self._limited(forgotten_until, now))
-
-    def forgotten_early(self, forgotten_until: int, now: int) -> list[bytes]:
-        """Returns the keys of tombstones that are forgotten early if `adopt` is called with this time."""
-        forgotten_until = self._limited(forgotten_until, now)
-        if forgotten_until <= max(self.forgotten_until, now - self.lifetime):
-            return []  # the next sweep drops them anyway
-        return self._by_age.until(forgotten_until, self.count)
-
-    def _limited(self, forgotten_until: int, now: int) -> int:
-        return min(forgotten_until, now - self.min_lifetime) // MICROS * MICROS
-
-    def _oldest(self, now: int) -> int:
-        """Tombstones up to this time are forgotten."""
-        return max(min(self.forgotten_until, now - self.min_lifetime), now - self.lifetime)
+from gossip.store.table import SLICE, Table
+from gossip.store.time_index import ExpiryQueue
+from gossip.store.tombstones import Pool, Tombstones, encode_watermark
 
 
 class Expiry:
@@ -162,6 +33,8 @@ class Expiry:
         self.tombstones = Tombstones(table.limits)
         self._queue = ExpiryQueue()
         """Values by their expiry."""
+        self._synced_until = 0
+        """Peers have this node's own writes up to this time."""
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
         """The store has another entry under this key, or none any more. Called with the lock held."""
@@ -210,7 +83,8 @@ class Expiry:
                     break
                 if cache.is_due():
                     cache.remove_due(SLICE)
-                self._expire_some(now)
+                self._expire(self._queue.take(now, SLICE) or self.tombstones.take(now, SLICE), now)
+                self._drop_shed()
             table.after_change()
             time.sleep(0)
             if cache.is_flushing and number * SLICE >= max_flushed:
@@ -225,9 +99,22 @@ class Expiry:
             table.clock.check(2 * table.limits.skew_micros)
         table.after_change()
 
-    def _expire_some(self, now: int) -> None:
-        """Turns some expired values into tombstones, unless nobody needs these, and drops forgotten tombstones."""
-        for key in self._queue.take(now, SLICE) or self.tombstones.take(now, SLICE):
+    def expire_early(self) -> bool:
+        """Frees the room of some expired values ahead of the sweep. Returns whether there were any.
+
+        Called with the lock held.
+        """
+        now = self._table.clock.wall()
+        if not self._queue.has_until(now):
+            return False
+        self._table.counts.write()  # as the parts may have a later expiry than their entries
+        keys = self._queue.take_until(now, SLICE)
+        self._expire(keys, now)
+        return bool(keys)
+
+    def _expire(self, keys: list[bytes], now: int) -> None:
+        """Turns expired values into tombstones, unless nobody needs these, and drops forgotten tombstones."""
+        for key in keys:
             old = self._table.find(key)
             if old is None:
                 continue
@@ -237,6 +124,51 @@ class Expiry:
             elif entry is not old:
                 self._table.set(key, entry)
 
+    def shed_tombstones(self) -> None:
+        """Drops the oldest tombstones until the store has room for the rest, or each pool is down to its reserve."""
+        table = self._table
+        for pool in self.tombstones.pools:
+            while pool.exceeds_reserve() and not table.has_room_for_tombstones:
+                with table.lock:
+                    if not self._drop_shed() and not self._raise_watermark(pool):
+                        break
+                    self._drop_shed()
+
+    def _raise_watermark(self, pool: Pool) -> bool:
+        """Sheds up to a slice of a pool's oldest tombstones, at all nodes. Returns whether it did."""
+        table, watermark, size = self._table, 0, 0
+        now = max(table.clock.wall(), table.clock.latest)  # tombstones that are kept for good have a later time
+        for count, (key, tombstone) in enumerate(table.find_all(pool.by_age.until(now, SLICE))):
+            if not pool.exceeds_reserve(count, size):
+                break
+            watermark = absent_since(tombstone)
+            size += entry_size(key, tombstone)
+        if watermark <= pool.watermark:
+            return False
+        table.write(pool.watermark_key, None, encode_watermark(watermark))
+        return True
+
+    def _drop_shed(self) -> bool:
+        """Drops up to a slice of each pool's tombstones up to its watermark. Returns whether there were any."""
+        table, has_found = self._table, False
+        for pool in self.tombstones.pools:
+            if not pool.has_shed:
+                continue
+            watermark = table.find(pool.watermark_key)
+            # The peer that raised the watermark may never have seen this node's latest deletes.
+            may_renew = pool is self.tombstones.deletes and watermark is not None and watermark.origin != table.node_id
+            for key, old in table.find_all(pool.by_age.until(pool.watermark, SLICE)):
+                has_found = True
+                if may_renew and self._is_unsynced(old) and not expiry_of(old.attributes):  # so only once
+                    table.send(key, _renewed(old, table.clock.wall()))
+                else:
+                    table.drop(key, old)
+        return has_found
+
+    def _is_unsynced(self, entry: Entry) -> bool:
+        """Whether this node wrote the entry after its last complete sync."""
+        return entry.origin == self._table.node_id and entry.stamp > self._synced_until
+
     def adopt_forgotten(self, forgotten_until: int, legacy_until: int, synced_until: int) -> None:
         """Drops the tombstones that a peer has dropped, so that both nodes store the same.
 
@@ -244,13 +176,14 @@ class Expiry:
         renewed.
         """
         table, tombstones, now = self._table, self.tombstones, self._table.clock.wall()
+        self._synced_until = synced_until
         if forgotten_until <= tombstones.forgotten_until and legacy_until <= tombstones.legacy_until:
             return
 
         def renew(keys: list[bytes]) -> None:
             for key, old in table.find_all(keys):
-                if old.value is None and old.origin == table.node_id and old.stamp > synced_until:
-                    table.set(key, old._replace(attributes=add_older_expiry(encode_attributes(now), NEVER)))
+                if old.value is None and self._is_unsynced(old):
+                    table.set(key, _renewed(old, now))
 
         with table.lock:
             keys = tombstones.forgotten_early(forgotten_until, now)
@@ -280,3 +213,8 @@ class Expiry:
         if dropped:
             table.changes.reset()
         return dropped
+
+
+def _renewed(tombstone: Entry, now: int) -> Entry:
+    """Returns the tombstone with the same stamp, but with an age that counts from now."""
+    return tombstone._replace(attributes=add_older_expiry(encode_attributes(now), NEVER))

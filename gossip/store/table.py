@@ -21,7 +21,7 @@ from zlib import crc32
 from gossip.clock import MICROS, Clock
 from gossip.store.batches import BATCH, NOTICE, Batches
 from gossip.store.changes import Changes, Outbox
-from gossip.store.entry import PERMANENT, Entry, add_older_expiry, last_expiry, new_entry
+from gossip.store.entry import PERMANENT, Entry, add_older_expiry, entry_size, last_expiry, new_entry
 from gossip.store.hash_tree import FANOUT, FIRST_LEAF, LEAVES, ROOT, HashTree, fingerprint, places_below
 from gossip.store.housekeeping import GarbageCollection
 from gossip.store.parts import INTERNAL, client_key
@@ -51,8 +51,7 @@ LARGE_VALUE_BYTES, MAX_DIRTY_BYTES = 4096, 4 * 1024 * 1024
 """Values from the first size on are large. So many bytes of them may wait for the hash tree: 10 ms of work."""
 
 TOMBSTONE_ALLOWANCE = 1.5
-"""Writes of clients are accepted up to this multiple if only tombstones exceed the limits. So new keys can take the
-place of deleted ones, although these must be remembered for some minutes."""
+"""Values and tombstones together may take this multiple of the limits. Beyond it, tombstones are shed."""
 
 RECENT_WRITES = 10_000
 """So many of its latest writes does a stopping node hand over first."""
@@ -78,7 +77,7 @@ class StoreLimits(NamedTuple):
     tombstone_micros: int = 24 * 3600 * MICROS
     """How long a tombstone is kept, unless there are too many."""
     min_tombstone_micros: int = 300 * MICROS
-    """How long a tombstone is kept in any case, unless `tombstone_micros` is shorter."""
+    """How long a tombstone is kept at least, unless `tombstone_micros` is shorter or the store needs the room."""
 
     @property
     def entries(self) -> int:
@@ -117,6 +116,8 @@ class Table:
         """Stored entries. Includes tombstones, and the parts of counters, so it is no count of keys."""
         self.total_bytes = 0
         """Bytes of keys, values and attributes."""
+        self._batch_entries = self._batch_bytes = 0
+        """The part of `entries` and `total_bytes` that is pub/sub batches beyond their own room."""
         self._uncounted = 0
         """How many more entries have a value than keys do: a number is one key, but has an entry for each part."""
         self.changes = Changes(self.lock)
@@ -203,6 +204,19 @@ class Table:
         overhead = ENTRY_OVERHEAD * self.entries + CACHE_OVERHEAD * self.cache.count
         return self.total_bytes + overhead + NUMBER_OVERHEAD * len(self.numbers)
 
+    @property
+    def live(self) -> tuple[int, int]:
+        """The bytes and entries of values. Only these count against the limits: no tombstones, no pub/sub batches."""
+        tombstones = self.expiry.tombstones
+        size = self.total_bytes - tombstones.size - self._batch_bytes
+        return size, self.entries - tombstones.count - self._batch_entries
+
+    @property
+    def live_memory(self) -> int:
+        """The part of `memory` that values take, in bytes."""
+        size, entries = self.live
+        return self.memory - (self.total_bytes - size) - ENTRY_OVERHEAD * (self.entries - entries)
+
     def growth(self, key: bytes, value: bytes | None, attributes: bytes) -> tuple[int, int]:
         """By how many bytes and keys the table grows if this is written."""
         size, old = len(value or b"") + len(attributes), self.find(key)
@@ -214,12 +228,17 @@ class Table:
             return False
         return growth <= 0 or self.total_bytes + growth <= self.max_bytes * allowance
 
-    def has_room_without_tombstones(self, growth: int, new_keys: int) -> bool:
-        """Whether there would be room if no deleted key was remembered. Even then, there is a limit."""
-        tombstones = self.expiry.tombstones
-        if new_keys and self.entries - tombstones.count + new_keys > self.max_entries:
+    def has_room_for_values(self, growth: int, new_keys: int) -> bool:
+        """Whether values may grow by this many bytes and keys within the limits."""
+        size, entries = self.live
+        if new_keys > 0 and entries + new_keys > self.max_entries:
             return False
-        return growth <= 0 or self.total_bytes - tombstones.size + growth <= self.max_bytes
+        return growth <= 0 or size + growth <= self.max_bytes
+
+    @property
+    def has_room_for_tombstones(self) -> bool:
+        """Whether all tombstones fit beside the values."""
+        return self.has_room(1, 1, TOMBSTONE_ALLOWANCE) and self.memory <= self.cache.max_memory
 
     @property
     def max_time(self) -> int:
@@ -295,6 +314,8 @@ class Table:
         size, count = self.batches.on_change(key, old, new)
         self.total_bytes -= size
         self.entries -= count
+        self._batch_bytes += _value_size(key, new) - _value_size(key, old) - size
+        self._batch_entries += _has_value(new) - _has_value(old) - count
         return b""
 
     def set_next(self, key: bytes, entry: Entry) -> None:
@@ -341,8 +362,7 @@ class Table:
     def after_change(self) -> None:
         """Does what must wait until the lock is released. Call this without it."""
         self.garbage.on_writes(self.hashed)
-        if self.cache.count:
-            self.cache.make_room()
+        self.cache.make_room()
         self.changes.notify()
         if self.batches.arrived:
             self.on_arrival()
@@ -388,6 +408,10 @@ class Table:
         self.hashed += len(self._dirty)
         self._dirty.clear()
         self._dirty_bytes = 0
+
+
+def _value_size(key: bytes, entry: Entry | None) -> int:
+    return entry_size(key, entry) if entry and entry.value is not None else 0
 
 
 def _has_value(entry: Entry | None) -> bool:

@@ -10,7 +10,9 @@ Rule 2: keys with the same time are sorted by their bytes. So each one is found 
 
 from array import array
 from bisect import bisect_left, bisect_right
+from itertools import compress
 
+from gossip.clock import MICROS
 from gossip.store.entry import NEVER
 
 MAX_UNSORTED = 500
@@ -21,11 +23,11 @@ MAX_BLOCK_LENGTH = 1_000
 
 
 class _Block:
-    """Consecutive keys. The lists have the same length."""
+    """Consecutive keys. The lists have the same length, except that `marks` is empty until a key is marked."""
 
     __slots__ = ("keys", "marks", "times")
 
-    def __init__(self, times: "array[int]", keys: list[bytes], marks: bytearray) -> None:
+    def __init__(self, times: "array[int]", keys: list[bytes], marks: "array[int]") -> None:
         self.times = times
         self.keys = keys
         self.marks = marks
@@ -51,7 +53,7 @@ class TimeIndex:
                 self.sort()
 
     def discard(self, key: bytes, time: int) -> None:
-        """Removes what was added with the same key and time."""
+        """Removes what was added with the same key and time, and its mark."""
         if self._unsorted.get(key) == time:
             del self._unsorted[key]
             return
@@ -59,7 +61,7 @@ class TimeIndex:
         if position < 0:
             return
         block = self._blocks[at]
-        del block.times[position], block.keys[position], block.marks[position]
+        del block.times[position], block.keys[position], block.marks[position : position + 1]
         if position == len(block.keys):
             self._on_removed(at)
 
@@ -68,29 +70,30 @@ class TimeIndex:
             self.discard(key, old)
         self.add(key, new)
 
-    def mark(self, key: bytes, time: int) -> None:
-        """Marks a key until it is discarded. It must have its place: call `sort` before."""
+    def mark(self, key: bytes, time: int, mark: int) -> None:
+        """Attaches a second time to a key, until it is discarded. The key must have its place: call `sort` first."""
         at, position = self._find(key, time)
         if position >= 0:
-            self._blocks[at].marks[position] = 1
+            block = self._blocks[at]
+            if not block.marks:
+                block.marks = array("Q", [0]) * len(block.keys)
+            block.marks[position] = mark
 
-    def is_marked(self, key: bytes, time: int) -> bool:
+    def mark_of(self, key: bytes, time: int) -> int:
+        """The mark of a key; 0 if it has none."""
         at, position = self._find(key, time)
-        return position >= 0 and self._blocks[at].marks[position] == 1
+        return self._blocks[at].marks[position] if position >= 0 and self._blocks[at].marks else 0
 
-    def take_marked(self, after: int, until: int, limit: int) -> list[bytes]:
-        """Removes the marks of up to `limit` keys with a time after the first and up to the second one, and returns
-        these keys."""
-        found: list[bytes] = []
-        for block in self._blocks[bisect_left(self._last_items, (after + 1, b"")) :]:
-            end = bisect_right(block.times, until)
-            position = block.marks.find(1, bisect_right(block.times, after), end)
-            while position >= 0:
-                found.append(block.keys[position])
-                block.marks[position] = 0
-                if len(found) == limit:
-                    return found
-                position = block.marks.find(1, position + 1, end)
+    def marked(self, after: tuple[int, bytes], until: int, limit: int) -> list[tuple[int, bytes]]:
+        """Returns up to `limit` marked keys with their times, in order: those after a time and key, up to a time."""
+        found: list[tuple[int, bytes]] = []
+        for block in self._blocks[bisect_right(self._last_items, after) :]:
+            start, end = bisect_left(block.times, after[0]), bisect_right(block.times, until)
+            for position in compress(range(start, end), block.marks[start:end]):
+                if (item := (block.times[position], block.keys[position])) > after:
+                    found.append(item)
+                    if len(found) == limit:
+                        return found
             if end < len(block.times):
                 break
         return found
@@ -116,6 +119,23 @@ class TimeIndex:
         """The earliest time; 0 if there is no key."""
         self.sort()
         return self._blocks[0].times[0] if self._blocks else 0
+
+    def time_at(self, rank: int) -> int:
+        """The time of the key with this rank, where the earliest has rank 1; 0 if there is no such key."""
+        self.sort()
+        for block in self._blocks:
+            if 0 < rank <= len(block.times):
+                return block.times[rank - 1]
+            rank -= len(block.times)
+        return 0
+
+    def after(self, time: int) -> list[bytes]:
+        """Returns all keys with a later time than this one, in order."""
+        self.sort()
+        found: list[bytes] = []
+        for block in self._blocks[bisect_left(self._last_items, (time + 1, b"")) :]:
+            found += block.keys[bisect_right(block.times, time) :]
+        return found
 
     def until(self, time: int, limit: int) -> list[bytes]:
         """Returns up to `limit` keys with a time up to this one, in order."""
@@ -152,12 +172,13 @@ class TimeIndex:
 
     def _append(self, item: tuple[int, bytes]) -> None:
         if not self._blocks or len(self._blocks[-1].keys) >= MAX_BLOCK_LENGTH:
-            self._blocks.append(_Block(array("Q"), [], bytearray()))
+            self._blocks.append(_Block(array("Q"), [], array("Q")))
             self._last_items.append(item)
         block = self._blocks[-1]
         block.times.append(item[0])
         block.keys.append(item[1])
-        block.marks.append(0)
+        if block.marks:
+            block.marks.append(0)
         self._last_items[-1] = item
 
     def _insert(self, item: tuple[int, bytes]) -> None:
@@ -170,7 +191,8 @@ class TimeIndex:
             return
         block.times.insert(position, time)
         block.keys.insert(position, key)
-        block.marks.insert(position, 0)
+        if block.marks:
+            block.marks.insert(position, 0)
         length = len(block.keys)
         if length > MAX_BLOCK_LENGTH:
             half = length // 2
@@ -196,6 +218,23 @@ class TimeIndex:
             self._last_items[at] = block.times[-1], block.keys[-1]
         else:
             del self._blocks[at], self._last_items[at]
+
+
+class ExpiryQueue(TimeIndex):
+    """Keys by the time at which the store must expire or drop them. They are due at the next whole second."""
+
+    @property
+    def first_due(self) -> int:
+        """When the first key is due; 0 if there is none."""
+        return -(-self.first // MICROS) * MICROS
+
+    def is_due(self, now: int) -> bool:
+        """Whether `take` may find something. Needs no lock."""
+        return self.has_until(now // MICROS * MICROS)
+
+    def take(self, now: int, limit: int) -> list[bytes]:
+        """Removes and returns up to `limit` keys that are due, the earliest first."""
+        return self.take_until(now // MICROS * MICROS, limit)
 
 
 def _position(block: _Block, time: int, key: bytes) -> int:

@@ -11,7 +11,7 @@ from gossip.store.entry import Entry, entry_size, newest
 from gossip.store.errors import StoreFrozen, StoreFull
 from gossip.store.hash_tree import FANOUT, ROOT, children, fingerprint, is_leaf, leaf_of
 from gossip.store.store import Store
-from gossip.store.table import TOMBSTONE_ALLOWANCE, StoreLimits
+from gossip.store.table import StoreLimits
 from tests.properties.strategies import Items
 
 START = 1_000
@@ -34,6 +34,7 @@ class StoreMachine(RuleBasedStateMachine):
         super().__init__()
         self.wall = START
         self.store = Store(ORIGIN, Clock(lambda: self.wall), LIMITS)
+        self.store.expiry.shed_tombstones = lambda: None  # the model has no tombstone GC
         self.model: dict[bytes, Entry] = {}
         self.latest = 0
         self.frozen = False
@@ -59,9 +60,7 @@ class StoreMachine(RuleBasedStateMachine):
         entry = Entry(time, ORIGIN, value)
         after = self.bytes_with(key, entry)
         without_tombstones = after - sum(entry_size(k, e) for k, e in self.model.items() if e.value is None)
-        if after > self.bytes_held and (
-            without_tombstones > LIMITS.store_bytes or after > TOMBSTONE_ALLOWANCE * LIMITS.store_bytes
-        ):
+        if after > self.bytes_held and without_tombstones > LIMITS.store_bytes:
             return self.put_refused(key, value, StoreFull)
         self.latest = time
         had_none = key not in self.model or self.model[key].value is None

@@ -41,7 +41,7 @@ def test_index_has_what_was_added_in_order(history: list[tuple[str, bytes, int]]
                 del model[name]
         elif act == "mark":
             index.sort()
-            index.mark(key, model.get(key, time))
+            index.mark(key, model.get(key, time), 77)
             marked.add(key) if key in model else None
         else:
             index.sort()
@@ -53,7 +53,8 @@ def test_index_has_what_was_added_in_order(history: list[tuple[str, bytes, int]]
     for time in {at for at, _ in in_order} | {5}:
         assert index.has(time) == (time in model.values())
         assert index.until(time, 99) == [name for at, name in in_order if at <= time]
-        found = [name for at, name in in_order if 2 < at <= time and name in marked]
-        assert index.take_marked(2, time, 99) == found
-        marked -= {*found}
-    assert all(index.is_marked(name, at) == (name in marked) for at, name in in_order)
+        assert index.after(time) == [name for at, name in in_order if at > time]
+        found = [(at, name) for at, name in in_order if (at, name) > (2, b"15") and at <= time and name in marked]
+        assert index.marked((2, b"15"), time, 3) == found[:3]
+    assert [index.time_at(rank) for rank in range(len(in_order) + 2)] == [0, *(at for at, _ in in_order), 0]
+    assert all(index.mark_of(name, at) == 77 * (name in marked) for at, name in in_order)

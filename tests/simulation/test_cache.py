@@ -25,7 +25,7 @@ SMALL = StoreLimits(store_bytes=64_000)
 
 
 @pytest.mark.parametrize(("nodes", "per_second"), [(1, 100), (1, 1_000), (3, 1_000)])
-def test_cache_has_more_hits_than_an_exact_lru(nodes: int, per_second: int) -> None:
+def test_cache_has_as_many_hits_as_an_exact_lru(nodes: int, per_second: int) -> None:
     """There are ten times as many keys as fit. At 1,000 reads per second, the cache turns over in three seconds."""
     world = World(nodes, seed=1, fanout=3, limits=SMALL)
     readers = Readers(world, world.nodes, some_keys(10_000), per_second)
@@ -35,7 +35,7 @@ def test_cache_has_more_hits_than_an_exact_lru(nodes: int, per_second: int) -> N
     readers.hits = lru.hits = 0
     readers.run(4_000)
     lru.run(4_000)
-    assert readers.hits > lru.hits
+    assert readers.hits == pytest.approx(lru.hits, rel=0.005)
     world.rounds_until(world.in_sync, limit=4)
 
 

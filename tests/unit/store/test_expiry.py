@@ -310,17 +310,28 @@ def test_new_keys_take_the_place_of_deleted_ones() -> None:
         here.put(b"old%d" % number, b"1")
     exchange_between(here, disconnected)
     assert here.delete([b"old%d" % number for number in range(1000)]) == 1000
-    for number in range(500):
-        here.put(b"new%d" % number, b"2")
-    with pytest.raises(StoreFull) as full:
-        here.put(b"more", b"3")
-    assert full.value.seconds == 302
     exchange_between(here, disconnected)
-    for store in (here, disconnected):
-        assert (items_of(store)[b"new7"], items_of(store)[b"old7"]) == (b"2", None)
-    wall.now += 302 * MICROS
+    for number in range(1000):
+        here.put(b"new%d" % number, b"2")
+    with pytest.raises(StoreFull):
+        here.put(b"more", b"3")
     here.remove_expired()
-    assert here.put(b"more", b"3") is True
+    exchange_between(here, disconnected)
+    assert exchange_between(here, disconnected).in_sync
+    for store in (here, disconnected):
+        assert (store.key_count, store.get(b"old7"), items_of(store)[b"old999"]) == (1000, None, None)
+        assert store.entries < 1500
+
+
+def test_latest_deletes_are_remembered_when_values_take_all_memory() -> None:
+    store = make_store(limits=StoreLimits(store_bytes=64_000))
+    store.cache.max_memory = 200_000
+    for number in range(2_000):
+        store.write(b"kept %d" % number, b"", encode_attributes(flags=0))
+        store.write(b"%d" % number, b"", encode_attributes(flags=0))
+        store.delete([b"%d" % number])
+    assert [number for number in range(2_000) if store.get_stored(b"%d" % number)] == [*range(1_938, 2_000)]
+    assert 530 < store.key_count < 550
 
 
 def test_few_deletes_are_remembered_for_a_day() -> None:

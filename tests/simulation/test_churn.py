@@ -1,0 +1,152 @@
+"""Keys that come and go leave tombstones. These displace no live value, take bounded room, and nodes agree on them."""
+
+import random
+from collections.abc import Callable
+
+import pytest
+
+from gossip.clock import MICROS
+from gossip.store.entry import KEPT, encode_attributes
+from gossip.store.store import Store
+from gossip.store.table import StoreLimits
+from tests.releases import check_out
+from tests.simulation.release_050 import NodeOf050
+from tests.simulation.world import World
+from tests.unit.sync.test_stale_node import Cluster
+
+SMALL = StoreLimits(store_bytes=64_000)
+"""Room for 1,000 entries. The latest 62 deletes are remembered in any case."""
+SESSIONS = [b"session %d" % number for number in range(100)]
+
+Churn = Callable[[Store, bytes], None]
+
+
+def expiring(store: Store, seconds: int) -> bytes:
+    return encode_attributes(store.clock.wall() + seconds * MICROS, flags=0)
+
+
+def incr_and_expire(store: Store, key: bytes) -> None:
+    store.add(key, 1, KEPT)
+    store.change_attributes(key, lambda _: expiring(store, 1))
+
+
+def mset_and_expire(store: Store, key: bytes) -> None:
+    store.put_all({key: (b"v", KEPT)})
+    store.change_attributes(key, lambda _: expiring(store, 1))
+
+
+def setex_and_del(store: Store, key: bytes) -> None:
+    store.write(key, b"v", expiring(store, 600))
+    store.delete([key])
+
+
+def set_and_del(store: Store, key: bytes) -> None:
+    store.write(key, b"v", KEPT)
+    store.delete([key])
+
+
+def run_churn(world: World, churn: Churn, keys: int, nodes: int = 3) -> None:
+    """Churns 200 keys per second at the first nodes."""
+    for number in range(keys):
+        churn(world.nodes[number % nodes].store, b"churn %d" % number)
+        if number % 20 == 0:
+            world.run(0.1)
+
+
+def make_world() -> World:
+    """Three nodes with sessions, which nobody uses."""
+    world = World(3, seed=1, fanout=3, limits=SMALL)
+    for key in SESSIONS:
+        world.nodes[0].store.write(key, b"ann", expiring(world.nodes[0].store, 3_600))
+    world.run(3)
+    return world
+
+
+def sessions_at(store: Store) -> int:
+    return sum(store.get(key) is not None for key in SESSIONS)
+
+
+@pytest.mark.parametrize("churn", [incr_and_expire, mset_and_expire, setex_and_del, set_and_del])
+def test_churn_evicts_nothing(churn: Churn) -> None:
+    world = make_world()
+    run_churn(world, churn, 2_500)
+    assert max(node.store.entries for node in world.nodes) <= 1_500
+    world.nodes[0].store.write(b"next", b"v", expiring(world.nodes[0].store, 600))
+    world.rounds_until(world.in_sync, limit=4)
+    for node in world.nodes:
+        assert (sessions_at(node.store), node.store.cache.evictions) == (100, 0)
+        assert node.store.get(b"next")
+
+
+@pytest.mark.parametrize("churn", [incr_and_expire, mset_and_expire])
+def test_logout_is_remembered_however_many_keys_expire(churn: Churn) -> None:
+    world = make_world()
+    world.network.split([2])
+    world.nodes[0].store.delete([SESSIONS[0]])
+    run_churn(world, churn, 2_500, nodes=2)
+    world.network.heal()
+    world.rounds_until(world.in_sync, limit=10)
+    assert [sessions_at(node.store) for node in world.nodes] == [99] * 3
+
+
+def test_logout_at_a_disconnected_node_counts_although_the_others_have_dropped_later_deletes() -> None:
+    world = make_world()
+    world.network.split([2])
+    world.nodes[2].store.delete([SESSIONS[0]])
+    run_churn(world, setex_and_del, 2_500, nodes=2)
+    # The watermark arrives before the node can send its delete.
+    world.nodes[2].store.merge(item for item in world.nodes[0].store.items() if item[0].startswith(b"\0"))
+    world.network.heal()
+    world.rounds_until(world.in_sync, limit=10)
+    assert [sessions_at(node.store) for node in world.nodes] == [99] * 3
+
+
+def test_node_that_was_briefly_disconnected_during_churn_is_not_stale() -> None:
+    """A stale node would drop the value that only it has."""
+    world = make_world()
+    world.run(70)
+    world.network.split([1, 2])
+    world.nodes[1].store.put(b"only copy", b"v")
+    world.run(2)
+    world.network.split([2])
+    world.nodes[1].start()
+    run_churn(world, setex_and_del, 2_000, nodes=1)
+    world.run(120)
+    world.network.heal()
+    world.rounds_until(world.in_sync, limit=10)
+    assert all(node.store.get(b"only copy") for node in world.nodes)
+
+
+def test_delete_that_was_shed_does_not_return_with_a_node_that_was_disconnected_for_minutes() -> None:
+    world = make_world()
+    world.run(70)
+    world.network.split([2])
+    world.nodes[0].store.delete([SESSIONS[0]])
+    run_churn(world, setex_and_del, 2_000, nodes=2)
+    assert world.nodes[0].store.get_stored(SESSIONS[0]) is None
+    world.run(230)
+    world.network.heal()
+    world.rounds_until(world.in_sync, limit=10)
+    assert [sessions_at(node.store) for node in world.nodes] == [99] * 3
+
+
+def test_nodes_of_050_agree_five_minutes_after_the_churn(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """They keep each tombstone for that long."""
+    cluster = Cluster(2, SMALL)
+    old = NodeOf050(check_out("0.5.0", tmp_path_factory), 9, cluster.wall, SMALL, random.Random(1))
+    cluster.stores.append(old.store)
+    cluster.exchanges.append(old)
+    for key in SESSIONS:
+        old.store.put(key, b"ann")
+    cluster.keep_in_sync(0, 1, 2)
+    cluster.stores[0].delete([SESSIONS[0]])
+    for second in range(8):
+        for number in range(200):
+            setex_and_del(cluster.stores[0], b"%d %d" % (second, number))
+        cluster.keep_in_sync(0, 1, 2, seconds=1)
+    assert cluster.stores[0].entries <= 1_500 < old.store.entries
+    for _ in range(10):
+        cluster.pass_seconds(30)
+        cluster.keep_in_sync(0, 1, 2, seconds=1)
+        assert [sessions_at(store) for store in cluster.stores] == [99] * 3
+    assert len({store.fingerprint() for store in cluster.stores}) == 1
