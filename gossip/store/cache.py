@@ -98,7 +98,6 @@ class Cache:
         """Whether flushed entries may still be stored. Readers must not see them."""
         self.legacy_until = 0
         """Until this time, the horizon doesn't count (Rule 7)."""
-        self.starting_age = 0
         self.compared_at = 0
         """When a peer last told its horizon, on the steady clock; 0 if there are no peers."""
         self._recency = Recency(table.clock, self._last_use_of)

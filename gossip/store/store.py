@@ -169,8 +169,6 @@ class Store:
             old = self._find(key)
             if attributes not in PERMANENT:
                 attributes = self.expiry.add_past(key, old, attributes)
-                if old is None and self.cache.starting_age:
-                    attributes = self.cache.place(attributes)
             visible = old
             if (old and (old.value is None or old.attributes not in PERMANENT)) or key in self.combined_keys:
                 visible = self._visible(key, old)
