@@ -22,6 +22,7 @@ Rule 7: earlier releases don't know the horizon, and would bring evicted entries
 """
 
 import time
+from collections import deque
 from collections.abc import Callable, Iterable
 
 from gossip.clock import MICROS
@@ -60,6 +61,9 @@ EVICTED_AT_ONCE = 10
 FLUSH_MICROS = 100
 """A horizon this close to its node's latest timestamp comes from a flush, as no cache turns over that fast. An earlier
 one may come from a flush too: the entry `_FLUSHED` tells."""
+
+REMEMBERED_RENEWALS = 30_000
+"""A node remembers this many of its latest renewals, to undo those that a peer's flush has preceded: 4 MiB."""
 
 _FLUSHED = b"\0!"
 """An internal key without a value, written when the cache is flushed."""
@@ -104,10 +108,10 @@ class Cache:
         self._by_use = self._recency.by_use
         self.reads = self._recency.reads
         """Keys that were read lately, of any kind. Adding one needs no lock. `renew_used` empties the set."""
-        self._flush: Entry | None = None
-        """The entry that announces the latest flush, while it is stored."""
-        self._has_escapees = False
-        """Whether entries may be stored that were renewed past that flush."""
+        self._new_flush: Entry | None = None
+        """The entry that announces a peer's flush, until this node has undone its renewals past the flush."""
+        self._renewals: deque[tuple[bytes, int, int]] = deque(maxlen=min(REMEMBERED_RENEWALS, table.max_entries))
+        """This node's latest renewals: the key, and its last use before and after."""
         self._near_eviction_until = 0
         """Entries last used up to this time are near eviction."""
         self._measured_fill = 0.0
@@ -124,8 +128,8 @@ class Cache:
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
         """The store has another entry under this key, or none any more. It has grown by this many bytes."""
         if key[0] == INTERNAL:  # parts don't count, as they go with their plain value
-            if key == _FLUSHED:
-                self._flush, self._has_escapees = new, new is not None and new.origin != self._table.node_id
+            if key == _FLUSHED and new and new.origin != self._table.node_id:
+                self._new_flush = new
             return
         old_time = _order(old) if old else 0
         new_time = _order(new) if new else 0
@@ -157,8 +161,8 @@ class Cache:
         Takes the lock itself, in slices.
         """
         table = self._table
-        if self._has_escapees:
-            self._delete_escapees()
+        if self._new_flush:
+            self._undo_renewals()
         if table.entries <= table.max_entries // 2 and table.total_bytes <= table.max_bytes // 2:
             return  # the usual case: so few can't take too much memory
         if self.count:
@@ -243,34 +247,27 @@ class Cache:
         self._table.write(_FLUSHED, None, _BRIEF)  # pushes need an entry, and this one makes peers learn the horizon
         return True
 
-    def _delete_escapees(self) -> None:
-        """Deletes the entries that were written before a peer's flush, but renewed past it. Takes the lock itself."""
+    def _undo_renewals(self) -> None:
+        """Deletes the entries that this node has renewed past a peer's flush. Takes the lock itself, in slices.
+
+        That takes tombstones, because peers may have the renewed entries already.
+        """
         table = self._table
         with table.lock:
-            self._has_escapees = False
-            if not (flushed_at := self._flushed_at):
+            flush, self._new_flush = self._new_flush, None
+            if flush is None or not self.may_evict:
                 return
+            flushed_at = min(flush.stamp - 1, self.horizon)
             self.flushed_until = max(self.flushed_until, flushed_at)
             self._hide_flushed()
-            later = self._by_use.after(flushed_at)
+            renewals = [*self._renewals]
 
         def delete(keys: list[bytes]) -> None:
             for key, entry in table.find_all(keys):
-                if tombstone := self._tombstone_of_escapee(entry):
-                    table.send(key, tombstone)
+                if entry.stamp <= flushed_at < _order(entry):
+                    table.send(key, flush._replace(attributes=encode_deleted(entry, last_expiry(entry))))
 
-        table.in_slices(later, delete)
-
-    @property
-    def _flushed_at(self) -> int:
-        """The time of the flush that an entry announces; 0 if there is none."""
-        return min(self._flush.stamp - 1, self.horizon) if self._flush and self.may_evict else 0
-
-    def _tombstone_of_escapee(self, entry: Entry) -> Entry | None:
-        """The tombstone for an entry that was renewed past the latest flush; None for other entries."""
-        if not self._flush or not entry.stamp <= self._flushed_at < _order(entry):
-            return None
-        return self._flush._replace(attributes=encode_deleted(entry, last_expiry(entry)))
+        table.in_slices({key for key, before, after in renewals if before <= flushed_at < after}, delete)
 
     def is_flushed(self, entry: Entry) -> bool:
         """Whether this entry must not be read, although it may still be stored."""
@@ -344,7 +341,7 @@ class Cache:
             part = decode_part(key, entry)
             return None if part and is_orphan(part, self._table.find(client_key(key))) else entry
         if _order(entry) > self.horizon or not self.may_evict:
-            return self._tombstone_of_escapee(entry) or entry
+            return entry
         remains = remains_of(entry)
         if remains is None and old is not None:
             self._remove(key, old)
@@ -446,6 +443,7 @@ class Cache:
         if read_at > table.clock.latest:  # the clock was ahead, and has been repaired
             read_at = table.clock.issue()
         table.set(key, entry._replace(attributes=renew_use(entry.attributes, read_at)))
+        self._renewals.append((key, used, read_at))
         for needed in (key, *table.counts.parts.keys_of(key)):  # a peer may have evicted the parts
             table.outbox.add(needed)
         return True

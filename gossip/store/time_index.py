@@ -129,14 +129,6 @@ class TimeIndex:
             rank -= len(block.times)
         return 0
 
-    def after(self, time: int) -> list[bytes]:
-        """Returns all keys with a later time than this one, in order."""
-        self.sort()
-        found: list[bytes] = []
-        for block in self._blocks[bisect_left(self._last_items, (time + 1, b"")) :]:
-            found += block.keys[bisect_right(block.times, time) :]
-        return found
-
     def until(self, time: int, limit: int) -> list[bytes]:
         """Returns up to `limit` keys with a time up to this one, in order."""
         self.sort()

@@ -28,6 +28,8 @@ Rule 4: if nodes that are new or were disconnected meet only each other, they ma
         count once they have met no better peer for a minute.
 Rule 5: until then, a new node does not say when it synced last. Otherwise a stale node could take new nodes for the
         cluster, and drop entries that nobody else has.
+Rule 6: tombstones that a full store sheds count only once they would be five minutes old (`gossip.store.tombstones`).
+        Otherwise, a node would drop its whole map for a few seconds without a sync.
 """
 
 import threading
@@ -64,7 +66,7 @@ class LastSync:
         self._alone_since: float | None = None
         """When this node first synced with another one to which Rule 4 applies."""
         self._recent_micros = int(STALE_AFTER * store.tombstones.min_lifetime)
-        """Every tombstone is kept for longer than this."""
+        """Every tombstone is kept for longer than this, unless it is shed (Rule 6)."""
         # So none is dropped before the syncs of new nodes count.
         self._alone_seconds = min(ALONE_SECONDS, self._recent_micros / MICROS)
 

@@ -53,7 +53,6 @@ def test_index_has_what_was_added_in_order(history: list[tuple[str, bytes, int]]
     for time in {at for at, _ in in_order} | {5}:
         assert index.has(time) == (time in model.values())
         assert index.until(time, 99) == [name for at, name in in_order if at <= time]
-        assert index.after(time) == [name for at, name in in_order if at > time]
         found = [(at, name) for at, name in in_order if (at, name) > (2, b"15") and at <= time and name in marked]
         assert index.marked((2, b"15"), time, 3) == found[:3]
     assert [index.time_at(rank) for rank in range(len(in_order) + 2)] == [0, *(at for at, _ in in_order), 0]

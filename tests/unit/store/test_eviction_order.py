@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.entry import Entry, encode_attributes, renew_use
 from gossip.store.errors import StoreFull
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
@@ -116,12 +116,23 @@ def test_flush_at_a_peer_removes_keys_in_use() -> None:
     exchange_between(reader, flusher)
     flusher.flush_cache()
     reader.clock.wall.now += MICROS
+    flusher.put(b"flag", b"on")  # so the horizon alone doesn't show the flush
     reader.cache.reads.update(keys)
     later = write(reader, b"later", 1)
     exchange_between(reader, flusher)
     assert exchange_between(reader, flusher).in_sync
     for store in (reader, flusher):
         assert missing(store, keys + later) == keys
+
+
+def test_value_that_becomes_a_cache_entry_after_a_flush_stays() -> None:
+    store, peer = make_pair()
+    store.flush_cache()
+    exchange_between(store, peer)
+    entry = Entry(NOON - MICROS, 3, b"v", renew_use(CACHED, NOON + 1_000))
+    store.merge([(b"key", entry)])
+    assert exchange_between(store, peer).in_sync
+    assert store.get(b"key") == peer.get(b"key") == entry
 
 
 def test_expired_values_go_before_live_ones_without_waiting_for_the_sweep() -> None:
