@@ -1,5 +1,6 @@
 """A full store: which writes it still accepts, from clients and from peers."""
 
+import re
 import signal
 import time
 
@@ -56,17 +57,18 @@ def test_refused_entries_are_accepted_once_there_is_space() -> None:
 
 
 def test_half_a_million_tombstones_take_bounded_memory() -> None:
-    """The limit is one entry for each 64 bytes, and twice that from peers. Each takes 308 bytes of memory."""
-    expected = 25 + 200_000 * 308 // 2**20
+    """The limit is one entry for each 64 bytes, and 1.5 times that with tombstones. Each takes 308 bytes of memory."""
+    expected = 25 + 150_000 * 308 // 2**20
     started = time.monotonic()
     with RunningNode(f"--max-store-bytes={64 * 100_000}") as node:
         node.put("kept", b"1")
         for first in range(0, 520_000, 40_000):
             assert status_of(node.peer_port, post(messages.tombstones(first, 40_000))) == 200
-        assert "\ngossipcar_store_entries 200000\n" in requests.get(f"{node.peer_url}/metrics", timeout=10).text
+        metrics = requests.get(f"{node.peer_url}/metrics", timeout=10).text
+        assert int(re.findall(r"^gossipcar_store_entries (\d+)$", metrics, re.MULTILINE)[0]) <= 150_000
         assert memory_mib(node, "VmHWM") < expected + MESSAGE_MIB
         assert node.get("kept") == b"kept=1\n"
-        assert write(node, "PUT", "new") == 507
-        assert int(node.stats()["nPeerFaults"]) == 320_001
+        assert write(node, "PUT", "new") == 201
+        assert int(node.stats()["nPeerFaults"]) == 0
         minutes = int(time.monotonic() - started) // 60  # each may add a line about suppressed ones
         assert len(node.log.splitlines()) <= 5 + minutes

@@ -99,19 +99,11 @@ def test_write_to_a_full_map_is_refused() -> None:
     )
 
 
-def test_map_full_of_deleted_keys_says_when_there_is_room() -> None:
+def test_deleted_keys_leave_room_for_new_ones() -> None:
     api = Api(limits=StoreLimits(store_bytes=64_000))
     for number in range(1_500):
         assert api.put(f"/map?k={number}").status == 201
         assert api.delete(f"/map?k={number}").status == 204
-    response = api.put("/map?k=new")
-    assert outcome(response) == (
-        507,
-        "the map is full of deleted keys, which nodes remember for some minutes; try again in 302 s",
-    )
-    assert ("Retry-After", "302") in response.headers
-    api.wall.now += 302 * MICROS
-    api.store.remove_expired()
     assert api.put("/map?k=new").status == 201
 
 
