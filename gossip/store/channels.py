@@ -1,33 +1,30 @@
 """Channels: each message that a client publishes goes to the clients of all nodes that subscribe to its channel.
 
-Messages travel in batches (see `gossip.store.batches`).
+Messages travel in batches (see `gossip.store.batches`), subscriber counts in notices (`gossip.store.notices`).
 
 Rule 1: a client gets a message at most once, and those of one node in the order in which they were published.
 Rule 2: so if a batch is late, the next ones of its node wait for it, but not for long. What arrives after that is
         dropped.
 Rule 3: subscribers are called one after the other, on whichever thread has the message. So they only put it into a
         queue, and a slow client delays nobody.
-Rule 4: nodes tell each other how many subscribers a channel has only if somebody asks for it. Some applications have a
-        channel for each of their users, and nobody ever asks.
+Rule 4: no request holds the lock for more than some milliseconds: its work is bounded, or done in slices.
 Rule 5: the store's lock may be taken while this one is held, but never the other way round.
 Rule 6: a publisher whose message has no room waits, in FIFO order. So small messages don't starve a large one.
 """
 
 import logging
-import re
-import struct
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import groupby
 from operator import itemgetter
-from typing import NamedTuple
 
 from gossip.clock import MICROS
 from gossip.store.batches import MAX_CHANNEL_BYTES, WAIT_MICROS, Batch, Message, Notice
 from gossip.store.errors import TooManyMessages
-from gossip.store.patterns import compile_pattern
+from gossip.store.notices import ANSWER_SECONDS, ITEM_BYTES, MAX_ASKED, Notices
+from gossip.store.patterns import PatternIndex, compile_pattern, discard_and_shrink
 from gossip.store.store import Store
 
 Wake = Callable[[], object]
@@ -45,18 +42,17 @@ MAX_UNREAD_BYTES = 4 * 2**20
 FORGET_MICROS = 300 * MICROS
 """How long the number of a node's last batch is remembered. The node has emptied its batches long before."""
 
-ANSWER_SECONDS = 0.25
-"""How long the first question for a channel's subscribers takes."""
+SUBSCRIPTION_BYTES = 400
+"""The broker's memory for a subscription at most, besides the name. The first one of a channel takes the most."""
 
-ASKED_MICROS = 600 * MICROS
-"""For how long nodes count the subscribers of a channel after somebody has asked."""
+MAX_PATTERN_SUBSCRIPTIONS = 10_000
+"""Subscriptions to patterns, of all clients together. A message may match all of them."""
 
-MAX_ASKED, MAX_ASKED_BYTES = 1000, 32 * 1024
-"""Channels that the clients of one node may ask about, and the length of their names together: nodes send them to each
-other in each notice. The one asked about longest ago makes room."""
+_SLICE = 500
+"""Subscriptions that end per acquisition of the lock, about 1 ms."""
 
-RENEWAL_MICROS, GONE_MICROS = 3 * MICROS, 10 * MICROS
-"""How often a node repeats its notice, and after how much silence its subscribers don't count any more."""
+_QUESTION_TRIES = 20
+"""How often a question about subscribers waits `ANSWER_SECONDS` for the questions of other clients to end."""
 
 MAX_STALL_MICROS = 30 * MICROS
 """Waiting publishers give up if none of them got room for this long. Normally, there is room within 3 s."""
@@ -64,9 +60,15 @@ MAX_STALL_MICROS = 30 * MICROS
 _POLL_SECONDS = 0.01
 """How often the first waiting publisher looks for room, which comes with time and with the merges of other threads."""
 
-_COUNT = struct.Struct(">H?I")
-
 log = logging.getLogger("gossipcar.streams")
+
+
+class TooManySubscriptions(Exception):
+    """A subscription was not made, because it would exceed a limit of the node. The text names the limit."""
+
+
+class TooManyChannels(Exception):
+    """The subscribers of so many channels can't be counted. The text names the limit."""
 
 
 class _Publisher:
@@ -103,16 +105,6 @@ class _Publisher:
             yield self.waiting.pop(number), missing
 
 
-class _Notice(NamedTuple):
-    """What another node says about its subscribers."""
-
-    asked: frozenset[bytes]
-    """The channels that its clients ask about."""
-    counts: dict[bytes, int]
-    """How many subscribers it has for channels that anybody asks about."""
-    arrival: int
-
-
 class Channels:
     """The subscriptions of this node's clients. Safe to use from any thread."""
 
@@ -134,19 +126,13 @@ class Channels:
         """Batches of other nodes that did not arrive in time, while there were subscribers."""
         self._by_channel: dict[bytes, dict[Subscriber, None]] = {}
         self._by_pattern: dict[bytes, dict[Subscriber, None]] = {}
-        self._patterns: dict[bytes, re.Pattern[bytes]] = {}
+        self._patterns = PatternIndex()
+        self._channel_subscriptions = self._pattern_subscriptions = 0
         self._publishers: dict[bytes, _Publisher] = {}
         """The other nodes that publish, by node ID."""
         self._waiting: dict[_Publisher, None] = {}
         """Those with batches that were not delivered yet."""
-        self._notices: dict[bytes, _Notice] = {}
-        """By node ID."""
-        self._asked: dict[bytes, tuple[int, int]] = {}
-        """The channels that clients of this node ask about, with the first and the last time."""
-        self._is_leaving = False
-        self._last_notice = b""
-        self._notice_at = self._checked_at = 0
-        """When the last notice was sent, and when this node last looked whether another is due."""
+        self._notices = Notices(store, self._count_local)
         store.receive_batches(self._on_arrival)
 
     # Publishing
@@ -225,60 +211,120 @@ class Channels:
     def subscribe(self, name: bytes, subscriber: Subscriber, is_pattern: bool = False) -> None:
         """Calls a subscriber for each message from now on, in this channel or in all that match a pattern.
 
-        Wait for the first sync before this, or messages from before the start may arrive again.
+        Wait for the first sync before this, or messages from before the start may arrive again. Raises
+        TooManySubscriptions, only for a pattern.
         """
-        compiled = compile_pattern(name) if is_pattern else None
+        if is_pattern:
+            self._subscribe_to_pattern(name, subscriber)
+            return
         with self._lock:
-            if compiled:
-                self._patterns[name] = compiled
-            self._table(is_pattern).setdefault(name, {})[subscriber] = None
-            self._tell_subscribers()
+            subscribers = self._by_channel.setdefault(name, {})
+            if subscriber not in subscribers:
+                subscribers[subscriber] = None
+                self._channel_subscriptions += 1
+                self._notices.on_count_change(name)
+
+    def _subscribe_to_pattern(self, pattern: bytes, subscriber: Subscriber) -> None:
+        compiled = None if pattern in self._by_pattern else compile_pattern(pattern)  # slow, so without the lock
+        with self._lock:
+            subscribers = self._by_pattern.get(pattern, {})
+            if subscriber in subscribers:
+                return
+            limit = "" if subscribers else self._patterns.exceeded_limit(pattern)
+            if self._pattern_subscriptions >= MAX_PATTERN_SUBSCRIPTIONS:
+                limit = f"{MAX_PATTERN_SUBSCRIPTIONS} subscriptions to patterns"
+            if limit:
+                raise TooManySubscriptions(
+                    f"the clients of this node have too many patterns (limit {limit}); subscribe to channels instead"
+                )
+            if not subscribers:
+                self._patterns.add(pattern, compiled or compile_pattern(pattern))
+                self._by_pattern[pattern] = subscribers
+            subscribers[subscriber] = None
+            self._pattern_subscriptions += 1
 
     def unsubscribe(self, name: bytes, subscriber: Subscriber, is_pattern: bool = False) -> None:
-        """Ends a subscription, if there is one. The subscriber is not called again once this returns."""
+        """Ends a subscription, if there is one. The subscriber is not called for it again once this returns."""
+        table = self._by_pattern if is_pattern else self._by_channel
         with self._lock:
-            table = self._table(is_pattern)
             subscribers = table.get(name, {})
-            subscribers.pop(subscriber, None)
+            if subscriber not in subscribers:
+                return
+            discard_and_shrink(subscribers, subscriber)
             if not subscribers:
-                table.pop(name, None)
-                if is_pattern:
-                    self._patterns.pop(name, None)
-            self._tell_subscribers()
+                del table[name]
+            if not is_pattern:
+                self._channel_subscriptions -= 1
+                self._notices.on_count_change(name)
+                return
+            self._pattern_subscriptions -= 1
+            if not subscribers:
+                self._patterns.remove(name)
+
+    def unsubscribe_all(self, subscriptions: Iterable[tuple[bytes, bool]], subscriber: Subscriber) -> None:
+        """Ends subscriptions, given as (name, is_pattern). A subscriber may call this while it gets messages."""
+        ending = list(subscriptions)  # another thread may change the caller's collection
+        for start in range(0, len(ending), _SLICE):
+            if start:
+                time.sleep(0)  # lets waiting threads run; releasing the lock alone does not
+            with self._lock:
+                for name, is_pattern in ending[start : start + _SLICE]:
+                    self.unsubscribe(name, subscriber, is_pattern)
+
+    # Counting
 
     @property
     def subscriptions(self) -> int:
         """The number of subscriptions of this node's clients."""
-        with self._lock:
-            return sum(map(len, (*self._by_channel.values(), *self._by_pattern.values())))
+        return self._channel_subscriptions + self._pattern_subscriptions
+
+    @property
+    def pattern_count(self) -> int:
+        """The number of distinct patterns that this node's clients subscribe to."""
+        return len(self._by_pattern)
 
     def is_counted(self, channel: bytes) -> bool:
         """Whether `subscribers` can answer at once."""
-        times = self._asked.get(channel)
-        return times is not None and self._clock.steady() >= times[0] + ANSWER_SECONDS * MICROS
+        return self._notices.is_answered(channel)
 
     def subscribers(self, *channels: bytes) -> list[int]:
         """Returns how many subscribers each channel has in all pods, without those with patterns.
 
-        Blocks for up to a quarter of a second, unless all are counted. A name that is too long has none.
+        Blocks for a quarter of a second unless all are counted, and for up to 5 s while other clients ask about many
+        channels. A name that is too long has none. Raises TooManyChannels.
         """
         asked = [channel for channel in dict.fromkeys(channels) if len(channel) <= MAX_CHANNEL_BYTES]
-        with self._lock:
-            now = self._clock.steady()
-            for channel in asked:
-                first, _ = self._asked.pop(channel, (now, now))
-                self._asked[channel] = first, now
-            while len(self._asked) > MAX_ASKED or sum(map(len, self._asked)) > MAX_ASKED_BYTES:
-                del self._asked[next(iter(self._asked))]
-            self._tell_subscribers()
-        if not all(map(self.is_counted, asked)):
+        self._pin_questions(asked)
+        try:
+            if not all(map(self.is_counted, asked)):
+                time.sleep(ANSWER_SECONDS)
+            with self._lock:
+                counts = {channel: self._count_all(channel) for channel in asked}
+        finally:
+            with self._lock:
+                self._notices.unpin(asked)
+        return [counts.get(channel, 0) for channel in channels]
+
+    def _pin_questions(self, channels: Collection[bytes]) -> None:
+        for _ in range(_QUESTION_TRIES if self._notices.can_hold(channels) else 0):
+            with self._lock:
+                if self._notices.pin(channels):
+                    return
             time.sleep(ANSWER_SECONDS)
-        with self._lock:
-            return [
-                len(self._by_channel.get(channel, ()))
-                + sum(notice.counts.get(channel, 0) for notice in self._notices.values())
-                for channel in channels
-            ]
+        limit = f"{MAX_ASKED} channels; {self._notices.max_asked_bytes} bytes for their names, plus {ITEM_BYTES} each"
+        raise TooManyChannels(f"too many channels to count at once (limit {limit}); ask about fewer")
+
+    def _count_local(self, channel: bytes) -> int:
+        return len(self._by_channel.get(channel, ()))
+
+    def _count_all(self, channel: bytes) -> int:
+        remote = self._notices.count_remote(channel)
+        if remote is None:
+            raise TooManyChannels(
+                "the clients of all pods together have asked about more channels than a node can report "
+                f"(limit {self._notices.max_bytes} bytes of names in the last 10 minutes); ask about fewer"
+            )
+        return remote + self._count_local(channel)
 
     def names(self, pattern: bytes = b"*") -> list[bytes]:
         """Returns the channels that clients of this node have named, if they match a pattern."""
@@ -288,25 +334,22 @@ class Channels:
     def leave(self) -> None:
         """Tells the other nodes not to count the subscribers of this one any more. These still get messages."""
         with self._lock:
-            self._is_leaving = True
-            self._tell_subscribers()
+            self._notices.leave()
 
-    def _table(self, is_pattern: bool) -> dict[bytes, dict[Subscriber, None]]:
-        return self._by_pattern if is_pattern else self._by_channel
+    # Delivering
 
     def _deliver(self, runs: Iterable[tuple[Message, ...]]) -> int:
         """Calls the subscribers for each run of messages in one channel, and returns how many they got."""
         count = 0
         wakes: set[Wake | None] = set()
-        find, patterns = self._by_channel.get, [*self._patterns.items()]
         for run in runs:
             channel = run[0].channel
-            for subscriber in [*find(channel, ())]:  # it may leave
-                wakes.add(subscriber(run, None))
-                count += len(run)
-            for pattern, compiled in patterns:
-                if compiled.fullmatch(channel):
-                    for subscriber in [*self._by_pattern.get(pattern, ())]:
+            groups: list[tuple[bytes | None, Collection[Subscriber]]] = [(None, self._by_channel.get(channel, ()))]
+            if self._by_pattern:
+                groups += [(pattern, self._by_pattern[pattern]) for pattern in self._patterns.matching(channel)]
+            for pattern, subscribers in groups:
+                for subscriber in [*subscribers]:
+                    if subscriber in subscribers:  # an earlier call may have ended the subscription
                         wakes.add(subscriber(run, pattern))
                         count += len(run)
         self.delivered += count
@@ -321,12 +364,10 @@ class Channels:
         second."""
         arrived, now = self._store.batches.arrived, self._clock.steady()
         with self._lock:
-            has_notice = False
             while arrived:
                 news = arrived.popleft()
                 if isinstance(news, Notice):
-                    self._notices[news.publisher] = _decode_notice(news, now)
-                    has_notice = True
+                    self._notices.on_notice(news)
                     continue
                 publisher = self._publishers.get(news.publisher)
                 if publisher is None:
@@ -336,15 +377,14 @@ class Channels:
                 self._waiting[publisher] = None
             if self._waiting:
                 self._deliver_waiting(now)
-            if has_notice or now >= self._checked_at + MICROS:
-                self._tell_subscribers()
+            self._notices.tend()
 
     def _deliver_waiting(self, now: int) -> None:
         has_subscribers = bool(self._by_channel or self._by_pattern)
         size = sum(len(batch.encoded) for publisher in self._waiting for batch in publisher.waiting.values())
         is_patient = has_subscribers and size <= self._store.batches.limit
         # a client may get a message by its channel and by a pattern, and then both before the next message
-        key: Callable[[Message], object] = id if self._patterns else itemgetter(0)
+        key: Callable[[Message], object] = id if self._by_pattern else itemgetter(0)
         for publisher in [*self._waiting]:
             for batch, missing in publisher.take(now, is_patient):
                 if has_subscribers:
@@ -357,44 +397,3 @@ class Channels:
         for node_id, publisher in [*self._publishers.items()]:
             if now >= publisher.last_arrival + FORGET_MICROS and not publisher.waiting:
                 del self._publishers[node_id]
-
-    # How many subscribers there are
-
-    def _tell_subscribers(self) -> None:
-        """Tells the other nodes how many subscribers there are here, if somebody asks and the answer is new or old."""
-        if not (self._asked or self._notices or self._last_notice):
-            return  # the usual case
-        self._checked_at = now = self._clock.steady()
-        self._notices = {node: notice for node, notice in self._notices.items() if now < notice.arrival + GONE_MICROS}
-        self._asked = {name: times for name, times in self._asked.items() if now < times[1] + ASKED_MICROS}
-        names = self._asked.keys() | {name for notice in self._notices.values() for name in notice.asked}
-        counted = {} if self._is_leaving else self._by_channel
-        encoded = _encode_notice((name, name in self._asked, len(counted.get(name, ()))) for name in names)
-        notice = encoded[: self._store.batches.max_bytes]  # readers ignore an incomplete item
-        if notice != self._last_notice or (notice and now >= self._notice_at + RENEWAL_MICROS):
-            self._last_notice, self._notice_at = notice, now
-            self._store.tell_subscribers(lambda: notice)
-
-
-def _encode_notice(counts: Iterable[tuple[bytes, bool, int]]) -> bytes:
-    """Encodes channels, each with whether this node asks about it, and how many subscribers it has here."""
-    relevant = sorted(item for item in counts if item[1] or item[2])
-    return b"".join(_COUNT.pack(len(name), is_asked, count) + name for name, is_asked, count in relevant)
-
-
-def _decode_notice(notice: Notice, now: int) -> _Notice:
-    """Reads a notice up to the first malformed item."""
-    encoded, at = notice.encoded, 0
-    asked: set[bytes] = set()
-    counts: dict[bytes, int] = {}
-    while at + _COUNT.size <= len(encoded):
-        length, is_asked, count = _COUNT.unpack_from(encoded, at)
-        start = at + _COUNT.size
-        at = start + length
-        if at > len(encoded):
-            break
-        name = encoded[start:at]
-        counts[name] = count
-        if is_asked:
-            asked.add(name)
-    return _Notice(frozenset(asked), counts, now)

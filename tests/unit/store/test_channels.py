@@ -292,7 +292,7 @@ def test_questions_about_very_many_channels_are_cut(monkeypatch: pytest.MonkeyPa
     for store in (here.store, there.store):
         store.tend_batches()
         exchange_between(here.store, there.store)
-    assert max(len(entry.value or b"") for _, entry in here.store.items()) < 33_000
+    assert max(len(entry.value or b"") for _, entry in here.store.items()) < 65_536
     assert here.channels.subscribers(b"%1000d" % 0, b"%1000d" % 499, b"x" * 70_000) == [1, 2, 0]
 
 

@@ -1,9 +1,10 @@
 import random
 import time
+import tracemalloc
 
 import pytest
 
-from gossip.store.patterns import compile_pattern
+from gossip.store.patterns import PatternIndex, compile_pattern
 
 
 def matches(pattern: bytes, name: bytes) -> bool:
@@ -60,3 +61,26 @@ def test_hostile_pattern_takes_no_long_time() -> None:
     assert not pattern.fullmatch(b"a" * 1024)
     assert not compile_pattern(b"*a" * 400 + b"*b").fullmatch(b"a" * 1024)
     assert time.process_time() - start < 5  # minutes if it tried all possibilities
+
+
+def test_index_finds_the_patterns_that_match_while_they_come_and_go() -> None:
+    rng, index, added = random.Random(1), PatternIndex(), set()
+    for _ in range(1000):
+        pattern = bytes(rng.choices(b"aab?*\\[]", k=rng.randrange(4)))
+        if pattern in added:
+            index.remove(pattern)
+        else:
+            index.add(pattern, compile_pattern(pattern))
+        added ^= {pattern}
+        name = bytes(rng.choices(b"ab", k=rng.randrange(4)))
+        assert sorted(index.matching(name)) == sorted(pattern for pattern in added if matches(pattern, name))
+
+
+def test_long_patterns_leave_no_memory_behind() -> None:
+    tracemalloc.start()
+    try:
+        for number in range(20):
+            compile_pattern(b"[^b]" * 100 + b"%d" % number)
+        assert tracemalloc.get_traced_memory()[0] < 100_000
+    finally:
+        tracemalloc.stop()
