@@ -7,12 +7,13 @@ Origin.
 Rule 1: Host must be a name that is served here, or an IP address. No name server is needed for those, so none can lie.
 Rule 2: Writes by pages of other web origins are refused, unless that origin is allowed. So are reads that the browser
         would run or show. Other reads are answered, because the browser keeps the response from the page.
-Rule 3: Where tokens are configured, each request needs one of them.
+Rule 3: Where tokens are configured, each request needs one of them. A stream ends when its token is removed.
 Rule 4: The server caches the endpoint for a request head, so a cached request is not checked again. Therefore the
         result depends on nothing but the head and `AccessControl.version`.
 """
 
 import hmac
+import logging
 import re
 from collections.abc import Callable, Collection, Mapping
 
@@ -20,8 +21,8 @@ from gossip.address import is_ip
 from gossip.api.routes import failing_endpoint
 from gossip.bounded import BoundedDict
 from gossip.http.parser import RequestHead
-from gossip.http.request import Endpoint, Router
-from gossip.http.response import Headers, Response
+from gossip.http.request import Endpoint, Request, Router
+from gossip.http.response import Feed, Headers, Response, StreamResponse
 
 ANY = "*"
 """Allows every Host."""
@@ -50,6 +51,10 @@ _ALLOW = Endpoint(lambda _: Response(204, headers=_PREFLIGHT))
 _FOREIGN = "the request comes from a web page of another origin; to allow it, add the origin to CLIENT_ORIGINS"
 _NO_TOKEN = "this node wants a token: send Authorization: Bearer <token>, with a token from CLIENT_TOKEN_FILE"  # noqa: S105
 _CHALLENGE = (("WWW-Authenticate", "Bearer"),)
+_REVOKED = b": the token was removed\n\n"
+"""A comment in server-sent events. The client connects again, and then gets 401."""
+
+log = logging.getLogger("gossipcar.streams")
 
 
 class AccessControl:
@@ -87,13 +92,19 @@ class AccessControl:
     def __call__(self, head: RequestHead) -> Endpoint:
         headers, allowed = head.headers, self._allowed
         if allowed.get(id(headers)) is headers:
-            return self._route(head)
+            return self._route_allowed(head)
         origin = headers.get(b"origin", b"").decode("latin-1")
         endpoint = self._override(head, origin)
         if not (endpoint or origin or b"sec-fetch-mode" in headers):
             allowed[id(headers)] = headers
-        endpoint = endpoint or self._route(head)
+        endpoint = endpoint or self._route_allowed(head)
         return _with_cors(endpoint, origin) if origin in self._origins else endpoint
+
+    def _route_allowed(self, head: RequestHead) -> Endpoint:
+        endpoint = self._route(head)
+        if endpoint.blocks and self._tokens():  # only endpoints that block can stream
+            return _with_token_check(endpoint, self._tokens)
+        return endpoint
 
     def _override(self, head: RequestHead, origin: str) -> Endpoint | None:
         """Returns the endpoint for requests that are refused, and for CORS preflight requests. None allows the rest."""
@@ -139,6 +150,49 @@ def _has_token(head: RequestHead, tokens: Collection[bytes]) -> bool:
     # compares all tokens, each in constant time, so that the response time reveals nothing
     matches = [hmac.compare_digest(given.strip(b" "), token) for token in tokens]
     return scheme.lower() == b"bearer" and any(matches)
+
+
+class _CheckedFeed:
+    """A feed that ends as soon as the token of its request is no longer valid."""
+
+    def __init__(self, feed: Feed, head: RequestHead, tokens: Callable[[], tuple[bytes, ...]]) -> None:
+        self._feed = feed
+        self._head = head
+        self._tokens = tokens
+        self._checked: tuple[bytes, ...] = ()
+        """The tokens at the last check."""
+        self.ended = False
+
+    @property
+    def deadline(self) -> float:
+        return self._feed.deadline
+
+    def next_piece(self, now: float) -> bytes:
+        tokens = self._tokens()
+        if tokens is not self._checked and not _has_token(self._head, tokens):
+            log.warning("watcher or subscriber disconnected, because its token was removed")
+            self.ended = True
+            return _REVOKED
+        self._checked = tokens
+        piece = self._feed.next_piece(now)
+        self.ended = self._feed.ended
+        return piece
+
+    def close(self) -> None:
+        self._feed.close()
+
+
+def _with_token_check(endpoint: Endpoint, tokens: Callable[[], tuple[bytes, ...]]) -> Endpoint:
+    """Makes a stream of this endpoint end when its token is removed."""
+
+    def answer(request: Request) -> Response:
+        try:
+            return endpoint.answer(request)
+        except StreamResponse as stream:
+            stream.feed = _CheckedFeed(stream.feed, request.head, tokens)
+            raise
+
+    return endpoint._replace(answer=answer)
 
 
 def _with_cors(endpoint: Endpoint, origin: str) -> Endpoint:

@@ -4,32 +4,34 @@ Events are text, and their only line break is `\\n`. So a browser gets a message
 event of another type. With `format=json`, each event also names the channel.
 
 Rule 1: a client is subscribed before it reads that it is connected.
-Rule 2: an event is encoded once, however many clients get it.
+Rule 2: an event is encoded and stored once, however many clients get it (see `gossip.http.backlog`).
 """
 
 import base64
 import json
 import logging
-from collections import deque
 from collections.abc import Callable
 from functools import lru_cache
 
 from gossip.api.json import asks_for_json
 from gossip.api.parameters import all_values
 from gossip.api.services import Services
-from gossip.api.watch import KEEPALIVE_SECONDS, PAGE_BYTES, STREAM
+from gossip.api.watch import KEEPALIVE_SECONDS, STREAM
 from gossip.api.writes import write_error
+from gossip.http.backlog import SendQueue
 from gossip.http.request import BodyLimit, Request
 from gossip.http.response import HttpError, Response
 from gossip.store.batches import MAX_CHANNEL_BYTES, Message
-from gossip.store.channels import MAX_UNREAD_BYTES, Channels, Wake
+from gossip.store.channels import MAX_UNREAD_BYTES, SUBSCRIPTION_BYTES, TooManySubscriptions, Wake
 from gossip.store.errors import MessageTooLong, TooManyMessages, WriteRefused
-from gossip.sync.first_sync import FirstSync
 
 _FIRST_SYNC_CHECK_SECONDS = 0.1
 
 _COLLECT_SECONDS = 0.005
 """After each piece, a subscriber gets the next one after this time. So a burst of messages costs few sends."""
+
+_NAME_BYTES = SUBSCRIPTION_BYTES + 100
+"""Memory for a channel or pattern of a stream, besides the name: in the broker, and in the feed."""
 
 _TOO_LONG = "the message is too long (limit {} bytes); write it to the map, and publish its key"
 _TOO_MANY = (
@@ -80,9 +82,20 @@ def subscribe(services: Services, request: Request) -> Response:
     names |= {(pattern, True): None for pattern in _parse_names(request.head.query, "pattern")}
     if not names:
         raise HttpError(422, "name channels or patterns: GET /subscribe?channel=<name>&pattern=<pattern>")
-    encode = _encode_json if asks_for_json(request.head) else _encode_text
-    subscription = Subscription(services.channels, [*names], encode, services.first_sync, services.streamer.look)
-    raise services.streamer.open(request.head, STREAM, subscription)
+    encode = _encode_all_as_json if asks_for_json(request.head) else _encode_all_as_text
+    subscription = Subscription(services, [*names], encode)
+    feed_bytes = sum(_NAME_BYTES + len(name) for name, _ in names)
+    try:
+        if request.head.method != "HEAD":
+            subscription.subscribe()  # here, because a refusal needs a status, and compiling patterns takes long
+        stream = services.streamer.open(request.head, STREAM, subscription, feed_bytes, subscription.queue)
+    except TooManySubscriptions as error:
+        subscription.close()
+        raise HttpError(503, str(error), (("Retry-After", "1"),)) from None
+    except Exception:
+        subscription.close()
+        raise
+    raise stream
 
 
 @lru_cache(maxsize=128)
@@ -107,24 +120,18 @@ class Subscription:
     """The feed of one client's stream."""
 
     def __init__(
-        self,
-        channels: Channels,
-        names: list[tuple[bytes, bool]],
-        encode: Callable[[Message], bytes],
-        first_sync: FirstSync,
-        wake: Callable[[], None],
+        self, services: Services, names: list[tuple[bytes, bool]], encode: Callable[[tuple[Message, ...]], bytes]
     ) -> None:
-        """`names` are channels, and patterns with True. `wake` has the streaming thread ask for the next piece."""
-        self._channels = channels
+        """`names` are the subscriptions as (name, is_pattern)."""
+        self._channels = services.channels
+        self._first_sync = services.first_sync
+        self._backlog = services.streamer.backlog
+        self._wake = services.streamer.look
         self._names = names
         self._encode = encode
-        self._first_sync = first_sync
-        self._wake = wake
-        self._is_subscribed = False
-        self._events: deque[bytes] = deque()
-        self._bytes_added = self._bytes_taken = 0
-        """Of events, since the start. Two numbers, because each is changed by another thread."""
-        self._last_messages: tuple[Message, ...] = ()
+        self.queue = SendQueue()
+        self._is_connected = False
+        """Whether the client was told that it is subscribed. Earlier messages are ignored."""
         self._is_too_slow = False
         self._is_awake = False
         """Whether the streaming thread is going to ask for a piece."""
@@ -138,67 +145,64 @@ class Subscription:
     def deadline(self) -> float:
         return self._next_at if self._is_awake else self._comment_at
 
+    def subscribe(self) -> None:
+        """Raises TooManySubscriptions. Call `close` in any case."""
+        receive = self._receive  # one object for all names
+        for name, is_pattern in self._names:
+            self._channels.subscribe(name, receive, is_pattern)
+
     def next_piece(self, now: float) -> bytes:
         """Returns the next events. There are none before the end of the first sync, which brings old messages."""
-        if not self._is_subscribed:
-            return self._subscribe(now)
+        if not self._is_connected:
+            return self._connect(now)
         if now >= self._next_at:
             self._is_awake = False  # before it looks for messages, so that none is overlooked
         if self._is_too_slow:
             log.warning("subscriber disconnected, because too many messages were waiting for it")
+            self._backlog.close(self.queue)
             self.ended = True
             return _TOO_SLOW
-        piece = self._take_events() or (_KEEPALIVE if now >= self._comment_at else b"")
+        piece = self._backlog.take(self.queue) or (_KEEPALIVE if now >= self._comment_at else b"")
         if piece:
             self._is_awake = now < self._next_at + _COLLECT_SECONDS  # more will come, so it looks without being woken
             self._comment_at, self._next_at = now + KEEPALIVE_SECONDS, now + _COLLECT_SECONDS
         return piece
 
-    def _subscribe(self, now: float) -> bytes:
+    def _connect(self, now: float) -> bytes:
         if self._first_sync.missing():
             self._comment_at = now + _FIRST_SYNC_CHECK_SECONDS
             return b""
-        self._is_subscribed = True
-        for name, is_pattern in self._names:
-            self._channels.subscribe(name, self._receive, is_pattern)
+        self._backlog.open(self.queue)
+        self._is_connected = True
         self._comment_at = now + KEEPALIVE_SECONDS
         return _CONNECTED
 
     def close(self) -> None:
-        """Ends the subscriptions."""
-        for name, is_pattern in self._names:
-            self._channels.unsubscribe(name, self._receive, is_pattern)
-
-    def _take_events(self) -> bytes:
-        """Returns as many events as make a good piece."""
-        waiting, events, size = self._events, [], 0
-        while waiting and size < PAGE_BYTES:
-            event = waiting.popleft()
-            events.append(event)
-            size += len(event)
-        self._bytes_taken += size
-        return events[0] if len(events) == 1 else b"".join(events)
+        """Ends the subscriptions, and frees the unread messages."""
+        self._channels.unsubscribe_all(self._names, self._receive)
+        self._backlog.close(self.queue)
 
     def _receive(self, messages: tuple[Message, ...], _: bytes | None) -> Wake | None:
         """Adds messages to the queue. `Channels` calls this on any thread, but never twice at the same time."""
-        if messages is self._last_messages or self._is_too_slow:
-            return None  # they match several subscriptions
-        self._last_messages = messages
-        if self._bytes_added - self._bytes_taken > MAX_UNREAD_BYTES:
+        if not self._is_connected or self._is_too_slow:
+            return None
+        if self.queue.size > MAX_UNREAD_BYTES:
             self._is_too_slow = True
+            self._backlog.discard_waiting(self.queue)
         else:
-            events = _encode_all(self._encode, messages)
-            self._bytes_added += len(events)
-            self._events.append(events)
+            self._backlog.add(self.queue, messages, self._encode)
         if self._is_awake:
             return None
         self._is_awake = True
         return self._wake
 
 
-@lru_cache(maxsize=2)
-def _encode_all(encode: Callable[[Message], bytes], messages: tuple[Message, ...]) -> bytes:
-    return b"".join(map(encode, messages))
+def _encode_all_as_text(messages: tuple[Message, ...]) -> bytes:
+    return b"".join(map(_encode_text, messages))
+
+
+def _encode_all_as_json(messages: tuple[Message, ...]) -> bytes:
+    return b"".join(map(_encode_json, messages))
 
 
 def _encode_text(message: Message) -> bytes:

@@ -32,6 +32,9 @@ MAX_POLL_SECONDS = 300.0
 
 _FIRST_SYNC_CHECK_SECONDS = 0.1
 
+_FILTER_BYTES = 120
+"""Memory for a watched key or prefix, besides its content."""
+
 _PAGE_CHANGES = 500
 _CACHED_PAGES = 128
 _CACHED_EVENT_BYTES = 2 * MAX_CHANGE_BYTES
@@ -48,6 +51,9 @@ STREAM_MESSAGES = Messages(
     read_nothing="watcher disconnected, because it read nothing for too long",
     read_slowly="watcher disconnected, because too much data was waiting for slow watchers",
     failed="a watcher's stream failed",
+    too_large="the keys and channels of all watchers and subscribers take too much memory (limit {} bytes); "
+    "name fewer, or raise MAX_WATCHERS",
+    evicted="subscriber disconnected, because too many messages were waiting for slow subscribers",
 )
 
 
@@ -216,7 +222,8 @@ def watch(services: Services, request: Request) -> Response:
     services.store.changes.start(services.streamer.wake)
     last = events.parse_id(last_id) if last_id else services.store.changes.latest
     watcher = Watcher(events, KeyFilter(frozenset(keys), prefixes), last, poll_until, services.first_sync)
-    raise services.streamer.open(head, STREAM, watcher)
+    filter_bytes = sum(_FILTER_BYTES + len(name) for name in (*keys, *prefixes))
+    raise services.streamer.open(head, STREAM, watcher, filter_bytes)
 
 
 def _poll_seconds(text: str) -> float:

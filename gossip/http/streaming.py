@@ -5,6 +5,7 @@
 2. Clients that read nothing for too long are disconnected. So are the slowest if the backlog of all exceeds its limit.
 3. Updates are collected for a moment before they are sent, so that a burst of them costs few sends.
 4. The thread starts with the first stream.
+5. What feeds keep is bounded in sum, too: their keys and channels here, their queues by `gossip.http.backlog`.
 """
 
 import logging
@@ -14,9 +15,11 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from selectors import EVENT_READ, EVENT_WRITE
 from typing import NamedTuple
 
+from gossip.http.backlog import Backlog, SendQueue
 from gossip.http.client_connection import ClientConnection
 from gossip.http.event_loop import Waker
 from gossip.http.parser import RequestHead
@@ -25,11 +28,15 @@ from gossip.http.response import Feed, HttpError, Response, StreamResponse
 MAX_BACKLOG_BYTES = 32 * 2**20
 """Memory for pieces that clients have not read yet."""
 
+_FEED_BYTES, _MIN_FEEDS_BYTES = 32 * 1024, 8 * 2**20
+"""Memory for the keys and channels of all feeds: this much for each stream that the limit allows, and at least."""
+
 _COLLECT_SECONDS = 0.02
 """How long an update waits for others to be sent with it."""
 
 _LAST_CHUNK = b"0\r\n\r\n"
 _NEVER = float("inf")
+_RETRY = (("Retry-After", "1"),)
 
 log = logging.getLogger("gossipcar.streams")
 
@@ -37,7 +44,17 @@ log = logging.getLogger("gossipcar.streams")
 class Stream:
     """One client's streamed response. Only the streaming thread uses it."""
 
-    def __init__(self, connection: ClientConnection, response: StreamResponse, now: float) -> None:
+    def __init__(
+        self,
+        connection: ClientConnection,
+        response: StreamResponse,
+        now: float,
+        feed_bytes: int = 0,
+        queue: SendQueue | None = None,
+    ) -> None:
+        """`feed_bytes` and `queue` are those of `Streamer.open`."""
+        self.feed_bytes = feed_bytes
+        self.queue = queue
         self.connection = connection
         self.socket = connection.socket
         self.feed = response.feed
@@ -105,6 +122,10 @@ class Messages(NamedTuple):
     """The warning that a client was disconnected, because of the backlog."""
     failed: str
     """The error that a stream ended because of a bug."""
+    too_large: str = "the streams take too much memory (limit {} bytes)"
+    """The error for a feed beyond the memory for all feeds, with `{}` for that."""
+    evicted: str = "client disconnected, because the send queues are full"
+    """The warning that a client was disconnected, because its send queue was evicted."""
 
 
 class Streamer:
@@ -121,6 +142,10 @@ class Streamer:
         self._messages = messages
         self._count = 0
         """The number of streams, including those that the thread does not have yet."""
+        self._feed_bytes = 0
+        self._max_feed_bytes = max(_MIN_FEEDS_BYTES, limit * _FEED_BYTES)
+        self.backlog = Backlog(self.look)
+        """The send queues of feeds that have one."""
         self._new: deque[Stream] = deque()
         self._lock = threading.Lock()
         self._thread: threading.Thread | None = None
@@ -137,16 +162,24 @@ class Streamer:
     def clients(self) -> int:
         return self._count
 
-    def open(self, head: RequestHead, response: Response, feed: Feed) -> StreamResponse:
-        """Returns what an endpoint raises to stream a feed, on a worker thread. Raises HttpError."""
+    def open(
+        self, head: RequestHead, response: Response, feed: Feed, feed_bytes: int = 0, queue: SendQueue | None = None
+    ) -> StreamResponse:
+        """Returns what an endpoint raises to stream a feed, on a worker thread. Raises HttpError.
+
+        `feed_bytes` is the memory of the feed's keys or channels. The client is disconnected if `queue` is evicted.
+        """
         if head.method != "HEAD":
             with self._lock:
                 if self._count >= self._limit:
-                    raise HttpError(503, self._messages.too_many.format(self._limit), (("Retry-After", "1"),))
+                    raise HttpError(503, self._messages.too_many.format(self._limit), _RETRY)
+                if self._feed_bytes + feed_bytes > self._max_feed_bytes:
+                    raise HttpError(503, self._messages.too_large.format(self._max_feed_bytes), _RETRY)
                 if self._thread is None:
                     self._start_thread()
                 self._count += 1
-        return StreamResponse(response, feed, self._add)
+                self._feed_bytes += feed_bytes
+        return StreamResponse(response, feed, partial(self._add, feed_bytes, queue))
 
     def wake(self) -> None:
         """Say that there are updates to collect for the feeds. Does not block."""
@@ -172,13 +205,16 @@ class Streamer:
         thread.start()
         self._thread = thread
 
-    def _add(self, connection: ClientConnection, response: StreamResponse) -> None:
+    def _add(
+        self, feed_bytes: int, queue: SendQueue | None, connection: ClientConnection, response: StreamResponse
+    ) -> None:
         """Take over a connection from a worker thread."""
         with self._lock:
             if not self._stopping:
-                self._new.append(Stream(connection, response, time.monotonic()))
+                self._new.append(Stream(connection, response, time.monotonic(), feed_bytes, queue))
                 self._waker.wake()
                 return
+        response.feed.close()
         connection.server.close_connection(connection)
 
     def _run(self) -> None:
@@ -205,7 +241,10 @@ class Streamer:
             if self._streams:
                 self._collect()
         for stream in [*self._streams]:
-            if not stream.unsent:
+            if stream.queue and stream.queue.is_evicted:
+                log.warning(self._messages.evicted)
+                self._disconnect(stream)
+            elif not stream.unsent:
                 if collected or now >= stream.feed.deadline:
                     self._send(stream, now)
             elif now >= stream.last_progress + self._timeout:
@@ -316,6 +355,7 @@ class Streamer:
             stream.counted = False
             with self._lock:
                 self._count -= 1
+                self._feed_bytes -= stream.feed_bytes
 
     def _end_all(self) -> None:
         """Send the last updates, then end each stream."""

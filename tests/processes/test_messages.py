@@ -4,7 +4,8 @@ import asyncio
 import socket
 import threading
 from collections import defaultdict
-from functools import partial
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from tests.nodes import ROOT, RunningNode, wait_until
 from tests.processes.cluster import cluster, peers_flag
 from tests.processes.test_upgrade import start
 from tests.releases import check_out
+from tests.unit.fakes import receive_all
 from tests.watcher import Watcher
 
 
@@ -110,27 +112,77 @@ def test_restarts_of_nodes(is_killed: bool) -> None:
         assert [subscriber.gaps for subscriber in subscribers] == [0, 1, 0]
 
 
+def slow_subscriber(node: RunningNode, channel: str) -> socket.socket:
+    """Returns a subscribed connection with a small receive buffer."""
+    slow = socket.socket()
+    slow.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    slow.settimeout(30)
+    slow.connect(("127.0.0.1", node.client_port))
+    slow.sendall(f"GET /subscribe?channel={channel} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+    received = b""
+    while b": connected" not in received:
+        received += slow.recv(4096)
+    return slow
+
+
+def test_publishers_at_all_nodes_are_slowed_down_and_lose_nothing() -> None:
+    """The nodes share 64 KiB for messages, and each sends the longest one between short ones."""
+    lengths = [20_000, 65_517, 10]
+
+    def publish(number: int) -> None:
+        with Client(nodes[number].url, timeout=30) as client:
+            for length in lengths:
+                client.publish("news", b"%d" % number * length)
+
+    with cluster([["--max-store-bytes=1Mi"]] * 3) as nodes, ExitStack() as stack, ThreadPoolExecutor() as pool:
+        streams = [stack.enter_context(Client(node.url).subscribe("news")) for node in nodes]
+        published = pool.map(publish, range(3))
+        wait_until(lambda: "publishers are slowed down" in nodes[0].log)
+        assert nodes[0].put("key", b"value") == 201
+        assert [*published] == [None] * 3
+        for stream in streams:
+            received = [next(stream).data for _ in range(9)]
+            assert [[len(data) for data in received if data[0] == digit] for digit in b"012"] == [lengths] * 3
+
+
+def test_slowest_subscribers_are_disconnected_when_all_together_hold_too_much() -> None:
+    with RunningNode("--request-seconds=60", "--max-store-bytes=4Gi") as node, ExitStack() as stack:
+        slow = [stack.enter_context(slow_subscriber(node, f"{number}")) for number in range(3)]
+        for number in range(3):
+            Client(node.url, timeout=30).publish(f"{number}", b"\n" * 1_000_000)  # 7 MB as an event
+        wait_until(lambda: "too many messages were waiting for slow subscribers" in node.log)
+        assert len(receive_all(slow[0])) < 7_000_000
+
+
+@pytest.mark.parametrize("target", ["/subscribe?channel=news", "/watch"])
+def test_stream_ends_when_its_token_is_removed(tmp_path: Path, target: str) -> None:
+    tokens = tmp_path / "tokens"
+    tokens.write_text("old\nnew\n")
+    with RunningNode(f"--client-token-file={tokens}") as node, ExitStack() as stack:
+
+        def get(path: str, token: str) -> requests.Response:
+            headers = {"Authorization": f"Bearer {token}"}
+            return stack.enter_context(requests.get(node.url + path, headers=headers, stream=True, timeout=10))
+
+        removed, kept = (get(target, token).iter_lines(chunk_size=None) for token in ("old", "new"))
+        assert [next(removed), next(kept)] == [b": connected"] * 2
+        tokens.write_text("new\n")
+        wait_until(lambda: get("/stats", "old").status_code == 401)
+        with Client(node.url, token="new") as client:
+            client.put("key", "secret")
+            client.publish("news", "secret")
+        assert any(b"secret" in line for line in kept)
+        assert [line for line in removed if line and not line.startswith(b"id:")] == [b": the token was removed"]
+        wait_until(lambda: "watcher or subscriber disconnected, because its token was removed" in node.log)
+
+
 def test_slow_subscriber_is_disconnected_and_delays_nobody() -> None:
     with cluster([["--request-seconds=60"]] * 2) as (node, peer), Client(peer.url).subscribe("news") as messages:
-        publisher = Client(node.url)
-
-        def publish(data: bytes) -> bool:
-            try:
-                publisher.publish("news", data)
-            except RequestRefused:  # there are too many for the moment
-                return False
-            return True
-
-        with socket.socket() as slow:
-            slow.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-            slow.settimeout(30)
-            slow.connect(("127.0.0.1", peer.client_port))
-            slow.sendall(b"GET /subscribe?channel=news HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        publisher = Client(node.url, timeout=30)
+        with slow_subscriber(peer, "news") as slow:
             received = b""
-            while b": connected" not in received:
-                received += slow.recv(4096)
             for number in range(130):  # 7.8 MB, more than the node and the sockets keep
-                wait_until(partial(publish, b"%d " % number + b"v" * 60_000))
+                publisher.publish("news", b"%d " % number + b"v" * 60_000)
                 assert next(messages).data.startswith(b"%d " % number)
             while b"event: disconnect" not in received:
                 piece = slow.recv(2**20)

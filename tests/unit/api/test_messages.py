@@ -1,12 +1,17 @@
 import base64
 import itertools
 import json
+import tracemalloc
+from collections.abc import Callable, Iterator
 
 import pytest
 
 from gossip.api.messages import Subscription
+from gossip.api.watch import STREAM_MESSAGES
 from gossip.http.request import Request
 from gossip.http.response import StreamResponse
+from gossip.http.streaming import Streamer
+from gossip.store.channels import Channels
 from gossip.store.table import StoreLimits
 from tests.unit.api.api import Api, outcome
 from tests.unit.fakes import request_of
@@ -124,6 +129,76 @@ def test_subscriber_that_reads_too_slowly_is_told_so(api: MessagesApi, caplog: p
     assert logged(caplog) == [
         'level=warning logger=streams msg="subscriber disconnected, because too many messages were waiting for it"'
     ]
+
+
+@pytest.fixture
+def crowded() -> MessagesApi:
+    """A node with the default limit of streams, whose publishers never wait."""
+    api = MessagesApi()
+    api.services.streamer = Streamer(lambda: None, 256, 10.0, STREAM_MESSAGES)
+    api.services.channels = Channels(api.store, is_alone=lambda: True)
+    for _ in range(4):
+        api.services.channels.publish(b"nobody", b"v" * 1_048_500)  # fills the buffer for peers
+    return api
+
+
+@pytest.fixture
+def peak_mib() -> Iterator[Callable[[], float]]:
+    tracemalloc.start()
+    yield lambda: tracemalloc.get_traced_memory()[1] / 2**20
+    tracemalloc.stop()
+
+
+def test_burst_to_many_subscribers_is_stored_once(crowded: MessagesApi, peak_mib: Callable[[], float]) -> None:
+    feeds = [crowded.subscribe() for _ in range(200)]
+    for _ in range(200):
+        crowded.services.channels.publish(b"news", b"v" * 10_000)
+    unsent = [feed.next_piece(1000) for feed in feeds]
+    assert peak_mib() < 10
+    assert unsent[0].count(b"data: ") + "".join(iter(lambda: crowded.take(feeds[0]), "")).count("data: ") == 200
+
+
+@pytest.mark.parametrize("reads", [False, True])
+def test_subscribers_of_different_channels_share_one_limit(
+    crowded: MessagesApi, peak_mib: Callable[[], float], reads: bool
+) -> None:
+    feeds, fast = [crowded.subscribe(f"channel={number}") for number in range(50)], crowded.subscribe("pattern=*")
+    for number, feed in enumerate(feeds):
+        crowded.services.channels.publish(b"%d" % number, b"%1000000d" % number)
+        for reader in (fast, feed) if reads else (fast,):
+            assert [len(reader.next_piece(1000)), len(reader.next_piece(1000))] == [1_000_008, 0]
+    assert peak_mib() < 20
+    assert [feed.queue.is_evicted for feed in feeds] == ([False] * 50 if reads else [True] * 38 + [False] * 12)
+
+
+@pytest.mark.parametrize("path", ["/subscribe?channel=", "/watch?k="])
+def test_names_of_all_streams_share_one_limit(crowded: MessagesApi, path: str) -> None:
+    target = path + f"&{path.partition('?')[2]}".join(map(str, range(1000)))
+    opened, response = 0, None
+    while response is None:
+        try:
+            response = crowded.get(target)
+        except StreamResponse:
+            opened += 1
+    crowded.services.streamer.stop()
+    assert outcome(response) == (
+        503,
+        "the keys and channels of all watchers and subscribers take too much memory (limit 8388608 bytes); name fewer, "
+        "or raise MAX_WATCHERS",
+    )
+    assert (opened, crowded.services.channels.subscriptions) == ((16, 16_000) if "channel" in path else (68, 0))
+
+
+def test_stream_with_too_many_patterns_is_refused_and_leaves_nothing(api: MessagesApi) -> None:
+    patterns = "&".join(f"pattern=*{letter * 1000}*" for letter in "abc")
+    assert outcome(api.get(f"/subscribe?channel=news&{patterns}")) == (
+        503,
+        "the clients of this node have too many patterns (limit 2048 bytes between the first and the last * of all "
+        "patterns together); subscribe to channels instead",
+    )
+    with pytest.raises(StreamResponse):
+        api.request("HEAD", "/subscribe?channel=news")
+    assert api.services.channels.subscriptions == 0
 
 
 def test_many_messages_are_sent_in_pieces(api: MessagesApi) -> None:
