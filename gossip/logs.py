@@ -3,7 +3,8 @@
 Rule 1: the message of an event is a constant sentence. Details go into fields, by `extra`.
 Rule 2: in logfmt, a value that is not a plain word is written as a JSON string: ASCII, without line breaks.
 Rule 3: of a repeated warning or error only the first is written. The others are counted, and `summarize_repeats` writes
-        one line for them. So a permanent failure cannot fill a disk. The ends of problems are counted, too (`log_end`),
+        one line for them. Warnings about different commands are no repeats; their names come from fixed tables.
+        So a permanent failure cannot fill a disk. The ends of problems are counted, too (`log_end`),
         and come after the last line about their problem.
 
 `Faults` counts the faults of peers and of the network by kind, and logs them.
@@ -141,7 +142,7 @@ class LogHandler(logging.Handler):
     def _is_repeat(self, record: logging.LogRecord) -> bool:
         """Returns whether this kind of event was written before; if so, counts the record."""
         error = _exception_of(record)
-        kind = (record.name, str(record.msg), type(error))
+        kind = (record.name, str(record.msg), type(error), getattr(record, "command", None))
         if kind not in self._repeats:
             self._repeats[kind] = None
             return False

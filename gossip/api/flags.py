@@ -63,7 +63,7 @@ def context_limit(_: Services) -> BodyLimit:
 
 def is_large_flag(services: Services, request: Request) -> bool:
     """Whether `evaluate_flag` takes long."""
-    entry = services.store.get(parse_path_key(_encoded_key(request)))
+    entry = services.keyspace.peek(parse_path_key(_encoded_key(request)))
     has_large_context = (request.head.framing.length or 0) > _QUICK_BYTES
     return has_large_context or (entry is not None and len(entry.value or b"") > _QUICK_BYTES)
 
@@ -77,7 +77,7 @@ def evaluate_flag(services: Services, request: Request) -> Response:
         return _respond(400, {"key": name, "errorCode": "GENERAL", "errorDetails": str(error)})
     name = _name(key)
     try:
-        entry = services.store.get(key)
+        entry = services.keyspace.get(key)
         _check_context(request)
         if entry is None:
             details = f"there is no such flag; to add it, write the key {key.decode()[:100]!r}"
@@ -101,7 +101,7 @@ def evaluate_flags(services: Services, request: Request) -> Response:
         with _evaluating:
             if _latest is None or _latest[0] != id(store) or _latest[1] <= arrival:
                 began = services.monotonic()
-                _latest = id(store), began, _evaluate_all(tuple(entries_below(store, PREFIX)))
+                _latest = id(store), began, _evaluate_all(tuple(entries_below(services.keyspace, PREFIX)))
             return _latest[2]
 
     try:

@@ -19,7 +19,15 @@ from gossip.http.parser import RequestHead
 from gossip.http.request import Endpoint, Router
 from gossip.http.response import OCTETS, TEXT, Headers, HttpError, Response
 from gossip.settings import SettingError, Settings
-from gossip.store.entry import MAX_TYPE_BYTES, Entry, content_type_of, encode_attributes, entry_size, expiry_of
+from gossip.store.entry import (
+    MAX_TYPE_BYTES,
+    Entry,
+    content_type_of,
+    encode_attributes,
+    entry_size,
+    expiry_of,
+    write_of,
+)
 
 JSON = "application/json"
 
@@ -111,24 +119,27 @@ def entry_to_json(entry: Entry) -> dict[str, Any]:
     except UnicodeDecodeError:
         content = {"base64": base64.b64encode(value).decode()}
     content_type = content_type_of(entry.attributes)
+    stamp, origin = write_of(entry)
     return {
         **content,
-        "stamp": entry.stamp,
-        "origin": f"{entry.origin:016x}",
+        "stamp": stamp,
+        "origin": f"{origin:016x}",
         "expiry": expiry_of(entry.attributes) or None,
         **({"contentType": content_type.decode("latin-1")} if content_type else {}),
     }
 
 
 def etag(entry: Entry) -> str:
-    return f'"{entry.stamp}-{entry.origin:016x}"'
+    stamp, origin = write_of(entry)
+    return f'"{stamp}-{origin:016x}"'
 
 
 def entry_headers(entry: Entry) -> Headers:
+    stamp, origin = write_of(entry)
     headers = (
         ("ETag", etag(entry)),
-        ("Last-Modified", formatdate(entry.stamp // MICROS, usegmt=True)),
-        ("Gossip-Origin", f"{entry.origin:016x}"),
+        ("Last-Modified", formatdate(stamp // MICROS, usegmt=True)),
+        ("Gossip-Origin", f"{origin:016x}"),
         ("Cache-Control", "no-cache"),  # with Last-Modified alone, browsers guess how long they may reuse a value
     )
     expiry = expiry_of(entry.attributes)
@@ -348,14 +359,8 @@ def read_seeds(settings: Settings) -> dict[bytes, tuple[bytes, bytes]]:
 
 
 def _without_expired(seeds: dict[bytes, tuple[bytes, bytes]]) -> dict[bytes, tuple[bytes, bytes]]:
-    """Raises HttpError for an expiry in the future. Nodes limit an expiry to `MAX_TTL_SECONDS` after the entry's
-    timestamp, which is in 1970 for a seed, so they would drop the value at once."""
     now = wall_micros()
-    for key, (_, attributes) in seeds.items():
-        if expiry_of(attributes) > now:
-            problem = f"{key.decode()[:100]!r} has an expiry, but values to start with cannot expire"
-            raise HttpError(422, f"{problem}; remove the field or the key, or send the file to POST /map instead")
-    return {key: seed for key, seed in seeds.items() if not expiry_of(seed[1])}
+    return {key: seed for key, seed in seeds.items() if not 0 < expiry_of(seed[1]) <= now}
 
 
 def _refuse_ttl(ttl: float | None) -> int:

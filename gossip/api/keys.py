@@ -9,12 +9,12 @@ from collections.abc import Iterator, Mapping
 from gossip.api.json import entry_to_json, json_response, max_json_bytes
 from gossip.api.parameters import all_values, parse_query
 from gossip.api.services import Services
-from gossip.api.writes import write_error
+from gossip.api.writes import Write, write_error
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response
+from gossip.service.keyspace import Keyspace
 from gossip.store.entry import Entry, entry_size
 from gossip.store.errors import WriteRefused
-from gossip.store.store import Store
 from gossip.store.table import SLICE
 
 DEFAULT_LIMIT, MAX_LIMIT = 1_000, 10_000
@@ -44,7 +44,7 @@ def list_keys(services: Services, request: Request) -> Response:
 
     def read() -> _Page:
         with _building:
-            return _read_page(services.store, prefix, after, limit or DEFAULT_LIMIT, with_values)
+            return _read_page(services.keyspace, prefix, after, limit or DEFAULT_LIMIT, with_values)
 
     def size(page: _Page) -> int:
         return max_json_bytes(page[0], page[0].items() if with_values else ())
@@ -54,29 +54,18 @@ def list_keys(services: Services, request: Request) -> Response:
         return _page_response(*page, with_values)
 
 
-def entries_below(store: Store, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, Entry]]:
+def entries_below(keyspace: Keyspace, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, Entry]]:
     """Yields the entries that have a value and start with the prefix, sorted, from the first key behind `after`."""
-    for key in _keys_below(store, prefix, after, DEFAULT_LIMIT):
-        entry = store.get(key)
+    for key in keyspace.sorted_keys(prefix, after, DEFAULT_LIMIT):
+        entry = keyspace.peek(key)
         if entry:
             yield key, entry
 
 
-def _keys_below(store: Store, prefix: bytes, after: bytes, batch: int) -> Iterator[bytes]:
-    """Yields the same keys, and those of tombstones. Takes `batch` keys from the store at a time."""
-    first, excluded = (prefix, False) if prefix > after else (after, True)
-    while keys := store.keys_from(first, batch, excluded):
-        for key in keys:
-            if not key.startswith(prefix):
-                return
-            yield key
-        first, excluded = keys[-1], True
-
-
-def _read_page(store: Store, prefix: bytes, after: bytes, limit: int, with_values: bool) -> _Page:
+def _read_page(keyspace: Keyspace, prefix: bytes, after: bytes, limit: int, with_values: bool) -> _Page:
     page: dict[bytes, Entry] = {}
     size = 0
-    for key, entry in entries_below(store, prefix, after):
+    for key, entry in entries_below(keyspace, prefix, after):
         size += entry_size(key, entry) if with_values else len(key)
         if page and (len(page) == limit or size > PAGE_BYTES):
             return page, True
@@ -113,23 +102,23 @@ def delete_prefix(services: Services, request: Request) -> Response:
 
     A request with a limit looks at so many keys. It also returns the key after which the next one goes on.
     """
-    store, parameters = services.store, parse_query(request.head.query).parameters
+    parameters = parse_query(request.head.query).parameters
     prefix, after, limit = parameters.get("prefix", "").encode(), parameters.get("after", ""), _parse_limit(parameters)
     if not prefix:
         raise HttpError(422, "say how the keys to delete begin: DELETE /keys?prefix=<text>")
     if len(all_values(request.head.query, "prefix")) > 1:
         raise HttpError(422, "give one prefix; send a request for each")
-    if "wait" in parameters:
-        raise HttpError(422, "wait is not possible with a prefix; name the keys instead: DELETE /map?k=<key>&wait=1")
-    keys = itertools.islice(_keys_below(store, prefix, after.encode(), SLICE), limit)
+    write = Write(services, parameters)
+    keyspace = write.keyspace
+    keys = itertools.islice(keyspace.sorted_keys(prefix, after.encode(), SLICE), limit)
     deleted = seen = 0
     last = b""
     while batch := list(itertools.islice(keys, SLICE)):
         try:
-            deleted += store.delete(batch)
+            deleted += keyspace.delete(batch)
         except WriteRefused as error:
-            raise write_error(store, error) from None
+            raise write_error(services.store, error) from None
         seen += len(batch)
         last = batch[-1]
         time.sleep(0)  # lets other requests run
-    return json_response({"deleted": deleted, "next": last.decode() if seen == limit else None})
+    return write.respond(json_response({"deleted": deleted, "next": last.decode() if seen == limit else None}))

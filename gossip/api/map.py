@@ -23,14 +23,13 @@ from gossip.api.json import (
 from gossip.api.parameters import parse_path_key, parse_query, parse_seconds
 from gossip.api.services import Services
 from gossip.api.updates import add, renew
-from gossip.api.writes import ABSENT, confirm, expiry_after, parse_attributes, parse_wait, write_error
-from gossip.clock import MICROS
+from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes, write_error
 from gossip.http.client_connection import COPIED_BYTES
 from gossip.http.request import Request
 from gossip.http.response import OCTETS, HttpError, Response
-from gossip.store.entry import Entry, entry_size, has_value
+from gossip.service.keyspace import Keyspace
+from gossip.store.entry import REVISED_SEED_TIME, Entry, entry_size
 from gossip.store.errors import StoreFrozen, WriteRefused
-from gossip.store.store import Store
 
 SMALL_VALUE_BYTES = 1024
 """Smaller values are copied into their line of the response. Larger ones are sent as they are."""
@@ -54,22 +53,17 @@ def read_values(services: Services, request: Request) -> Response:
     if not keys:
         raise HttpError(422, "no key given; name the keys to read: GET /map?k=<key>&k=<key>")
     if (parameters or b"accept" in head.headers) and asks_for_json(head):
-        return _read_json(services.store, request, keys)
-    lines = _lines(services.store, keys)
+        return _read_json(services.keyspace, request, keys)
+    lines = _lines(services.keyspace, keys)
     return Response(200, lines, OCTETS, SAME_ORIGIN_HEADER) if lines else ABSENT
 
 
-def _lines(store: Store, keys: tuple[bytes, ...]) -> list[bytes]:
-    """Returns the lines in pieces. Keys without a value are left out.
-
-    While there are no counters, this reads the stored entries, which is faster than `Store.get`.
-    """
+def _lines(keyspace: Keyspace, keys: tuple[bytes, ...]) -> list[bytes]:
+    """Returns the lines in pieces. Keys without a value are left out."""
     lines: list[bytes] = []
     copied_bytes = SMALL_VALUE_BYTES if len(keys) <= _FEW_KEYS else 0
-    for key, entry in _read(store, keys) if store.combined_keys else store.get_all_stored(keys):
-        value = entry.value
-        if value is None or (entry.attributes and not has_value(entry, store.clock.wall())):
-            continue
+    for key, entry in keyspace.get_many(keys):
+        value = entry.value or b""
         if len(value) < copied_bytes:
             lines.append(b"%b=%b\n" % (key, value))
         else:
@@ -77,8 +71,8 @@ def _lines(store: Store, keys: tuple[bytes, ...]) -> list[bytes]:
     return lines
 
 
-def _read_json(store: Store, request: Request, keys: tuple[bytes, ...]) -> Response:
-    entries = request.read_within_budget(lambda: dict(_read(store, keys)), _json_bytes)
+def _read_json(keyspace: Keyspace, request: Request, keys: tuple[bytes, ...]) -> Response:
+    entries = request.read_within_budget(lambda: dict(keyspace.get_many(keys)), _json_bytes)
     return entries_response(entries) if entries else ABSENT
 
 
@@ -87,15 +81,6 @@ def _json_bytes(entries: dict[bytes, Entry]) -> int:
     if sum(entry_size(key, entry) for key, entry in entries.items()) > MAX_JSON_VALUES:
         raise HttpError(422, f"the values take over {MAX_JSON_VALUES} bytes together; read fewer keys at once")
     return max_json_bytes(entries=entries.items())
-
-
-def _read(store: Store, keys: tuple[bytes, ...]) -> list[tuple[bytes, Entry]]:
-    """Returns the entries of the keys that have a value. Those of counters have the total.
-
-    Looks for each key once, even if a client repeats it, because a counter may have a part of each node.
-    """
-    found = {key: store.get(key) for key in {*keys}}
-    return [(key, entry) for key in keys if (entry := found[key])]
 
 
 def write_key(services: Services, request: Request) -> Response:
@@ -111,7 +96,7 @@ def write_key(services: Services, request: Request) -> Response:
     if store.frozen:
         raise write_error(store, StoreFrozen())
     try:
-        created = store.write(keys[0], request.body)[1]
+        created = services.keyspace.put(keys[0], request.body)[1]
     except WriteRefused as error:
         raise write_error(store, error) from None
     return _CREATED if created else _OVERWRITTEN
@@ -132,7 +117,7 @@ def write_many(services: Services, request: Request) -> Response:
         return add(services, request, "add")
     if "renew" in parameters:
         return renew(services, request, "renew")
-    wait, condition = parse_wait(parameters), write_condition(request.head.headers)
+    write, condition = Write(services, parameters), write_condition(request.head.headers)
     if keys:
         raise HttpError(
             422,
@@ -147,22 +132,22 @@ def write_many(services: Services, request: Request) -> Response:
     if not 1 <= len(items) <= MAX_ITEMS:
         raise HttpError(413 if items else 422, f"write 1 to {MAX_ITEMS} keys in one request, not {len(items)}")
     try:
-        created = store.put_all(items, condition)
+        created = write.keyspace.put_all(items, condition)
     except WriteRefused as error:
         raise write_error(store, error) from None
     request.reserve_memory(0)  # the values are in the map, and peers may take long
-    return confirm(services, wait, items, json_response({"created": created, "overwritten": len(items) - created}))
+    return write.respond(json_response({"created": created, "overwritten": len(items) - created}))
 
 
 def read_value(services: Services, request: Request) -> Response:
     """Returns the bytes of one value, or 304 if the client has them already."""
-    key, store = _path_key(request), services.store
-    entry = store.get(key)
+    key, keyspace = _path_key(request), services.keyspace
+    entry = keyspace.get(key)
     if entry is None:
         return ABSENT
     headers = entry_headers(entry)
     # A part of a counter may expire, and a seed file may change. The date of the value then stays what it was.
-    has_date = key not in store.combined_keys and entry.stamp >= MICROS
+    has_date = not keyspace.is_counter(key) and entry.stamp > REVISED_SEED_TIME
     if is_known(request.head.headers, entry, has_date):
         return Response(304, headers=headers)
     return value_response(entry)
@@ -186,28 +171,24 @@ def _write(
     services: Services, request: Request, key: bytes, parameters: Mapping[str, str], content_type: bytes = b""
 ) -> Response:
     """Stores the body, if the request's condition holds, and returns the new ETag."""
-    store = services.store
-    wait = parse_wait(parameters)
+    store, write = services.store, Write(services, parameters)
     if store.frozen:
         raise write_error(store, StoreFrozen())
     value = request.body
     attributes = parse_attributes(store, parameters, content_type)
     try:
-        entry, created = store.write(key, value, attributes, write_condition(request.head.headers))
+        entry, created = write.keyspace.put(key, value, attributes, write_condition(request.head.headers))
     except WriteRefused as error:
         raise write_error(store, error) from None
-    if wait:
+    if write.waits:
         request.reserve_memory(0)  # the value is in the map, and peers may take long
-    return confirm(services, wait, [key], Response(201 if created else 204, headers=(("ETag", etag(entry)),)))
+    return write.respond(Response(201 if created else 204, headers=(("ETag", etag(entry)),)))
 
 
 def _delete(services: Services, request: Request, keys: Collection[bytes], parameters: Mapping[str, str]) -> Response:
-    wait = parse_wait(parameters)
+    write = Write(services, parameters)
     try:
-        # until the first sync is over, peers may have keys that are unknown here
-        deleted = services.store.delete(
-            keys, write_condition(request.head.headers), unseen=not services.first_sync.is_over
-        )
+        deleted = write.keyspace.delete(keys, write_condition(request.head.headers))
     except WriteRefused as error:
         raise write_error(services.store, error) from None
-    return confirm(services, wait, keys, Response(204)) if deleted else ABSENT
+    return write.respond(Response(204)) if deleted else ABSENT

@@ -281,8 +281,12 @@ def _delete_prefix() -> Spec:
         _parameter("after", STRING, "only keys after this one"),
         _parameter("limit", PAGE_LIMIT, "how many keys to look at in this request; all by default"),
     ]
-    responses = {200: _response("how many keys had a value, and where to go on", {JSON: _ref("Deleted")})}
-    return _operation("deletePrefix", "Delete the keys that begin with a text", parameters, responses, 422)
+    content, acks = {JSON: _ref("Deleted")}, {"Gossip-Confirmed": _header(COUNT, False)}
+    responses = {
+        200: _response("how many keys had a value, and where to go on", content, acks),
+        202: _response("the keys are deleted at this node, but too few peers have confirmed it", content, acks),
+    }
+    return _operation("deletePrefix", "Delete the keys that begin with a text", [*parameters, *WAIT], responses, 422)
 
 
 def _watch() -> Spec:

@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeVar
 from urllib.parse import unquote_to_bytes
 
 from gossip.http.response import HttpError
+from gossip.service.keys import InvalidKey, KeyProblem, check_key
 from gossip.store.entry import MAX_KEY_BYTES
 
 T = TypeVar("T")
@@ -18,6 +19,13 @@ _CACHED_BYTES = 128 * 1024
 
 _BAD_PERCENT = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _SECONDS = re.compile(r"([0-9]{1,20}(\.[0-9]{0,20})?|\.[0-9]{1,20})([eE][+-]?[0-9]{1,3})?")
+
+_KEY_PROBLEMS = {
+    KeyProblem.EMPTY: "a key is empty; name it with k=<key>",
+    KeyProblem.TOO_LONG: f"a key is too long (limit {MAX_KEY_BYTES} bytes)",
+    KeyProblem.INTERNAL: "a key must not begin with U+0000, because nodes use such keys themselves",
+    KeyProblem.NOT_UTF8: "a key is not valid UTF-8; encode it as UTF-8, then percent-encode the bytes",
+}
 
 
 class Query(NamedTuple):
@@ -73,19 +81,10 @@ parse_path_key: Callable[[bytes], bytes] = ParseCache(_parse_key).__getitem__
 
 def validate_key(key: bytes) -> bytes:
     """Returns the key. Raises HttpError 422 if it is invalid."""
-    if not key:
-        raise HttpError(422, "a key is empty; name it with k=<key>")
-    if len(key) > MAX_KEY_BYTES:
-        raise HttpError(422, f"a key is too long (limit {MAX_KEY_BYTES} bytes)")
-    if key[0] == 0:
-        raise HttpError(422, "a key must not begin with U+0000, because nodes use such keys themselves")
-    if not key.isascii():
-        try:
-            key.decode()
-        except UnicodeDecodeError:
-            raise HttpError(
-                422, "a key is not valid UTF-8; encode it as UTF-8, then percent-encode the bytes"
-            ) from None
+    try:
+        check_key(key)
+    except InvalidKey as error:
+        raise HttpError(422, _KEY_PROBLEMS[error.problem]) from None
     return key
 
 

@@ -30,7 +30,7 @@ def limit_rate(services: Services, request: Request) -> Response:
         parameters.get("max", ""), parameters.get("per", ""), parameters.get("cost", "1")
     )
     try:
-        is_allowed, available, seconds = services.store.count_request(keys[0], quota, per, cost)
+        is_allowed, available, seconds = services.keyspace.count_request(keys[0], quota, per, cost)
     except WriteRefused as error:
         raise write_error(services.store, error) from None
     state = ("RateLimit", f'"default";a={available};w={min(seconds, per)}')

@@ -5,7 +5,6 @@ To add an endpoint, write its function, add its line here, and describe it in `o
 
 import re
 from collections.abc import Callable, Sequence
-from functools import partial
 from types import MethodType
 from typing import NamedTuple
 
@@ -137,7 +136,7 @@ class Router:
         for route in routes:
             endpoint = Endpoint(
                 MethodType(route.endpoint, services),  # faster to call than a `partial`
-                blocks_now=route.blocks_now and partial(_blocks_now, route.blocks_now, services),
+                blocks_now=_blocks_now(route, services),
                 limit=route.body(services) if route.body else NO_BODY,
             )
             methods = self._routes.setdefault(route.path.encode(), {})
@@ -193,11 +192,22 @@ def _is_whole(content_range: bytes, body_length: int | None) -> bool:
     return covered == int(match[2]) and body_length in (covered, None)
 
 
-def _blocks_now(rule: Callable[[Services, Request], bool], services: Services, request: Request) -> bool:
-    try:
-        return rule(services, request)
-    except HttpError:
-        return False  # the endpoint raises it again
+def _blocks_now(route: Route, services: Services) -> Callable[[Request], bool] | None:
+    """Returns the test for whether a request that has arrived needs a worker thread; None if its head tells."""
+    rule, long_transactions = route.blocks_now, services.keyspace.long_transactions
+    uses_keys = route.has_etags or route.reads_map
+    if not (rule or uses_keys):
+        return None
+
+    def blocks_now(request: Request) -> bool:
+        if uses_keys and long_transactions:  # it may have to wait for one
+            return True
+        try:
+            return rule is not None and rule(services, request)
+        except HttpError:
+            return False  # the endpoint raises it again
+
+    return blocks_now
 
 
 def _holds(rule: bool | Callable[[RequestHead], bool], head: RequestHead) -> bool:

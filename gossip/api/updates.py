@@ -9,7 +9,7 @@ from gossip.api.conditions import write_condition
 from gossip.api.json import JSON, etag, value_response
 from gossip.api.parameters import has_parameter, parse_query, parse_seconds
 from gossip.api.services import Services
-from gossip.api.writes import ABSENT, confirm, expiry_after, parse_attributes, parse_wait, write_error
+from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes, write_error
 from gossip.http.limits import SMALL_BODY_BYTES
 from gossip.http.parser import RequestHead
 from gossip.http.request import Request
@@ -39,7 +39,7 @@ def add(services: Services, request: Request, parameter: str) -> Response:
     """Adds the number in this parameter to a counter, and returns its total at this node."""
     store = services.store
     keys, parameters = parse_query(request.head.query)
-    wait, condition = parse_wait(parameters), write_condition(request.head.headers)
+    write, condition = Write(services, parameters), write_condition(request.head.headers)
     if len(keys) != 1 or len(keys[0]) > MAX_NAME_BYTES:
         raise HttpError(
             422, f"name one counter, with up to {MAX_NAME_BYTES} bytes: POST {_path(request)}?k=<key>&{parameter}=5"
@@ -48,14 +48,14 @@ def add(services: Services, request: Request, parameter: str) -> Response:
     if not _AMOUNT.fullmatch(amount):
         raise HttpError(422, f"{parameter} must be a whole number of up to 18 digits, for example {parameter}=5")
     try:
-        total = store.add(keys[0], int(amount), parse_attributes(store, parameters), condition)
+        total = write.keyspace.add(keys[0], int(amount), parse_attributes(store, parameters), condition)
     except WriteRefused as error:
         raise write_error(store, error) from None
     response = text_response(200, str(total))
-    if wait is None:
+    if not write.waits:
         return response
-    response = confirm(services, wait, [store.own_part_key(keys[0])], response)
-    latest = store.get(keys[0])  # peers may have added to it in the meantime
+    response = write.respond(response)
+    latest = write.keyspace.peek(keys[0])  # peers may have added to it in the meantime
     return response._replace(body=(latest.value or b"", b"\n")) if latest else response
 
 
@@ -69,20 +69,20 @@ def renew(services: Services, request: Request, parameter: str) -> Response:
     """Makes a value expire after the seconds in this parameter: 204, or 404 if there is no value."""
     store = services.store
     keys, parameters = parse_query(request.head.query)
-    wait, condition = parse_wait(parameters), write_condition(request.head.headers)
+    write, condition = Write(services, parameters), write_condition(request.head.headers)
     if len(keys) != 1:
         raise HttpError(422, f"name one key to renew: POST {_path(request)}?k=<key>&{parameter}=30")
     expiry = expiry_after(store, parse_seconds(parameters.get(parameter, "")), parameter)
     try:
-        entry = store.renew(keys[0], expiry, condition)
+        entry = write.keyspace.renew(keys[0], expiry, condition)
     except WriteRefused as error:
         raise write_error(store, error) from None
-    return confirm(services, wait, keys, Response(204, headers=(("ETag", etag(entry)),))) if entry else ABSENT
+    return write.respond(Response(204, headers=(("ETag", etag(entry)),))) if entry else ABSENT
 
 
 def takes_much(services: Services, request: Request) -> bool:
     """Whether the response of `take_value` needs memory budget, because once a value is taken, nobody else holds it."""
-    entries = map(services.store.get, parse_query(request.head.query).keys)
+    entries = map(services.keyspace.peek, parse_query(request.head.query).keys)
     return any(entry and len(entry.value or b"") > SMALL_BODY_BYTES for entry in entries)
 
 
@@ -91,10 +91,12 @@ def take_value(services: Services, request: Request) -> Response:
     _refuse_body(request)
     store = services.store
     keys, parameters = parse_query(request.head.query)
-    wait, condition = parse_wait(parameters), write_condition(request.head.headers)
+    write, condition = Write(services, parameters), write_condition(request.head.headers)
     if len(keys) != 1:
         raise HttpError(422, "name one key to take: POST /take?k=<key>")
-    request.read_within_budget(lambda: store.get(keys[0]), lambda entry: len(entry.value or b"") if entry else 0)
+    request.read_within_budget(
+        lambda: write.keyspace.peek(keys[0]), lambda entry: len(entry.value or b"") if entry else 0
+    )
     taken: list[Entry | None] = []
 
     def take(entry: Entry | None) -> bool:
@@ -102,11 +104,11 @@ def take_value(services: Services, request: Request) -> Response:
         return condition is None or condition(entry)
 
     try:
-        store.delete(keys, take)
+        write.keyspace.delete(keys, take)
     except WriteRefused as error:
         raise write_error(store, error) from None
     (entry,) = taken
-    return confirm(services, wait, keys, value_response(entry)) if entry else ABSENT
+    return write.respond(value_response(entry)) if entry else ABSENT
 
 
 def _refuse_body(request: Request) -> None:

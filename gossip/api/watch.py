@@ -17,7 +17,7 @@ from gossip.http.request import Request
 from gossip.http.response import HttpError, Response
 from gossip.http.streaming import Messages
 from gossip.store.changes import MAX_CHANGE_BYTES, Change
-from gossip.store.entry import Entry
+from gossip.store.entry import Entry, write_of
 from gossip.store.parts import client_key
 from gossip.store.store import Store
 from gossip.sync.first_sync import FirstSync
@@ -152,7 +152,8 @@ class Events:
             entry = self._visible(key, change)
             data: dict[str, object] = {"key": key.decode(errors="replace")}
             if entry.value is None:
-                data |= {"stamp": entry.stamp, "origin": f"{entry.origin:016x}"}
+                stamp, origin = write_of(entry)
+                data |= {"stamp": stamp, "origin": f"{origin:016x}"}
                 encoded = self.encode(number, "delete", data)
             else:
                 encoded = self.encode(number, "put", data | entry_to_json(entry))

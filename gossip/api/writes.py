@@ -1,7 +1,7 @@
 """What all writes share: the expiry, the wait for peers, and the response if the store refuses."""
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
 from gossip.api.conditions import condition_failed
 from gossip.api.parameters import parse_seconds
@@ -9,13 +9,11 @@ from gossip.api.services import Services
 from gossip.clock import MICROS
 from gossip.http.request import BodyLimit
 from gossip.http.response import HttpError, Response, text_response
+from gossip.service.replication import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.settings import PEER_COUNT
 from gossip.store.entry import MAX_TTL_SECONDS, encode_attributes
 from gossip.store.errors import ConditionFailed, HasParts, NotANumber, StoreFull, WriteRefused
 from gossip.store.store import Store
-
-WAIT_SECONDS, MAX_WAIT_SECONDS = 1.0, 30.0
-"""How long a write waits for peers: by default, and at most."""
 
 ABSENT = text_response(404, "none of the keys asked for is in the map")
 
@@ -31,12 +29,6 @@ def json_limit(services: Services) -> BodyLimit:
 
 
 def write_error(store: Store, error: WriteRefused) -> HttpError:
-    if isinstance(error, StoreFull) and error.seconds:
-        return HttpError(
-            507,
-            f"the map is full of deleted keys, which nodes remember for some minutes; try again in {error.seconds} s",
-            (("Retry-After", str(error.seconds)),),
-        )
     if isinstance(error, StoreFull):
         limits = (
             f"keys and values may take {store.limits.store_bytes} bytes, and there may be {store.limits.entries} keys"
@@ -67,26 +59,39 @@ def expiry_after(store: Store, ttl: float | None, parameter: str = "ttl") -> int
     return store.clock.wall() + math.ceil(ttl * MICROS)
 
 
-Wait = tuple[str, float]
-"""How many peers a write waits for, and how many seconds."""
+class Write:
+    """A request that writes: the keyspace for it, and its wait for peers."""
 
+    def __init__(self, services: Services, parameters: Mapping[str, str]) -> None:
+        """Parses `wait` and `timeout`. Raises HttpError 422."""
+        self._services = services
+        self._wanted = parameters.get("wait", "")
+        self._record = None
+        self.keyspace = services.keyspace
+        if "wait" not in parameters:
+            return
+        seconds = parse_seconds(parameters.get("timeout", str(WAIT_SECONDS)))
+        if not PEER_COUNT.fullmatch(self._wanted):
+            raise HttpError(422, "wait must be a number of peers, majority or all, for example wait=2")
+        if seconds is None or seconds > MAX_WAIT_SECONDS:
+            raise HttpError(
+                422, f"timeout must be a number of seconds, up to {MAX_WAIT_SECONDS:g}, for example timeout=1"
+            )
+        self._seconds = seconds
+        self._record = services.new_write_record()
+        self.keyspace = services.keyspace.recording(self._record)
 
-def parse_wait(parameters: Mapping[str, str]) -> Wait | None:
-    """Parses `wait` and `timeout`. Raises HttpError 422."""
-    if "wait" not in parameters:
-        return None
-    seconds = parse_seconds(parameters.get("timeout", str(WAIT_SECONDS)))
-    if not PEER_COUNT.fullmatch(parameters["wait"]):
-        raise HttpError(422, "wait must be a number of peers, majority or all, for example wait=2")
-    if seconds is None or seconds > MAX_WAIT_SECONDS:
-        raise HttpError(422, f"timeout must be a number of seconds, up to {MAX_WAIT_SECONDS:g}, for example timeout=1")
-    return parameters["wait"], seconds
+    @property
+    def waits(self) -> bool:
+        """Whether the response waits for peers."""
+        return self._record is not None
 
-
-def confirm(services: Services, wait: Wait | None, keys: Collection[bytes], response: Response) -> Response:
-    """Returns the response once enough peers have the written keys; with status 202 if time runs out first."""
-    if wait is None:
-        return response
-    count, enough = services.confirm(keys, *wait)
-    headers = (*response.headers, ("Gossip-Confirmed", str(count)))
-    return response._replace(status=response.status if enough else 202, headers=headers)
+    def respond(self, response: Response) -> Response:
+        """Returns the response once enough peers have acked the write; with status 202 if too few have."""
+        if self._record is None:
+            return response
+        acks = self._record.replicate(self._wanted, self._seconds, total_seconds=self._seconds)
+        if not acks.is_enough:
+            self._services.metrics.unacked_writes.add("http")
+        headers = (*response.headers, ("Gossip-Confirmed", str(acks.peers)))
+        return response._replace(status=response.status if acks.is_enough else 202, headers=headers)

@@ -1,19 +1,12 @@
-"""A client's connection in any protocol: what arrives, in pieces or whole, and what is sent.
-
-Subclasses know the protocol: `Connection` speaks HTTP, `gossip.memcached` that of memcached.
-"""
+"""What a server needs of a client's connection, whatever protocol it speaks."""
 
 import socket
 import time
 from abc import ABC, abstractmethod
-from bisect import bisect_right
-from collections.abc import Collection, Iterator, Sequence
-from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
 from gossip.http.limits import SMALL_BODY_BYTES
-from gossip.http.reader import RECEIVE_BYTES, Incomplete, PartialRequest, Reader
-from gossip.http.response import ClientGone, NeedsThread, Response
+from gossip.http.response import Response
 
 if TYPE_CHECKING:
     from gossip.http.server import Server
@@ -22,29 +15,16 @@ COPIED_BYTES = 16 * 1024
 """Small pieces are joined into writes of up to this size. Larger ones are sent as they are, without a copy: a thousand
 clients may ask for the same value, and read nothing."""
 
-_TURN_SECONDS = 0.002
-"""How much processor time the requests of one connection get on the event loop before others have their turn."""
-
-
-def _join_small(pieces: Sequence[bytes | memoryview]) -> Iterator[tuple[bytes | memoryview, int]]:
-    """Yields what to send one after the other, each with the number of pieces up to there."""
-    sizes = [*accumulate(map(len, pieces), initial=0)]
-    start = 0
-    while start < len(pieces):
-        end = max(start + 1, bisect_right(sizes, sizes[start] + COPIED_BYTES) - 1)
-        yield (pieces[start] if end == start + 1 else b"".join(pieces[start:end])), end
-        start = end
+TURN_SECONDS = 0.002
+"""How long the requests of one connection may run on the event loop before other connections have their turn."""
 
 
 class ClientConnection(ABC):
     """Reads requests and answers them in order. Only one thread uses it at a time: the event loop or a worker."""
 
-    reader_class = Reader
-    """Reads the requests that `_serve_at_once` leaves."""
-    news: Collection[object] = ()
-    """What to send that no request asked for."""
-    held_bytes = 0
-    """A worker thread sends responses once they have more bytes than this, or when there is no other request."""
+    waits_to_read = True
+    waits_to_write = False
+    """Whether the event loop serves the connection when its socket has input, and when it has room for output."""
 
     def __init__(self, client: socket.socket, address: Any, server: "Server") -> None:
         client.setblocking(False)
@@ -54,121 +34,43 @@ class ClientConnection(ABC):
         self.server = server
         self.idle_since: float | None = time.monotonic()
         """When it became idle or began to linger, on the monotonic clock. None from a request until the next sweep."""
-        self.work_started = self.idle_since
-        """When the current request of a worker thread began, on the monotonic clock."""
-        self.partial: PartialRequest | None = None
-        """The current request, if the event loop has only a part of it."""
         self.lingering = False
         """Whether the last response was made. What still arrives is discarded."""
-        self._has_more = False
-        """Whether the reader has requests for the next turn."""
-        self.reader = self.reader_class(client, server.limits, server.memory_budgets.for_client(address))
-        self.reader.may_block = False
-        self._unsent: list[bytes | memoryview] = []
-        """The responses to send. The event loop answers all connections before it sends anything."""
-        self._unsent_bytes = 0
-        """About how many bytes they have."""
-        self._changed: set[bytes] = set()
-        """Keys that peers must have before the responses are sent."""
-
-    def send_news(self) -> None:  # noqa: B027 - most have none
-        """Send what is in `news`."""
 
     @property
-    def waits_for_news(self) -> bool:
-        """Whether the client is silent because it waits for that. Such a connection is not idle."""
+    @abstractmethod
+    def is_busy(self) -> bool:
+        """Whether the connection is in use although the client is silent, such as within a request."""
+
+    @property
+    @abstractmethod
+    def is_late(self) -> bool:
+        """Whether a time limit has passed, so that `serve_ready` must be called although nothing has arrived."""
+
+    @property
+    def has_work(self) -> bool:
+        """Whether `serve_ready` has something to do without further input."""
         return False
 
+    @abstractmethod
     def serve_ready(self) -> None:
-        """Answer what has arrived, on the event loop; `flush` sends it. Raises NeedsThread or OSError.
+        """Answer what has arrived, on the event loop; `flush` sends it. Raises NeedsThread or OSError."""
 
-        Also refuses a partial request whose time is over.
-        """
-        if self.news:
-            self.send_news()
-        if self._has_more:
-            self._serve_all()
-            return
-        try:
-            received = self.socket.recv(SMALL_BODY_BYTES if self.partial else RECEIVE_BYTES)
-        except BlockingIOError:
-            if self.partial:
-                self._continue(self.partial, b"")
-            return
-        if not received:
-            raise ClientGone
-        self.idle_since = None
-        if self.partial:
-            self._continue(self.partial, received)
-        elif rest := self._serve_at_once(received):
-            self.reader.feed(rest)
-            self._serve_all()
-
+    @abstractmethod
     def flush(self) -> bool:
-        """Send the responses. Returns whether the connection stays open.
+        """Send the responses. Returns whether the connection stays open. Raises NeedsThread or OSError."""
 
-        Raises OSError, and on the event loop NeedsThread if the client does not take all of them.
-        """
-        pieces = self._unsent
-        if not pieces:
-            return not self.lingering
-        if self._changed:
-            self._confirm_changes()
-        is_small = self._unsent_bytes <= COPIED_BYTES  # the usual case
-        self._unsent, self._unsent_bytes = [], 0
-        if self.reader.may_block:
-            self._send_all(pieces)
-            return not self.lingering
-        for piece, end in ((b"".join(pieces), len(pieces)),) if is_small else _join_small(pieces):
-            try:
-                sent = self.socket.send(piece)
-            except BlockingIOError:
-                sent = 0
-            if sent < len(piece):
-                self._unsent = [memoryview(piece)[sent:], *pieces[end:]]
-                self._unsent_bytes = sum(map(len, self._unsent))
-                raise NeedsThread
-        return not self.lingering
-
-    def _confirm_changes(self) -> None:  # noqa: B027 - most have none
-        """Wait until peers have the keys in `_changed`. Raises NeedsThread."""
-
-    def _send_all(self, pieces: Sequence[bytes | memoryview]) -> None:
-        """Send all pieces within one time limit, so that a slow client cannot extend it. Raises OSError."""
-        deadline = time.monotonic() + self.server.limits.request_seconds
-        for piece, _ in _join_small(pieces):
-            left = deadline - time.monotonic()
-            if left <= 0:
-                raise TimeoutError
-            self.socket.settimeout(left)
-            self.socket.sendall(piece)
-
-    def _respond(self, pieces: Sequence[bytes]) -> None:
-        """Send a response, or what is ready of it, soon."""
-        self._unsent += pieces
-        self._unsent_bytes += sum(map(len, pieces))
-        if self.reader.may_block and self._unsent_bytes > self.held_bytes:
-            self.flush()
-
+    @abstractmethod
     def prepare_for_thread(self) -> None:
         """Call this before a worker thread serves the connection."""
-        self.work_started = time.monotonic()
-        if self.partial:
-            self.work_started = self.partial.started
-            self.reader.feed(bytes(self.partial.received))
-            self.partial = None
 
+    @abstractmethod
     def serve_blocking(self) -> bool:
         """Continue on a worker thread where the event loop would have blocked. Returns and raises as `flush`."""
-        self.reader.may_block = True
-        try:
-            if not self._changed:  # otherwise, peers are asked once for all requests that have arrived
-                self.flush()
-            self._serve_all()
-            return self.flush()
-        finally:
-            self.reader.may_block = False
-            self.socket.setblocking(False)
+
+    @abstractmethod
+    def _send_last(self, response: Response) -> None:
+        """Queue a response that ends the connection."""
 
     def reject(self, response: Response) -> None:
         """Send a response before any request, and linger. Raises NeedsThread or OSError."""
@@ -197,58 +99,3 @@ class ClientConnection(ABC):
         except BlockingIOError:
             return True
         return bool(received)
-
-    @abstractmethod
-    def _serve_at_once(self, received: bytes) -> bytes:
-        """Answer whole requests without the reader, if that is possible. Returns the rest. The hot path."""
-
-    @abstractmethod
-    def _serve_one(self) -> None:
-        """Answer the next request from the reader. Raises Incomplete, NeedsThread, StreamResponse or OSError."""
-
-    @abstractmethod
-    def _send_last(self, response: Response) -> None:
-        """Send a response that ends the connection."""
-
-    def _keep(self, rest: Incomplete) -> None:
-        """Keep the current request until more of it is there."""
-        self.partial = PartialRequest(rest, self.server.limits.request_seconds, self.partial)
-        self.reader.feed(b"")  # its copy takes memory, and a worker thread would read it as the next request
-
-    def _continue(self, partial: PartialRequest, piece: bytes) -> None:
-        """Add a piece to a partial request, and serve it if it may be complete."""
-        if partial.add(piece):
-            received = bytes(partial.received)
-            rest = self._serve_at_once(received)
-            if len(rest) < len(received):
-                self.server.requests.of_this_thread.began_earlier(partial.started)
-                self.partial = None
-            if rest:
-                self.reader.feed(rest)
-                self._serve_all()
-
-    def _serve_all(self) -> None:
-        turn_ends, self._has_more = 0.0, False
-        while not self.lingering and self.reader.has_request():
-            if not self.reader.may_block:
-                now = time.thread_time()  # others wait for a busy processor, too
-                if not turn_ends:
-                    turn_ends = now + _TURN_SECONDS
-                elif now > turn_ends + _TURN_SECONDS:
-                    raise NeedsThread  # these requests take long, so a worker thread serves the rest
-                elif now > turn_ends:
-                    self._has_more = True
-                    self.server.notify(self)
-                    return
-            if self._unsent_bytes > COPIED_BYTES:
-                self.flush()
-            try:
-                self._serve_one()
-            except Incomplete as rest:
-                self._keep(rest)
-                return
-            finally:
-                self.reader.release_memory()
-                if self.reader.may_block:
-                    self.work_started = self.server.requests.of_this_thread.time(self.work_started)
-        self.partial = None  # it may have been the beginning of an empty line

@@ -18,6 +18,7 @@ from gossip.address import Address
 from gossip.http.client_connection import COPIED_BYTES, ClientConnection
 from gossip.http.limits import Limits
 from gossip.http.parser import RequestHead, parse_head
+from gossip.http.pipelining import PipelinedConnection
 from gossip.http.reader import RECEIVE_BYTES, Incomplete, too_slow
 from gossip.http.request import CachedRequest, Endpoint, Request
 from gossip.http.response import (
@@ -41,7 +42,7 @@ log = logging.getLogger("gossipcar.serving")
 access_log = logging.getLogger("gossipcar.access")
 
 
-class Connection(ClientConnection):
+class Connection(PipelinedConnection):
     """Reads HTTP requests and answers them in order."""
 
     def __init__(self, client: socket.socket, address: Any, server: "Server") -> None:
@@ -243,6 +244,7 @@ class ServerTls(NamedTuple):
         """Serve a connection to its end. Raises OSError."""
         client = connection.socket
         assert isinstance(client, ssl.SSLSocket)
+        assert isinstance(connection, PipelinedConnection), "only HTTP ports have TLS"
         client_ip = connection.reader.client_ip
         ends_at = connection.reader.ends_at = time.monotonic() + limits.tls_seconds
         client.settimeout(limits.handshake_seconds)

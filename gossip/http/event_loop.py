@@ -14,7 +14,9 @@ from collections import deque
 from gossip.http.client_connection import ClientConnection
 from gossip.http.limits import Limits
 
+_HAS_EPOLL = hasattr(select, "epoll")
 _READ = selectors.EVENT_READ
+_WRITE = select.EPOLLOUT if _HAS_EPOLL else selectors.EVENT_WRITE
 
 _UNUSED_SECONDS = 1.0
 """A connection that has been idle for less is in use: its next request may be on the way."""
@@ -51,14 +53,14 @@ class Waker:
 
 
 class Poller:
-    """Waits for new connections, and for bytes on existing ones."""
+    """Waits for new connections, and for the sockets of existing ones."""
 
     def __init__(self, listener: socket.socket, limits: Limits) -> None:
         self._limits = limits
         self._returned: deque[ClientConnection] = deque()
         """Connections that worker threads have handed back."""
         self._notified: deque[ClientConnection] = deque()
-        """Connections with news to send."""
+        """Connections that have work to do without further input."""
         self._is_waiting = False
         """Whether only a wake-up makes the event loop look for them."""
         self._closed = False
@@ -69,7 +71,7 @@ class Poller:
         self._accepting = False
         self._connections: dict[int, ClientConnection] = {}
         # the bookkeeping of `selectors` takes as long as the epoll call itself
-        self._selector = select.epoll() if hasattr(select, "epoll") else _Selector()
+        self._selector = select.epoll() if _HAS_EPOLL else _Selector()
         self._selector.register(self._waker.fileno(), _READ)
         self._resume_accepting()
 
@@ -91,7 +93,7 @@ class Poller:
         return ready
 
     def notify(self, connection: ClientConnection) -> None:
-        """Have the event loop serve a connection that has news, although nothing was received. Thread-safe."""
+        """Have the event loop serve a connection although nothing was received. Thread-safe."""
         self._notified.append(connection)
         if self._is_waiting:
             self.wake()
@@ -99,7 +101,11 @@ class Poller:
     def add(self, connection: ClientConnection) -> None:
         number = connection.socket.fileno()
         self._connections[number] = connection
-        self._selector.register(number, _READ)
+        self._selector.register(number, _events(connection))
+
+    def update(self, connection: ClientConnection) -> None:
+        """Wait for the events that a connection asks for now."""
+        self._selector.modify(connection.socket.fileno(), _events(connection))
 
     def remove(self, connection: ClientConnection) -> None:
         """Stop waiting for a connection, if it was added."""
@@ -122,7 +128,7 @@ class Poller:
         while self._returned:
             connection = self._returned.popleft()
             self.add(connection)
-            if connection.news:
+            if connection.has_work:
                 self.notify(connection)
 
     def oldest_lingering(self, limit: int) -> ClientConnection | None:
@@ -137,8 +143,7 @@ class Poller:
         idle = [
             (connection.idle_since, number)
             for number, connection in self._connections.items()
-            if not (connection.partial or connection.lingering or connection.waits_for_news)
-            and (connection.idle_since or math.inf) <= latest
+            if not (connection.is_busy or connection.lingering) and (connection.idle_since or math.inf) <= latest
         ]
         return self._connections[min(idle)[1]] if idle else None
 
@@ -149,8 +154,8 @@ class Poller:
             self._selector.unregister(self._listener)
 
     def late(self) -> list[ClientConnection]:
-        """Returns the connections on which a request has begun but not arrived in time."""
-        return [each for each in self._connections.values() if each.partial and each.partial.is_late]
+        """Returns the connections on which a time limit has passed."""
+        return [each for each in self._connections.values() if each.is_late]
 
     def sweep(self) -> list[ClientConnection]:
         """Returns the connections that have been idle or have lingered for too long. Resumes accepting."""
@@ -158,7 +163,7 @@ class Poller:
         now = time.monotonic()
         timed_out = []
         for connection in self._connections.values():
-            if connection.partial:
+            if connection.is_busy and not connection.lingering:
                 continue
             if connection.idle_since is None:
                 connection.idle_since = now
@@ -179,6 +184,10 @@ class Poller:
         self._selector.close()
         self._waker.close()
         return [*self._connections.values(), *self._returned]
+
+
+def _events(connection: ClientConnection) -> int:
+    return (_READ if connection.waits_to_read else 0) | (_WRITE if connection.waits_to_write else 0)
 
 
 class _Selector(selectors.DefaultSelector):

@@ -52,7 +52,7 @@ class ClientGone(ConnectionError):
 
 
 class NeedsThread(Exception):
-    """The event loop must not block, so a worker thread serves the connection. It reads the request again."""
+    """The event loop must not block, so a worker thread serves the connection."""
 
 
 class Feed(Protocol):

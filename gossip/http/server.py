@@ -87,7 +87,7 @@ class Server(ThreadingHTTPServer):
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
         super().__init__((host, port), socketserver.BaseRequestHandler)  # which is not used; see `ClientConnection`
         self._poller = Poller(self.socket, limits)
-        self.notify = self._poller.notify
+        self.notify, self.update_events = self._poller.notify, self._poller.update
 
     def server_bind(self) -> None:
         if self.address_family == socket.AF_INET6:

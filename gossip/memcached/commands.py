@@ -5,51 +5,37 @@ commands, `statistics.py` those for monitoring.
 """
 
 from collections.abc import Callable, Iterator
-from functools import lru_cache, partial
+from functools import partial
 from operator import not_, truth
 from typing import NamedTuple
 
-from gossip.api.reads import Found, known_flags
-from gossip.http.client_connection import COPIED_BYTES
-from gossip.memcached import meta, parser, statistics
-from gossip.memcached.items import EXISTS, NOT_FOUND, STORED, Answer, Items, cas_id
-from gossip.memcached.parser import Command, Refused
+from gossip.memcached import arguments, meta, statistics
+from gossip.memcached.arguments import Command, Refused
+from gossip.memcached.items import EXISTS, NOT_FOUND, STORED, Answer, Found, Items, cas_id
+from gossip.store.entry import flags_of
 from gossip.store.store import Condition
 
 _OK, _STORED = (b"OK\r\n",), (STORED + b"\r\n",)
 _VERSION = f"VERSION {statistics.VERSION}\r\n".encode()
 
 
-@lru_cache(4096)
-def _numbers(attributes: bytes, size: int) -> bytes:
-    """Returns the flags and the size of a value, as they stand before it. Many values have the same."""
-    return b" %d %d\r\n" % (known_flags(attributes), size)
-
-
-def values(found: Found) -> Answer:
-    """Returns the answer to `get` that has these values."""
-    sizes = [*map(len, found.values)]
-    pieces = [b"\r\n"] * (5 * len(sizes))  # in columns, because a call for each would take longer
-    pieces[::5] = [b"VALUE "] * len(sizes)
-    pieces[1::5] = found.keys
-    pieces[2::5] = map(_numbers, found.attributes, sizes)
-    pieces[3::5] = found.values
-    return (*pieces, b"END\r\n") if sum(sizes) > COPIED_BYTES else (b"".join(pieces), b"END\r\n")
-
-
-def values_with_cas(found: Found) -> Answer:
+def values(found: Found, with_cas: bool) -> Answer:
+    """Returns the answer to `get` that has these values, or to `gets`."""
     pieces: list[bytes] = []
-    for key, value, attributes, entry in zip(*found, strict=True):
-        head = b"VALUE %b %d %d %d\r\n" % (key, known_flags(attributes), len(value), cas_id(entry))
+    for key, entry in found:
+        value = entry.value or b""
+        cas_word = b" %d" % cas_id(entry) if with_cas else b""
+        head = b"VALUE %b %d %d%b\r\n" % (key, flags_of(entry.attributes) or 0, len(value), cas_word)
         pieces += (head, value, b"\r\n")
-    return (*pieces, b"END\r\n")
+    pieces.append(b"END\r\n")
+    return pieces
 
 
 def read(items: Items, command: Command, _: bytes) -> Answer:
     """Answers `get` and its like. With an `a`, they also renew the values; with an `s`, they return cas IDs."""
     renews = b"a" in command.name
     found = items.read_and_touch(command.keys, command.expiry) if renews else items.read(command.keys)
-    return values_with_cas(found) if command.name.endswith(b"s") else values(found)
+    return values(found, with_cas=command.name.endswith(b"s"))
 
 
 def write(items: Items, command: Command, value: bytes, condition: Condition | None = None) -> Answer:
@@ -122,11 +108,11 @@ class CommandType(NamedTuple):
     """Which word is the size of its data block; 0 if it has none."""
     may_be_silent: bool = False
     """Whether `noreply` at the end of the line means that the client reads no answer."""
-    writes: Test = _never
-    """Whether it may change keys. Its answer then waits until peers have the change, if the settings say so."""
+    always_waits: bool = False
+    """Whether its answer waits for all peers even if the settings say to wait for none."""
     overwrites: Test = _never
     """Whether it replaces any value. If there is no room for the new one, the old one must go: it is outdated."""
-    waits: Test = _never
+    is_slow: Test = _never
     """Whether it takes long, so that it must not run on the event loop."""
     needs_map: bool = True
     """Whether it must wait until a new node has copied the map."""
@@ -145,9 +131,9 @@ def _counted(run: Run) -> Run:
             answer = run(items, command, value)
         except Refused as error:
             if outcome := _OUTCOMES.get(error.answer):
-                items.outcomes.add(f"{command.name.decode()}_{outcome}")
+                items.outcomes.counts.add(f"{command.name.decode()}_{outcome}")
             raise
-        items.outcomes.add(f"{command.name.decode()}_hits")
+        items.outcomes.counts.add(f"{command.name.decode()}_hits")
         return answer
 
     return run_and_count
@@ -155,41 +141,39 @@ def _counted(run: Run) -> Run:
 
 def _store(run: Run, overwrites: Test = _never, needs_map: bool = True) -> CommandType:
     """Returns the row of a command that stores its data block."""
-    return CommandType(
-        parser.write, run, 4, may_be_silent=True, writes=_always, overwrites=overwrites, needs_map=needs_map
-    )
+    return CommandType(arguments.write, run, 4, may_be_silent=True, overwrites=overwrites, needs_map=needs_map)
 
 
 def _change(parse: Callable[[list[bytes]], Command], run: Run) -> CommandType:
     """Returns the row of a command that changes a value, and has no data block."""
-    return CommandType(parse, _counted(run), may_be_silent=True, writes=_always)
+    return CommandType(parse, _counted(run), may_be_silent=True)
 
 
 COMMANDS: dict[bytes, CommandType] = {
-    b"get": CommandType(parser.read, read),
-    b"gets": CommandType(parser.read, read),
-    b"gat": CommandType(parser.read_and_touch, read, writes=_always, waits=_has_several_keys),
-    b"gats": CommandType(parser.read_and_touch, read, writes=_always, waits=_has_several_keys),
+    b"get": CommandType(arguments.read, read),
+    b"gets": CommandType(arguments.read, read),
+    b"gat": CommandType(arguments.read_and_touch, read, is_slow=_has_several_keys),
+    b"gats": CommandType(arguments.read_and_touch, read, is_slow=_has_several_keys),
     b"set": _store(write, overwrites=_always, needs_map=False),
     b"add": _store(partial(write, condition=not_)),
     b"replace": _store(partial(write, condition=truth)),
     b"append": _store(partial(extend, at_end=True)),
     b"prepend": _store(partial(extend, at_end=False)),
     b"cas": _store(_counted(cas)),
-    b"incr": _change(parser.add, partial(add, sign=1)),
-    b"decr": _change(parser.add, partial(add, sign=-1)),
-    b"touch": _change(parser.touch, touch),
-    b"delete": _change(parser.delete, delete),
-    b"flush_all": CommandType(parser.flush, flush, may_be_silent=True, waits=_always),
-    b"version": CommandType(parser.other, _always_answering(_VERSION), needs_map=False),
-    b"verbosity": CommandType(parser.verbosity, _always_answering(*_OK), may_be_silent=True, needs_map=False),
-    b"cache_memlimit": CommandType(parser.verbosity, _always_answering(*_OK), may_be_silent=True, needs_map=False),
-    b"stats": CommandType(parser.other, statistics.stats, waits=_lists_keys, needs_map=False),
-    b"lru_crawler": CommandType(parser.other, statistics.metadump, waits=_always),
-    b"quit": CommandType(parser.other, _always_answering(), needs_map=False, is_last=True),
-    b"mg": CommandType(parser.meta, meta.get, writes=meta.may_write),
-    b"ms": CommandType(parser.meta, meta.change, 2, writes=_always, overwrites=meta.overwrites),
-    b"md": CommandType(parser.meta, meta.change, writes=_always),
-    b"ma": CommandType(parser.meta, meta.change, writes=_always),
-    b"mn": CommandType(parser.other, _always_answering(b"MN\r\n"), needs_map=False),
+    b"incr": _change(arguments.add, partial(add, sign=1)),
+    b"decr": _change(arguments.add, partial(add, sign=-1)),
+    b"touch": _change(arguments.touch, touch),
+    b"delete": _change(arguments.delete, delete),
+    b"flush_all": CommandType(arguments.flush, flush, may_be_silent=True, always_waits=True, is_slow=_always),
+    b"version": CommandType(arguments.other, _always_answering(_VERSION), needs_map=False),
+    b"verbosity": CommandType(arguments.verbosity, _always_answering(*_OK), may_be_silent=True, needs_map=False),
+    b"cache_memlimit": CommandType(arguments.verbosity, _always_answering(*_OK), may_be_silent=True, needs_map=False),
+    b"stats": CommandType(arguments.other, statistics.stats, is_slow=_lists_keys, needs_map=False),
+    b"lru_crawler": CommandType(arguments.other, statistics.metadump, is_slow=_always),
+    b"quit": CommandType(arguments.other, _always_answering(), needs_map=False, is_last=True),
+    b"mg": CommandType(arguments.meta, meta.get),
+    b"ms": CommandType(arguments.meta, meta.change, 2, overwrites=meta.overwrites),
+    b"md": CommandType(arguments.meta, meta.change),
+    b"ma": CommandType(arguments.meta, meta.change),
+    b"mn": CommandType(arguments.other, _always_answering(b"MN\r\n"), needs_map=False),
 }

@@ -7,18 +7,16 @@ Rule 3: `incr` and `decr` change counters, so that increments at several nodes a
 """
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import chain
 from operator import eq, not_
 
-from gossip.api.reads import CountedReads, Found
 from gossip.api.services import Services
-from gossip.api.writes import WAIT_SECONDS
 from gossip.clock import MICROS
-from gossip.memcached.parser import Refused
+from gossip.memcached.arguments import Refused
 from gossip.metrics import LabelledCounter
+from gossip.service.keyspace import Item, Keyspace
 from gossip.store.entry import (
     MAX_TTL_SECONDS,
     Entry,
@@ -26,7 +24,6 @@ from gossip.store.entry import (
     encode_attributes,
     expiry_of,
     flags_of,
-    has_value,
     last_use,
     marks_of,
     replace_expiry,
@@ -34,7 +31,6 @@ from gossip.store.entry import (
     version_of,
 )
 from gossip.store.errors import ConditionFailed, NotANumber, StoreFrozen, WriteRefused
-from gossip.store.parts import INTERNAL
 from gossip.store.store import Condition
 
 MAX_RELATIVE_SECONDS = 30 * 24 * 3600
@@ -61,6 +57,8 @@ _MAX_CAS_ID = 2**63 - 1
 
 Answer = Sequence[bytes]
 """The bytes to send, in pieces."""
+Found = list[tuple[bytes, Entry]]
+"""The keys of a read that have a value, each with it."""
 
 _OUTCOMES = [f"{name}_{end}" for name in ("cas", "delete", "incr", "decr", "touch") for end in ("hits", "misses")]
 
@@ -76,62 +74,72 @@ def _check_cas(entry: Entry, cas: int | None) -> None:
         raise Refused(EXISTS)
 
 
-class Items(CountedReads):
-    """The map, with the operations that memcached has. Safe to use from any thread.
+class Outcomes:
+    """What became of the commands of all clients, for `stats`."""
+
+    def __init__(self) -> None:
+        self.counts = LabelledCounter(*_OUTCOMES, "cas_badval")
+        """By memcached's names."""
+        self.at_reset: Mapping[str, int] = {}
+        """What `stats` had counted at the last `stats reset`. Metrics go on counting."""
+
+
+class Items:
+    """The map as one client sees it, with the operations that memcached has.
 
     An expiry is a number of seconds: 0 for never, and above `MAX_RELATIVE_SECONDS` a Unix time. A value whose expiry
     has passed is gone at once. Writes return the new entry, and raise WriteRefused (see `answer_to`).
     """
 
-    def __init__(self, services: Services) -> None:
-        super().__init__(services)
+    def __init__(self, services: Services, keyspace: Keyspace, outcomes: Outcomes) -> None:
         self.services = services
-        self.find = services.store.get
+        self.outcomes = outcomes
+        self._keyspace = keyspace
+        self._count_hits = services.metrics.cache_hits.add
+        self.count_miss = services.metrics.cache_misses.add
+        self.find = keyspace.peek
         """Returns the entry of a key if it has a value."""
-        self.outcomes = LabelledCounter(*_OUTCOMES, "cas_badval")
-        """What became of single commands, by memcached's names for it."""
-        self.counts_at_reset: Mapping[str, int] = {}
-        """What `stats` had counted at the last `stats reset`. Metrics go on counting."""
-        self.max_value_bytes = services.store.limits.value_bytes
-        """Values are shorter than this. Callers check it before they write."""
+
+    def read(self, keys: Sequence[bytes]) -> Found:
+        """Returns the keys that have a value, in this order, and counts hits and misses."""
+        found = self._keyspace.get_many(keys)
+        if found:
+            self._count_hits(len(found))
+        if len(found) < len(keys):
+            self.count_miss(len(keys) - len(found))
+        return found
 
     def read_and_touch(self, keys: Sequence[bytes], expiry: int) -> Found:
-        """Does the same as `read`, and gives each value another expiry afterwards."""
-        found = [Found()]
+        """Returns what `read` does, and gives each value another expiry afterwards."""
+        found: Found = []
         for key in keys:
-            found.append(self.read((key,)))
+            found += self.read((key,))
             with suppress(WriteRefused):  # it has no value
                 self.touch(key, expiry)
-        return Found(*([*chain(*columns)] for columns in zip(*found, strict=True)))
+        return found
 
     def note_read(self, key: bytes, is_hit: bool) -> None:
         """Counts a value that a client has read by `find`. It is no hit if this has just created it."""
-        self._store.note_use(key)
+        self._keyspace.touch(key)
         (self._count_hits if is_hit else self.count_miss)()
 
     def was_read(self, key: bytes, entry: Entry) -> bool:
         """Whether clients have read this cache entry since it was written."""
-        return self._store.cache.was_used(key) or last_use(entry) > entry.stamp
+        return self._keyspace.was_used(key) or last_use(entry) > entry.stamp
 
     def seconds_unused(self, entry: Entry) -> int:
         """Returns how long ago a value was written. If the cache is nearly full, later reads count as well."""
         # as the difference of whole seconds, like memcached: otherwise, a second ago is 0 if clocks differ a little
-        return max(0, self._store.clock.wall() // MICROS - max(entry.stamp, last_use(entry)) // MICROS)
+        return max(0, self._keyspace.now() // MICROS - max(entry.stamp, last_use(entry)) // MICROS)
 
     def all(self) -> Iterator[tuple[bytes, Entry]]:
         """Yields all keys that have a value, in no order."""
-        store = self._store
-        for key, stored in store.items():
-            if key[0] != INTERNAL and stored.value is not None and (entry := store.get(key)):
-                yield key, entry
-        for key in [*store.combined_keys]:
-            if not has_value(store.get_stored(key), store.clock.wall()) and (entry := store.get(key)):
-                yield key, entry  # a counter that clients have begun over HTTP
+        return ((key, entry) for key in self._keyspace.all_keys() if (entry := self.find(key)))
 
     def seconds_left(self, entry: Entry) -> int:
         """Returns the time until a value expires, rounded up; -1 if it never does."""
         expiry = expiry_of(entry.attributes)
-        return -(min(0, self._store.clock.wall() - expiry) // MICROS) if expiry else -1
+        return -(min(0, self._keyspace.now() - expiry) // MICROS) if expiry else -1
 
     def write(self, key: bytes, value: bytes, flags: int, expiry: int, condition: Condition | None = None) -> Entry:
         """Writes a value if the condition holds.
@@ -139,7 +147,7 @@ class Items(CountedReads):
         If there is none, and no room for the value, the old one is deleted, because it is outdated.
         """
         try:
-            return self._store.write(key, value, encode_attributes(self._until(expiry), flags=flags), condition)[0]
+            return self._keyspace.put(key, value, encode_attributes(self._until(expiry), flags=flags), condition)[0]
         except WriteRefused:
             if condition is None:
                 self.discard(key)
@@ -154,15 +162,16 @@ class Items(CountedReads):
 
     def extend(self, key: bytes, added: bytes, at_end: bool, cas: int | None = None) -> Entry:
         """Adds bytes to the end of a value, or to its beginning; with `cas`, only if it has this cas ID."""
-        while entry := self.find(key):
-            _check_cas(entry, cas)
-            old = entry.value or b""
-            value = old + added if at_end else added + old
-            if len(value) >= self.max_value_bytes:
-                break
-            if written := self._replace_seen(key, entry, value, expiry_of(entry.attributes)):
-                return written
-        raise Refused(NOT_STORED)
+
+        def change(old: Entry | None) -> Item | None:
+            if old is None:
+                return None
+            _check_cas(old, cas)
+            value = (old.value or b"") + added if at_end else added + (old.value or b"")
+            fits = len(value) < self._keyspace.max_value_bytes
+            return _like(old, value, expiry_of(old.attributes)) if fits else None
+
+        return self._update(key, change, NOT_STORED)
 
     def add(self, key: bytes, amount: int, cas: int | None = None) -> int:
         """Adds to a number. Above 64 bits it begins again at 0; below 0 it is 0.
@@ -175,23 +184,25 @@ class Items(CountedReads):
                 raise Refused(NOT_FOUND)
             _check_cas(entry, cas)
             old = int(entry.value or b"") if _NUMBER.fullmatch(entry.value or b"") else _MAX_NUMBER + 1
-            if old > _MAX_NUMBER or (old < 0 and key not in self._store.combined_keys):
+            if old > _MAX_NUMBER or (old < 0 and not self._keyspace.is_counter(key)):
                 raise Refused(NOT_A_NUMBER)
             # Counters may be below 0 if nodes subtract at the same time, or if clients do over HTTP.
             new = max(old, old + amount) if old < 0 else max(0, old + amount) & _MAX_NUMBER
             try:
-                self._store.add(key, new - old, condition=partial(eq, entry))
+                self._keyspace.add(key, new - old, condition=partial(eq, entry))
             except ConditionFailed:
                 continue
             except NotANumber:  # it has spaces, as memcached leaves them behind a number that became shorter
-                if not self._replace_seen(key, entry, b"%d" % new, expiry_of(entry.attributes)):
+                try:
+                    self._keyspace.put(key, *_like(entry, b"%d" % new, expiry_of(entry.attributes)), partial(eq, entry))
+                except ConditionFailed:
                     continue
             return max(0, new)
 
     def touch(self, key: bytes, expiry: int) -> Entry:
         """Gives a value another expiry, and returns the new entry. The cas ID stays the same."""
         until = self._until(expiry)
-        touched = self._store.change_attributes(key, lambda entry: replace_expiry(entry.attributes, until))
+        touched = self._keyspace.change_attributes(key, lambda entry: replace_expiry(entry.attributes, until))
         if touched is None:
             raise Refused(NOT_FOUND)
         return touched
@@ -200,7 +211,7 @@ class Items(CountedReads):
         """Gives this client the task to compute a new value, if no other one has it. `seen` is the current entry."""
         claimed = replace_marks(seen.attributes, marks_of(seen.attributes) | CLAIMED)
         try:
-            self._store.change_attributes(key, lambda _: claimed, partial(eq, seen))
+            self._keyspace.change_attributes(key, lambda _: claimed, partial(eq, seen))
         except WriteRefused:
             return self.find(key) is None  # the value has expired, so nobody else has the task
         return True
@@ -209,33 +220,36 @@ class Items(CountedReads):
         """Writes an empty value if the key has none, and gives this client the task to compute it."""
         attributes = replace_marks(encode_attributes(self._until(expiry), flags=0), CLAIMED)
         try:
-            return self._store.write(key, b"", attributes, not_)[0]
+            return self._keyspace.put(key, b"", attributes, not_)[0]
         except WriteRefused:
             return None
 
     def make_stale(self, key: bytes, expiry: int | None, cas: int | None) -> None:
         """Marks a value as stale, so that the next client that reads it by `mg` gets the task to compute a new one."""
-        while entry := self.find(key):
-            _check_cas(entry, cas)
-            until = expiry_of(entry.attributes) if expiry is None else self._until(expiry)
-            if self._replace_seen(key, entry, entry.value or b"", until, STALE):
-                return
-        raise Refused(NOT_FOUND)
+
+        def change(old: Entry | None) -> Item | None:
+            if old is None:
+                return None
+            _check_cas(old, cas)
+            until = expiry_of(old.attributes) if expiry is None else self._until(expiry)
+            return _like(old, old.value or b"", until, STALE)
+
+        self._update(key, change, NOT_FOUND)
 
     def set_stale(self, key: bytes, value: bytes, flags: int, expiry: int, cas: int) -> Entry:
         """Writes a value if there is one. It is stale if the current one no longer has this cas ID."""
-        while entry := self.find(key):
-            marks = 0 if cas_id(entry) == cas else STALE
-            attributes = replace_marks(encode_attributes(self._until(expiry), flags=flags), marks)
-            if written := self._write_if_seen(key, entry, value, attributes):
-                return written
-        raise Refused(NOT_FOUND)
+        attributes = encode_attributes(self._until(expiry), flags=flags)
+
+        def change(old: Entry | None) -> Item | None:
+            return Item(value, replace_marks(attributes, 0 if cas_id(old) == cas else STALE)) if old else None
+
+        return self._update(key, change, NOT_FOUND)
 
     def delete(self, key: bytes, cas: int | None = None) -> None:
         """Deletes a value; with `cas`, only if it has this cas ID."""
         condition = None if cas is None else lambda entry: entry is None or cas_id(entry) == cas
         try:
-            if not self._store.delete([key], condition):
+            if not self._keyspace.delete([key], condition):
                 raise Refused(NOT_FOUND)
         except ConditionFailed:
             raise Refused(EXISTS) from None
@@ -246,29 +260,30 @@ class Items(CountedReads):
             self.delete(key)
 
     def flush(self) -> None:
-        """Deletes all cache entries, and waits until peers have, too."""
-        self._store.flush_cache()
-        self.services.confirm((), "all", WAIT_SECONDS)
+        """Deletes all cache entries."""
+        self._keyspace.flush_cache()
 
-    def _replace_seen(self, key: bytes, seen: Entry, value: bytes, until: int, marks: int = 0) -> Entry | None:
-        """Replaces the entry that was seen, except for its flags and type. Returns None if there is another now."""
-        attributes = encode_attributes(until, content_type_of(seen.attributes), flags_of(seen.attributes))
-        return self._write_if_seen(key, seen, value, replace_marks(attributes, marks) if marks else attributes)
-
-    def _write_if_seen(self, key: bytes, seen: Entry, value: bytes, attributes: bytes) -> Entry | None:
-        try:
-            return self._store.write(key, value, attributes, partial(eq, seen))[0]
-        except ConditionFailed:
-            return None
+    def _update(self, key: bytes, change: Callable[[Entry | None], Item | None], answer: bytes) -> Entry:
+        """Returns the entry that `change` makes. Raises Refused with `answer` if it makes none."""
+        new = self._keyspace.update(key, change).new
+        if new is None:
+            raise Refused(answer)
+        return new
 
     def _until(self, expiry: int) -> int:
         """Returns the expiry in microseconds since the Unix epoch."""
         if not expiry:
             return 0
-        now = self._store.clock.wall()
+        now = self._keyspace.now()
         if expiry <= MAX_RELATIVE_SECONDS:
             return max(now, now + expiry * MICROS)
         return min(max(now, expiry * MICROS), now + MAX_TTL_SECONDS * MICROS)  # some clients send microseconds
+
+
+def _like(old: Entry, value: bytes, until: int, marks: int = 0) -> Item:
+    """Returns another value with the flags and the content type of the old one."""
+    attributes = encode_attributes(until, content_type_of(old.attributes), flags_of(old.attributes))
+    return Item(value, replace_marks(attributes, marks) if marks else attributes)
 
 
 def answer_to(error: WriteRefused) -> bytes:

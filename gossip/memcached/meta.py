@@ -9,8 +9,8 @@ from base64 import b64encode
 from collections.abc import Callable, Mapping
 from operator import not_, truth
 
+from gossip.memcached.arguments import Command, Refused
 from gossip.memcached.items import CLAIMED, EXISTS, NOT_FOUND, NOT_STORED, STALE, Answer, Items, answer_to, cas_id
-from gossip.memcached.parser import Command, Refused
 from gossip.store.entry import Entry, flags_of, marks_of
 from gossip.store.errors import WriteRefused
 from gossip.store.store import Condition
@@ -33,11 +33,6 @@ _SIGNS = {b"I": 1, b"+": 1, b"D": -1, b"-": -1}
 """Whether `ma` adds or subtracts, by its mode."""
 
 _CODES = {NOT_STORED: b"NS", EXISTS: b"EX", NOT_FOUND: b"NF"}
-
-
-def may_write(command: Command) -> bool:
-    """Whether `mg` may change the value that it reads."""
-    return not command.options.keys().isdisjoint((b"N", b"R", b"T"))
 
 
 def overwrites(command: Command) -> bool:

@@ -1,205 +1,248 @@
-"""Command lines of memcached's text protocol.
+"""Parses memcached's text protocol: command lines, and the data blocks that follow some of them.
 
-A wrong line gets the same answer as from memcached, also where that is odd, because clients depend on it.
+Rule 1: the answer to a line does not depend on the packets that it arrives in. So a line is checked as a whole, except
+        for what its beginning already tells.
+Rule 2: the size of a command's data block is known before anything can refuse the command. Otherwise, the lines of a
+        value would run as commands.
+Rule 3: so is whether the client reads an answer. Otherwise, it would take one for that to its next command.
 """
 
 import re
-from base64 import b64decode
-from binascii import Error as NotBase64
-from collections.abc import Mapping
+from collections.abc import Callable, Generator, Iterator
+from functools import partial
 from typing import NamedTuple
 
-from gossip.store.errors import WriteRefused
+from gossip.command_port.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError
+from gossip.http.limits import SMALL_BODY_BYTES
+from gossip.http.parser import is_request_line
+from gossip.memcached.arguments import BAD_FORMAT, MAX_KEY_BYTES, Command, Refused
+from gossip.memcached.commands import COMMANDS, CommandType
 from gossip.store.parts import INTERNAL
 
-MAX_KEY_BYTES = 250
-"""The longest key. Clients count on this limit, and hash longer keys."""
+_MAX_LINE_BYTES = 2048
+"""The longest line of a command with one key."""
+_MAX_READ_BYTES = 32 * 1024 * 1024
+"""The longest line of a command that reads many keys: some libraries ask for 100,000 at once."""
+_LONG_LINE_BYTES = 1024 * 1024
+"""What a line over 64 KiB reserves. Nearly all are shorter."""
+_MAX_LOGIN_BYTES = 1024
 
-UNKNOWN = b"ERROR"
-"""The answer to an unknown command, or to one with the wrong number of words."""
-BAD_FORMAT = b"CLIENT_ERROR bad command line format"
+_GET = re.compile(rb"get ([^\x00\r\n ][^\r\n ]{0,249})\r\n").match
+_SET = re.compile(rb"set ([!-~]{1,250}) ([0-9]{1,9}) ([0-9]{1,9}) ([0-9]{1,4})\r\n").match
+"""The commands that make up most of the traffic, in their usual form."""
 
-_MAX_OPAQUE_BYTES = 32
-_INTEGER = re.compile(rb"[+-]?[0-9]{1,20}")
-MAX_LENGTH = 2**31 - 3
-"""The longest data block that a line may name."""
+KEYS_AT_ONCE = 250
+"""A command with more keys is answered in parts, so that it needs little memory and lets others run."""
+_MAX_FEW_KEYS_BYTES = KEYS_AT_ONCE * (MAX_KEY_BYTES + 1)
+"""A longer line has more keys, or one that is too long."""
+_SPLIT_BYTES = 4096
+"""How much of a long line is split into words at once."""
 
-
-class Refused(WriteRefused):
-    """A command changed nothing. `answer` is what memcached answers then."""
-
-    def __init__(self, answer: bytes = UNKNOWN) -> None:
-        super().__init__(answer)
-        self.answer = answer
+_MANY_KEYS = re.compile(rb"(gets?|gats? {1,9}[^ ]{1,20}) {1,9}(?=[^ ])")
+_INTERNAL_KEY = b" %c" % INTERNAL
+_NUMBER = re.compile(rb"[+-]?[0-9]{1,20}").fullmatch
 
 
-class Command(NamedTuple):
-    """A valid command line. Each command uses only some of the fields."""
+def _find_keys(line: bytes | bytearray) -> tuple[list[bytes], int] | None:
+    """Returns the words before the keys, and where these begin, if a command may name any number of keys.
 
-    name: bytes
-    keys: tuple[bytes, ...] = ()
-    """One key, or several for `get` and its like. For `stats`, the names of what to show."""
-    flags: int = 0
-    expiry: int = 0
-    """In seconds, as memcached counts them: see `Items`."""
-    cas: int = 0
-    delta: int = 0
-    options: Mapping[bytes, bytes] = {}
-    """The flags of a meta command by their letter, in order, each with its token."""
-    arguments: Mapping[bytes, int] = {}
-    """The tokens that are numbers, also by letter."""
+    The first 64 bytes of the line are enough to tell.
+    """
+    found = _MANY_KEYS.match(line, 0, 64)
+    return (bytes(found[1]).split(), found.end()) if found else None
+
+
+class Line(NamedTuple):
+    """A command line, as far as it is clear before anything can be refused."""
+
+    words: list[bytes]
+    """The name and what follows, without `noreply`."""
+    type: CommandType | None
+    """None if the command is unknown."""
+    length: int | None = None
+    """The size of the data block that follows, without its line break. None if there is none."""
+    is_silent: bool = False
+    """Whether the client reads no answer, not even a refusal."""
+    names_internal_key: bool = False
+    """Whether a key begins with the byte that marks internal ones."""
+    parts: Callable[[], Iterator["Line"]] | None = None
+    """If it reads many keys: yields lines that each read some of them. All are valid, or else the line is not."""
 
     @property
-    def is_quiet(self) -> bool:
-        """Whether a meta command answers only what the client does not expect."""
-        return b"q" in self.options
+    def is_login(self) -> bool:
+        """Whether its data may be a token. Some clients send `set _ _ _ <length>`."""
+        return self.words[:1] == [b"set"] and self.length is not None and self.length <= _MAX_LOGIN_BYTES
 
-    @property
-    def key(self) -> bytes:
-        """The key of a command that has just one."""
-        return self.keys[0]
-
-
-def _number(word: bytes, least: int, most: int, answer: bytes = BAD_FORMAT) -> int:
-    if not _INTEGER.fullmatch(word) or not least <= int(word) <= most:
-        raise Refused(answer)
-    return int(word)
+    def parse(self) -> Command:
+        """Raises Refused."""
+        if self.type is None:
+            raise Refused
+        if self.names_internal_key:
+            raise Refused(BAD_FORMAT)
+        return self.type.parse(self.words)
 
 
-def _expiry(word: bytes, answer: bytes = b"CLIENT_ERROR invalid exptime argument") -> int:
-    return _number(word, -(2**63), 2**63 - 1, answer)
+def _split_keys(line: bytes | bytearray, first_words: list[bytes], at: int) -> Iterator[Line]:
+    """Yields parts of a line that reads many keys, which begin at `at`, after the first words.
+
+    Never has all words at once: short ones take 25 times their length.
+    """
+    while at < len(line):
+        latest = at + _SPLIT_BYTES + MAX_KEY_BYTES + 1
+        end = line.find(b" ", at + _SPLIT_BYTES, latest)
+        if end < 0:
+            end = min(latest, len(line))  # the end of the line, or within a key that is too long
+        text = bytes(line[at - 1 : end])
+        keys = [*filter(None, text.split(b" "))]
+        for first in range(0, len(keys), KEYS_AT_ONCE):
+            words = first_words + keys[first : first + KEYS_AT_ONCE]
+            yield Line(words, COMMANDS[words[0]], names_internal_key=_INTERNAL_KEY in text)
+        at = end + 1
 
 
-def _check_key(key: bytes) -> bytes:
-    if len(key) > MAX_KEY_BYTES:
-        raise Refused(BAD_FORMAT)
-    return key
+def _split(line: bytes | bytearray) -> Line:
+    """Splits a line, which has no line break any more. Only spaces separate words."""
+    has_many_words = len(line) > 2 * KEYS_AT_ONCE and line.count(b" ") > KEYS_AT_ONCE
+    if (has_many_words or len(line) > _MAX_FEW_KEYS_BYTES) and (found := _find_keys(line)):
+        return Line(found[0], COMMANDS[found[0][0]], parts=partial(_split_keys, line, *found))
+    words = bytes(line).split(b" ")
+    if b"" in words:
+        words = [*filter(None, words)]
+    command_type = COMMANDS.get(words[0]) if words else None
+    if command_type is None:
+        return Line(words, None)
+    is_silent = command_type.may_be_silent and len(words) > 1 and words[-1] == b"noreply"
+    if is_silent:
+        words.pop()
+    length = None
+    if at := command_type.length_at:
+        length = _data_length(words, at)
+        if length is None and line.startswith(words[0] + b"  "):  # the key is empty
+            length = _data_length([words[0], b"", *words[1:]], at)
+    return Line(words, command_type, length, is_silent, _INTERNAL_KEY in line)
 
 
-def _check_new_key(key: bytes) -> bytes:
-    """Checks the key of a value to write, which others may read over HTTP."""
-    if not key.isascii():
-        try:
-            key.decode()
-        except UnicodeDecodeError:
-            raise Refused(b"CLIENT_ERROR the key is not valid UTF-8") from None
-    return _check_key(key)
+def _data_length(words: list[bytes], at: int) -> int | None:
+    """Returns the number that is the word `at`, or one further behind if the key has spaces."""
+    before = at - 2  # flags and expiry are numbers, too
+    places = [end for end in range(at, len(words)) if all(map(_NUMBER, words[end - before : end + 1]))]
+    named = words[places[0] if places else at :][:1]
+    return int(named[0]) if named and _NUMBER(named[0]) and int(named[0]) >= 0 else None
 
 
-def _check_count(words: list[bytes], least: int, most: int) -> None:
-    if not least <= len(words) <= most:
-        raise Refused
+class Request(NamedTuple):
+    line: Line
+    command: Command | Refused
+    """The arguments, or what is wrong with them. A line with `parts` has no keys here."""
+    value: bytes | None = b""
+    """The data block without its line break; None if it is skipped, as a value that is too large is."""
 
 
-def read(words: list[bytes]) -> Command:
-    if len(words) < 2:
-        raise Refused
-    if max(map(len, words)) > MAX_KEY_BYTES:
-        raise Refused(BAD_FORMAT)
-    return Command(words[0], tuple(words[1:]))
+_GET_LINE, _SET_LINE = Line([b"get"], COMMANDS[b"get"]), Line([b"set"], COMMANDS[b"set"])
+
+_BINARY, _TLS = 0x80, 0x16
+"""The first byte in memcached's binary protocol, and in TLS."""
+_NOT_FOR_HTTP = "MEMCACHED_PORT is not for HTTP or TLS; use CLIENT_PORT"
 
 
-def read_and_touch(words: list[bytes]) -> Command:
-    if len(words) < 2:
-        raise Refused
-    expiry = _expiry(words[1])
-    return Command(words[0], tuple(map(_check_key, words[2:])), expiry=expiry)
+class MemcachedParser(Parser[Request]):
+    def __init__(self, max_value_bytes: int, is_authenticated: Callable[[], bool]) -> None:
+        """Values must be shorter than `max_value_bytes`."""
+        super().__init__()
+        self._max_value_bytes = max_value_bytes
+        self._is_authenticated = is_authenticated
+
+    def _parse(self) -> Generator[Request | NeedsMemory | None, None, None]:
+        while True:
+            while not self._begin_command():
+                yield None
+            if request := self._match_usual():
+                self.is_within_command = False
+                yield request
+            else:
+                yield from self._read_request()
+            del request  # an idle connection keeps no value alive
+
+    def _match_usual(self) -> Request | None:
+        """Consumes a `get` of one key, or a small `set` that has arrived whole. The fast path."""
+        buffer = self._buffer
+        if get := _GET(buffer, self._position):
+            self._position = get.end()
+            return Request(_GET_LINE, Command(b"get", (get[1],)))
+        if (line := _SET(buffer, self._position)) and self._is_authenticated():
+            key, flags, expiry, length = line.groups()
+            end = line.end() + int(length)
+            if int(length) < self._max_value_bytes and buffer.startswith(b"\r\n", end):
+                self._position = end + 2
+                return Request(_SET_LINE, Command(b"set", (key,), int(flags), int(expiry)), buffer[line.end() : end])
+        return None
+
+    def _read_request(self) -> Generator[Request | NeedsMemory | None, None, None]:
+        """Yields one request in any form. A refused one comes before its data, which is skipped afterwards."""
+        line = _split((yield from self._read_command_line()))
+        command = _parse_line(line)
+        value: bytes | None = b""
+        if line.length is not None:
+            if self._is_authenticated():
+                is_wanted = isinstance(command, Command) and line.length < self._max_value_bytes
+            else:
+                is_wanted = line.is_login
+            value = None
+            if is_wanted:
+                if line.length > SMALL_BODY_BYTES:
+                    yield NeedsMemory(line.length)
+                value = yield from self._read(line.length)
+                if (yield from self._read(2)) != b"\r\n":
+                    command = Refused(b"CLIENT_ERROR bad data chunk")
+        self.is_within_command = False
+        yield Request(line, command, value)
+        if value is None and line.length is not None:
+            yield from self._skip(line.length + len(b"\r\n"))
+
+    def _read_command_line(self) -> Generator[NeedsMemory | None, None, bytes | bytearray]:
+        if self._buffer[self._position] == _BINARY:
+            raise ForeignProtocol(
+                "it speaks memcached's binary protocol; switch it to the text protocol, for example with "
+                "OPT_BINARY_PROTOCOL=false or binary=False"
+            )
+        if self._buffer[self._position] == _TLS:
+            # to an answer, a TLS client reports that the server speaks no TLS, and not that the network failed
+            raise ForeignProtocol(_NOT_FOR_HTTP, b"ERROR\r\n")
+        line: bytes | bytearray | None = yield from self._read_line(_MAX_LINE_BYTES)
+        if line is None:
+            if not _find_keys(self._buffer[self._position : self._position + 64]):
+                raise _too_long(_MAX_LINE_BYTES)
+            line = yield from self._read_long_line(_MAX_READ_BYTES if self._is_authenticated() else SMALL_BODY_BYTES)
+        if is_request_line(line):
+            raise ForeignProtocol(_NOT_FOR_HTTP)
+        return line
+
+    def _read_long_line(self, limit: int) -> Generator[NeedsMemory | None, None, bytearray]:
+        """Returns a line that reads many keys. It is not copied, because it may be large."""
+        line, has_reserved = bytearray(), False
+        while True:
+            end = self._buffer.find(b"\n", self._position)
+            line += self._take(self.unread_bytes if end < 0 else end - self._position)
+            self.command_bytes = len(line)
+            if len(line) - line.endswith(b"\r") > limit:
+                raise _too_long(limit)
+            if end >= 0:
+                self._position += 1
+                del line[len(line) - line.endswith(b"\r") :]
+                return line
+            if len(line) > SMALL_BODY_BYTES and not has_reserved:
+                has_reserved = True
+                yield NeedsMemory(_LONG_LINE_BYTES)
+            else:
+                yield None
 
 
-def write(words: list[bytes]) -> Command:
-    has_cas = words[0] == b"cas"
-    _check_count(words, 5 + has_cas, 6 + has_cas)
-    flags = _number(words[2], 0, 2**64 - 1) % 2**32
-    expiry = _expiry(words[3], BAD_FORMAT)
-    _number(words[4], 0, MAX_LENGTH)
-    cas = _number(words[5], 0, 2**64 - 1) if has_cas else 0
-    return Command(words[0], (_check_new_key(words[1]),), flags, expiry, cas)
-
-
-def add(words: list[bytes]) -> Command:
-    _check_count(words, 3, 4)
-    delta = _number(words[2], 0, 2**64 - 1, b"CLIENT_ERROR invalid numeric delta argument")
-    return Command(words[0], (_check_key(words[1]),), delta=delta)
-
-
-def touch(words: list[bytes]) -> Command:
-    _check_count(words, 3, 4)
-    return Command(words[0], (_check_key(words[1]),), expiry=_expiry(words[2]))
-
-
-def delete(words: list[bytes]) -> Command:
-    if len(words) == 3 and words.pop() != b"0":  # old clients name a time
-        raise Refused(BAD_FORMAT + b".  Usage: delete <key> [noreply]")
-    _check_count(words, 2, 2)
-    return Command(words[0], (_check_key(words[1]),))
-
-
-def flush(words: list[bytes]) -> Command:
-    _check_count(words, 1, 2)
-    expiry = _expiry(words[1]) if len(words) > 1 else 0
-    return Command(words[0], expiry=expiry)
-
-
-def verbosity(words: list[bytes]) -> Command:
-    _check_count(words, 2, 3)
-    _number(words[1], 0, 2**32 - 1)
-    return Command(words[0])
-
-
-def other(words: list[bytes]) -> Command:
-    return Command(words[0], tuple(words[1:]))
-
-
-# Meta commands
-
-_BAD_TOKEN = b"CLIENT_ERROR bad token in command line format"
-_OPTIONS = b"bcCDfFhIJklLMNOPqRstTuv"
-"""The flags that each meta command accepts. It ignores those that mean nothing to it, such as L and P for proxies."""
-
-
-def meta(words: list[bytes]) -> Command:
-    name, has_data = words[0], words[0] == b"ms"
-    if len(words) < 2:
-        raise Refused
-    if len(words) < 2 + has_data:
-        raise Refused(BAD_FORMAT)
-    if has_data:
-        _number(words[2], 0, MAX_LENGTH)
-    options, arguments = _parse_options(name, words[2 + has_data :])
-    key = _check_new_key(_decode_key(words[1]) if b"b" in options else words[1])
-    return Command(name, (key,), options=options, arguments=arguments)
-
-
-def _parse_options(name: bytes, words: list[bytes]) -> tuple[dict[bytes, bytes], dict[bytes, int]]:
-    options: dict[bytes, bytes] = {}
-    arguments: dict[bytes, int] = {}
-    for word in words:
-        letter, token = word[:1], word[1:]
-        is_known = letter in _OPTIONS
-        if name in (b"md", b"ma") and (letter in options or not is_known):
-            raise Refused(b"CLIENT_ERROR invalid or duplicate flag")
-        if letter in options:
-            raise Refused(b"CLIENT_ERROR duplicate flag")
-        if not is_known:
-            raise Refused(b"CLIENT_ERROR invalid flag")
-        if letter in b"TNR":
-            arguments[letter] = _expiry(token, _BAD_TOKEN)
-        elif letter in b"CDFJ":
-            arguments[letter] = _number(token, 0, 2**64 - 1, _BAD_TOKEN)
-        elif letter == b"M" and len(token) != 1:
-            raise Refused(b"CLIENT_ERROR incorrect length for M token")
-        elif letter == b"O" and len(token) >= _MAX_OPAQUE_BYTES:
-            raise Refused(b"CLIENT_ERROR opaque token too long")
-        options[letter] = token
-    return options, arguments
-
-
-def _decode_key(encoded: bytes) -> bytes:
-    """Decodes a key, which may have spaces and control characters."""
+def _parse_line(line: Line) -> Command | Refused:
     try:
-        key = b64decode(encoded, validate=True)
-    except NotBase64:
-        key = b""
-    if not key or key[0] == INTERNAL:
-        raise Refused(b"CLIENT_ERROR error decoding key")
-    return key
+        return Command(line.words[0]) if line.parts else line.parse()
+    except Refused as error:
+        return Refused(error.answer)  # without the traceback, which would form a reference cycle
+
+
+def _too_long(limit: int) -> ProtocolError:
+    return ProtocolError(f"the line is too long (limit {limit} bytes)", 413)

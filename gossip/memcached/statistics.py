@@ -8,8 +8,8 @@ from urllib.parse import quote
 
 from gossip.api.services import Services
 from gossip.clock import MICROS
+from gossip.memcached.arguments import BAD_FORMAT, Command, Refused
 from gossip.memcached.items import Answer, Items, cas_id
-from gossip.memcached.parser import BAD_FORMAT, Command, Refused
 from gossip.store.entry import Entry, entry_size, expiry_of, last_use
 
 VERSION = "1.6.18"
@@ -24,12 +24,12 @@ def stats(items: Items, command: Command, _: bytes) -> Answer | Iterator[bytes]:
     if names[:1] == (b"cachedump",):
         return _cachedump(items, names[1:])
     if names[:1] == (b"reset",):
-        items.counts_at_reset = _counts(items)
+        items.outcomes.at_reset = _counts(items)
         return (b"RESET\r\n",)
     group = _GROUPS.get(names[0] if names else b"")
     if group is None:
         raise Refused
-    counts = {name: count - items.counts_at_reset.get(name, 0) for name, count in _counts(items).items()}
+    counts = {name: count - items.outcomes.at_reset.get(name, 0) for name, count in _counts(items).items()}
     lines = "".join(f"STAT {name} {value}\r\n" for name, value in group(items.services, counts).items())
     return (lines.encode(), b"END\r\n")
 
@@ -48,7 +48,7 @@ def _counts(items: Items) -> Mapping[str, int]:
         "get_hits": hits,
         "get_misses": misses,
         "evictions": items.services.store.cache.evictions,
-        **items.outcomes.totals,
+        **items.outcomes.counts.totals,
     }
 
 

@@ -1,57 +1,127 @@
-"""Redis's commands: one row for each that is served, with everything that a connection must know of it.
+"""Redis' commands: one row for each that is served, with everything that the dispatcher must know of it.
 
 To add one, add a row, and a method to `Database` or `Session`.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from enum import Enum, auto
 from functools import partial
 from typing import NamedTuple
 
+from gossip.command_port.connection import Deferred
 from gossip.redis.database import Database
-from gossip.redis.replies import Refused, Reply
+from gossip.redis.parser import MAX_ARGUMENTS
+from gossip.redis.replies import Reply
 from gossip.redis.session import Session
+from gossip.service.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES
 
-_ANY = 1_000_000
+Arguments = Sequence[bytes]
+
+_ANY = MAX_ARGUMENTS
+_NONE, _FIRST, _ALL, _PAIRS = slice(0), slice(1), slice(None), slice(None, None, 2)
+
+
+class InTransaction(Enum):
+    """What becomes of a command after MULTI."""
+
+    QUEUED = auto()
+    RUNS = auto()
+    REFUSED = auto()
+
+
+def _always(_: Arguments) -> bool:
+    return True
+
+
+def _never(_: Arguments) -> bool:
+    return False
+
+
+def _no_values(_: Arguments) -> Iterable[tuple[bytes, bytes]]:
+    return ()
 
 
 class CommandType(NamedTuple):
-    run: Callable[..., Reply]
-    """A method of `Session`, or of `Database`. Takes the words after the name."""
-    least: int
-    """The least number of words."""
-    most: int
-    keys: slice | None = None
-    """Which words are keys that it writes. The reply then waits until peers have them, if the settings say so."""
-    waits: bool = False
-    """Whether it takes long, so that it must not run on the event loop."""
-    needs_map: bool = True
-    """Whether it must wait until a new node has copied the map."""
-    is_queued: bool = True
-    """Whether it waits for EXEC after MULTI."""
-    is_on_map: bool = False
-    """Whether it is a method of `Database`."""
+    run: Callable[..., Reply | Deferred[Reply]] | None
+    """A method of `Session`, or of `Database`, which takes the arguments. None if the dispatcher runs the command."""
+    min_arguments: int
+    max_arguments: int
+    is_on_database: bool = False
+    """Whether `run` is a method of `Database`."""
+    keys: slice = _NONE
+    """Which arguments are keys."""
+    uses_all_keys: bool = False
+    values: Callable[[Arguments], Iterable[tuple[bytes, bytes]]] = _no_values
+    """Returns the keys that it may store a value under, each with the value, so that EXEC can check the room first."""
+    appends: bool = False
+    """Whether these values are added to the stored ones."""
+    needs_map: Callable[[Arguments], bool] = _never
+    """Whether its result depends on the map, so that it waits until a new node has copied that."""
+    is_slow: bool = False
+    """Whether it always runs on a worker thread."""
+    max_quick_arguments: int = MAX_SHORT_WRITES
+    """With more arguments, it runs on a worker thread."""
+    may_wait: bool = False
+    """Whether `run` may return a `Deferred`."""
+    in_transaction: InTransaction = InTransaction.QUEUED
+    label: str = ""
+    """Its name in lower case."""
 
 
-def _read(run: Callable[..., Reply], least: int = 1, most: int = 1, waits: bool = False) -> CommandType:
-    return CommandType(run, least, most, waits=waits, is_on_map=True)
+def _read(run: Callable[..., Reply], least: int = 1, most: int = 1, keys: slice = _FIRST) -> CommandType:
+    return CommandType(run, least, most, True, keys, needs_map=_always, max_quick_arguments=MAX_SHORT_READS)
 
 
-def _write(run: Callable[..., Reply], least: int, most: int, keys: slice = slice(1)) -> CommandType:
-    return CommandType(run, least, most, keys, is_on_map=True)
+def _all_keys(run: Callable[..., Reply], least: int = 0, most: int = 0) -> CommandType:
+    """Returns the row of a command that goes through the whole database."""
+    return CommandType(run, least, most, True, uses_all_keys=True, needs_map=_always, is_slow=True)
 
 
-def _own(run: Callable[..., Reply], least: int = 0, most: int = 0, is_queued: bool = True) -> CommandType:
-    """Returns the row of a command that concerns only the connection."""
-    return CommandType(run, least, most, needs_map=False, is_queued=is_queued)
+def _change(run: Callable[..., Reply], least: int, most: int, keys: slice = _FIRST) -> CommandType:
+    """Returns the row of a command that deletes values or changes their TTL."""
+    return CommandType(run, least, most, True, keys, needs_map=_always)
 
 
-_ALL, _PAIRS = slice(None), slice(None, None, 2)
+def _store(
+    run: Callable[..., Reply],
+    least: int,
+    most: int,
+    value_at: int = 1,
+    needs_map: Callable[[Arguments], bool] = _always,
+) -> CommandType:
+    """Returns the row of a command that stores one value, whose size is about that of the argument `value_at`."""
+    return CommandType(
+        run, least, most, True, _FIRST, values=lambda given: ((given[0], given[value_at]),), needs_map=needs_map
+    )
 
-COMMANDS: dict[bytes, CommandType] = {
+
+def _store_pairs(run: Callable[..., Reply], needs_map: Callable[[Arguments], bool]) -> CommandType:
+    return CommandType(run, 2, _ANY, True, _PAIRS, values=_pairs, needs_map=needs_map)
+
+
+def _pairs(arguments: Arguments) -> Iterable[tuple[bytes, bytes]]:
+    return zip(arguments[::2], arguments[1::2], strict=False)
+
+
+def _reads_old_value(arguments: Arguments) -> bool:
+    """Whether SET has an option that depends on the current value."""
+    return any(option.upper() in (b"NX", b"XX", b"GET", b"KEEPTTL") for option in arguments[2:])
+
+
+def _subscription(run: Callable[..., Reply], least: int) -> CommandType:
+    return CommandType(run, least, _ANY, needs_map=_always, in_transaction=InTransaction.REFUSED)
+
+
+def _control(run: Callable[..., Reply] | None = None, most: int = 0) -> CommandType:
+    """Returns the row of a command that begins or ends a transaction or the connection."""
+    return CommandType(run, 0, most, in_transaction=InTransaction.RUNS)
+
+
+_ROWS: dict[bytes, CommandType] = {
     b"GET": _read(Database.get),
-    b"MGET": _read(Database.mget, 1, _ANY),
-    b"EXISTS": _read(Database.exists, 1, _ANY),
-    b"TOUCH": _read(Database.touch, 1, _ANY),
+    b"MGET": _read(Database.mget, 1, _ANY, _ALL),
+    b"EXISTS": _read(Database.exists, 1, _ANY, _ALL),
+    b"TOUCH": _read(Database.touch, 1, _ANY, _ALL),
     b"STRLEN": _read(Database.strlen),
     b"GETRANGE": _read(Database.getrange, 3, 3),
     b"TYPE": _read(Database.type),
@@ -59,103 +129,58 @@ COMMANDS: dict[bytes, CommandType] = {
     b"PTTL": _read(Database.pttl),
     b"EXPIRETIME": _read(Database.expiretime),
     b"PEXPIRETIME": _read(Database.pexpiretime),
-    b"KEYS": _read(Database.keys, waits=True),
-    b"SCAN": _read(Database.scan, 1, 7, waits=True),
-    b"DBSIZE": _read(Database.dbsize, 0, 0, waits=True),
-    b"RANDOMKEY": _read(Database.randomkey, 0, 0, waits=True),
-    b"SET": _write(Database.set, 2, _ANY),
-    b"SETEX": _write(Database.setex, 3, 3),
-    b"PSETEX": _write(partial(Database.setex, unit=b"PX", command="psetex"), 3, 3),
-    b"SETNX": _write(Database.setnx, 2, 2),
-    b"GETSET": _write(Database.getset, 2, 2),
-    b"GETEX": _write(Database.getex, 1, 3),
-    b"MSET": _write(Database.mset, 2, _ANY, _PAIRS),
-    b"MSETNX": _write(Database.msetnx, 2, _ANY, _PAIRS),
-    b"APPEND": _write(Database.append, 2, 2),
-    b"INCR": _write(partial(Database.add, amount=1), 1, 1),
-    b"DECR": _write(partial(Database.add, amount=-1), 1, 1),
-    b"INCRBY": _write(Database.incrby, 2, 2),
-    b"DECRBY": _write(Database.decrby, 2, 2),
-    b"DEL": _write(Database.delete, 1, _ANY, _ALL),
-    b"UNLINK": _write(Database.delete, 1, _ANY, _ALL),
-    b"EXPIRE": _write(Database.expire, 2, 4),
-    b"PEXPIRE": _write(partial(Database.expire, unit=b"PX"), 2, 4),
-    b"EXPIREAT": _write(partial(Database.expire, unit=b"EXAT"), 2, 4),
-    b"PEXPIREAT": _write(partial(Database.expire, unit=b"PXAT"), 2, 4),
-    b"PERSIST": _write(Database.persist, 1, 1),
-    b"TIME": _read(Database.time, 0, 0),
-    b"FLUSHDB": _read(Database.flushdb, 0, 1, waits=True),
-    b"FLUSHALL": _read(Database.flushall, 0, 1, waits=True),
-    b"PUBLISH": CommandType(Session.publish, 2, 2),
-    b"SUBSCRIBE": CommandType(Session.subscribe, 1, _ANY, is_queued=False),
-    b"PSUBSCRIBE": CommandType(partial(Session.subscribe, is_pattern=True), 1, _ANY, is_queued=False),
-    b"UNSUBSCRIBE": CommandType(Session.unsubscribe, 0, _ANY, is_queued=False),
-    b"PUNSUBSCRIBE": CommandType(partial(Session.unsubscribe, is_pattern=True), 0, _ANY, is_queued=False),
-    b"PUBSUB": CommandType(Session.pubsub, 1, _ANY, waits=True),
-    b"MULTI": _own(Session.multi, is_queued=False),
-    b"EXEC": _own(Session.take_queue, is_queued=False),
-    b"DISCARD": _own(Session.discard, is_queued=False),
-    b"UNWATCH": _own(Session.acknowledge),
-    b"PING": _own(Session.ping, 0, 1),
-    b"ECHO": _own(Session.echo, 1, 1),
-    b"SELECT": _own(Session.select, 1, 1),
-    b"HELLO": _own(Session.hello, 0, _ANY),
-    b"AUTH": _own(Session.auth, 1, 2),
-    b"QUIT": _own(Session.acknowledge, 0, _ANY, is_queued=False),
-    b"RESET": _own(Session.reset, is_queued=False),
-    b"CLIENT": _own(Session.client, 1, _ANY),
-    b"INFO": _own(Session.info, 0, _ANY),
-    b"CONFIG": _own(Session.config, 1, _ANY),
-    b"COMMAND": _own(Session.command, 0, _ANY),
+    b"KEYS": _all_keys(Database.keys, 1, 1),
+    b"SCAN": _all_keys(Database.scan, 1, 7),
+    b"DBSIZE": _all_keys(Database.dbsize),
+    b"RANDOMKEY": _all_keys(Database.randomkey),
+    b"FLUSHDB": _all_keys(Database.flushdb, 0, _ANY),
+    b"FLUSHALL": _all_keys(Database.flushall, 0, _ANY),
+    b"SET": _store(Database.set, 2, _ANY, needs_map=_reads_old_value),
+    b"SETEX": _store(Database.setex, 3, 3, value_at=2, needs_map=_never),
+    b"PSETEX": _store(partial(Database.setex, unit=b"PX", command="psetex"), 3, 3, value_at=2, needs_map=_never),
+    b"SETNX": _store(Database.setnx, 2, 2),
+    b"GETSET": _store(Database.getset, 2, 2),
+    b"APPEND": _store(Database.append, 2, 2)._replace(appends=True),
+    b"MSET": _store_pairs(Database.mset, needs_map=_never),
+    b"MSETNX": _store_pairs(Database.msetnx, needs_map=_always),
+    b"INCR": _store(partial(Database.add, amount=1), 1, 1, value_at=0),
+    b"DECR": _store(partial(Database.add, amount=-1), 1, 1, value_at=0),
+    b"INCRBY": _store(Database.incrby, 2, 2, value_at=0),
+    b"DECRBY": _store(Database.decrby, 2, 2, value_at=0),
+    b"DEL": _change(Database.delete, 1, _ANY, _ALL),
+    b"UNLINK": _change(Database.delete, 1, _ANY, _ALL),
+    b"GETEX": _change(Database.getex, 1, _ANY),
+    b"EXPIRE": _change(Database.expire, 2, _ANY),
+    b"PEXPIRE": _change(partial(Database.expire, unit=b"PX"), 2, _ANY),
+    b"EXPIREAT": _change(partial(Database.expire, unit=b"EXAT"), 2, _ANY),
+    b"PEXPIREAT": _change(partial(Database.expire, unit=b"PXAT"), 2, _ANY),
+    b"PERSIST": _change(Database.persist, 1, 1),
+    b"TIME": CommandType(Database.time, 0, 0, is_on_database=True),
+    b"PUBLISH": CommandType(Session.publish, 2, 2, may_wait=True),
+    b"SUBSCRIBE": _subscription(Session.subscribe, 1),
+    b"PSUBSCRIBE": _subscription(partial(Session.subscribe, is_pattern=True), 1),
+    b"UNSUBSCRIBE": _subscription(Session.unsubscribe, 0),
+    b"PUNSUBSCRIBE": _subscription(partial(Session.unsubscribe, is_pattern=True), 0),
+    b"PUBSUB": CommandType(Session.pubsub, 1, _ANY, needs_map=_always, is_slow=True),
+    b"MULTI": _control(),
+    b"EXEC": _control(),
+    b"DISCARD": _control(),
+    b"RESET": _control(),
+    b"QUIT": _control(most=_ANY),
+    b"WAIT": CommandType(None, 2, 2, in_transaction=InTransaction.REFUSED),
+    b"UNWATCH": CommandType(Session.unwatch, 0, 0),
+    b"PING": CommandType(Session.ping, 0, 1),
+    b"ECHO": CommandType(Session.echo, 1, 1),
+    b"SELECT": CommandType(Session.select, 1, 1),
+    b"HELLO": CommandType(Session.hello, 0, _ANY),
+    b"AUTH": CommandType(Session.auth, 1, 2),
+    b"CLIENT": CommandType(Session.client, 1, _ANY),
+    b"INFO": CommandType(Session.info, 0, _ANY),
+    b"CONFIG": CommandType(Session.config, 1, _ANY),
+    b"COMMAND": CommandType(Session.command, 0, _ANY),
 }
 
-QUICK = {
-    spelling: (name.decode().lower(), command)
-    for name, command in COMMANDS.items()
-    if command.is_queued and not command.waits
-    for spelling in (name, name.lower())
-}
-"""The commands that take no time, and don't begin or end anything. Each with its label, as clients spell it."""
+COMMANDS = {name: row._replace(label=name.decode().lower()) for name, row in _ROWS.items()}
+"""The commands by their names in capitals."""
 
-_QUEUES = "use a Redis server for queues and shared collections, or store a whole value with SET"
-_KINDS = {
-    f"lists; {_QUEUES}": (
-        "LPUSH RPUSH LPUSHX RPUSHX LPOP RPOP BLPOP BRPOP LLEN LRANGE LREM LTRIM LINDEX LSET LINSERT LPOS LMOVE BLMOVE "
-        "RPOPLPUSH BRPOPLPUSH LMPOP BLMPOP"
-    ),
-    f"hashes; {_QUEUES}": (
-        "HSET HGET HMSET HMGET HGETALL HDEL HEXISTS HLEN HKEYS HVALS HINCRBY HINCRBYFLOAT HSETNX HSCAN HEXPIRE HSTRLEN "
-        "HRANDFIELD HGETDEL HSETEX HGETEX HPEXPIRE HTTL"
-    ),
-    f"sets; {_QUEUES}": (
-        "SADD SREM SMEMBERS SISMEMBER SCARD SPOP SRANDMEMBER SUNION SINTER SDIFF SSCAN SMISMEMBER SMOVE SUNIONSTORE "
-        "SINTERSTORE SDIFFSTORE SINTERCARD"
-    ),
-    f"sorted sets; {_QUEUES}": (
-        "ZADD ZREM ZRANGE ZRANGEBYSCORE ZREVRANGE ZREVRANGEBYSCORE ZCARD ZCOUNT ZSCORE ZINCRBY ZRANK ZREVRANK "
-        "ZREMRANGEBYSCORE ZREMRANGEBYRANK ZPOPMIN ZPOPMAX BZPOPMIN BZPOPMAX ZSCAN ZUNIONSTORE ZINTERSTORE ZMSCORE"
-    ),
-    f"streams; {_QUEUES}": (
-        "XADD XREAD XREADGROUP XGROUP XLEN XRANGE XREVRANGE XACK XDEL XTRIM XINFO XPENDING XCLAIM XAUTOCLAIM"
-    ),
-    "scripts; for rate limits, use POST /limit over HTTP": (
-        "EVAL EVALSHA EVAL_RO EVALSHA_RO SCRIPT FCALL FCALL_RO FUNCTION"
-    ),
-    "transactions that depend on other values, because two pods could both succeed; use INCR for numbers": "WATCH",
-    "GETDEL, because two pods could both get the value; use GET and DEL if that does no harm": "GETDEL",
-    "numbers with a fraction; use INCRBY with whole ones, such as cents": "INCRBYFLOAT",
-    "sharded channels, which are for a Redis Cluster; use PUBLISH and SUBSCRIBE": "SPUBLISH SSUBSCRIBE SUNSUBSCRIBE",
-}
-_REFUSED = {name.encode(): f"ERR Gossipcar has no {kind}" for kind, names in _KINDS.items() for name in names.split()}
-"""What can't be kept over several pods. It is refused at the first use, so that developers learn it soon."""
-
-
-def find(name: bytes, words: Sequence[bytes]) -> CommandType:
-    """Returns the row of a command, whose name has capitals. Raises Refused if these words are not for it."""
-    found = COMMANDS.get(name)
-    shown = name[:50].decode("ascii", "backslashreplace")
-    if found is None:
-        raise Refused(_REFUSED.get(name, f"ERR unknown command '{shown}'"))
-    if not found.least <= len(words) <= found.most:
-        raise Refused(f"ERR wrong number of arguments for '{shown.lower()}' command")
-    return found
+SELECT = COMMANDS[b"SELECT"]

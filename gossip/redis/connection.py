@@ -1,283 +1,316 @@
-"""The port for Redis's clients, and a connection from its first command to its last reply.
+"""The Redis port, and the dispatcher that each of its commands goes through."""
 
-The event loop answers `GET` in its usual form with one receive, one look-up and one send. Other commands that take no
-time are split, run and answered together. The reader has the rest. A command that must wait moves to a worker thread,
-where it starts again: so nothing may change before that. Writes don't wait, but their answers do, for peers.
-"""
-
-import logging
-import re
 import socket
-import weakref
-from collections import deque
-from collections.abc import Sequence
-from contextlib import suppress
+import time
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from gossip.api.command_port import Backend, CommandConnection, CommandLog, backend_of, open_command_port
 from gossip.api.services import Services
+from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, Deferred
+from gossip.command_port.login import Login
+from gossip.command_port.memory import ClientMemory
+from gossip.command_port.output import coalesce
+from gossip.command_port.port import Port, open_command_port
 from gossip.http.client_connection import COPIED_BYTES
+from gossip.http.response import ClientGone
 from gossip.http.server import Server
-from gossip.redis.commands import COMMANDS, QUICK, CommandType, find
-from gossip.redis.database import DATABASES, Database
-from gossip.redis.reader import ForeignProtocol, RedisReader, split_commands
-from gossip.redis.replies import Push, Refused, Reply, Several, encode
+from gossip.redis.commands import COMMANDS, Arguments, CommandType, InTransaction
+from gossip.redis.database import Database, integer
+from gossip.redis.parser import Oversized, RedisParser, Request
+from gossip.redis.replies import (
+    OK,
+    Encoded,
+    OverLimit,
+    Refused,
+    Reply,
+    Status,
+    Unsupported,
+    encode,
+    error_for,
+    size_of,
+)
 from gossip.redis.session import Session
+from gossip.redis.subscriber import Subscriber
+from gossip.redis.transaction import Transaction
+from gossip.redis.unsupported import ENDING_THE_CONNECTION, UNSUPPORTED
 from gossip.security.credentials import Credentials
+from gossip.service.keyspace import MAX_SHORT_WRITES
+from gossip.service.replication import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.settings import Settings
-from gossip.store.batches import Message
-from gossip.store.channels import MAX_UNREAD_BYTES, Wake
-from gossip.store.errors import MessageTooLong, StoreFrozen, TooManyMessages, WriteRefused
+from gossip.store.errors import WriteRefused
 
-_GET = re.compile(rb"\*2\r\n\$3\r\n(?:GET|get)\r\n\$([0-9]{1,3})\r\n([\x01-\x7f]{1,999})\r\n").fullmatch
-"""The command that makes up most of the traffic, in its usual form."""
+_BEFORE_LOGIN = ("auth", "hello", "quit", "reset")
+_WHILE_SUBSCRIBED = ("subscribe", "psubscribe", "unsubscribe", "punsubscribe", "ping", "quit", "reset")
 
-_BEFORE_LOGIN = (b"AUTH", b"HELLO", b"QUIT", b"RESET")
-_WHILE_LISTENING = (b"SUBSCRIBE", b"PSUBSCRIBE", b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"PING", b"QUIT", b"RESET")
-
-_ENDING_SUBSCRIPTIONS = (b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"RESET")
-_MANY = 100
-"""A transaction of more commands runs on a worker thread, and a command that writes, if it has more words. For example,
-`DEL` for 1,000 keys takes about 10 ms."""
-
-_MESSAGE_OVERHEAD_BYTES = 200
-
-_REFUSALS = {
-    StoreFrozen: ("LOADING this node is stopping; try again at another one", 503),
-    MessageTooLong: ("ERR the message is too long", 400),
-    TooManyMessages: ("ERR too many messages were published at once; try again in a second", 400),
-}
-"""What clients get if the store refuses a write."""
-_FULL = "OOM the map is full; delete keys, or raise MAX_STORE_BYTES on all nodes", 507
-
-log = logging.getLogger("gossipcar.serving")
+_QUEUED = Status(b"QUEUED")
+_SPELLINGS = {spelling: row for name, row in COMMANDS.items() for spelling in (name, name.lower())}
 
 
-class RedisConnection(CommandConnection):
+class RedisConnection(CommandConnection[Request, Reply]):
     disconnected = "Redis client disconnected"
-    reader_class = RedisReader
-    reader: RedisReader
+    no_majority_error = f"-NOREPLICAS {NO_MAJORITY}\r\n".encode()
+    backlog_error = f"-BACKLOG {BACKLOG}\r\n".encode()
 
-    def __init__(
-        self, databases: Sequence[Database], backend: Backend, client: socket.socket, address: Any, server: Server
-    ) -> None:
-        super().__init__(backend, client, address, server)
-        self.reader.max_word_bytes = backend.services.store.limits.value_bytes
-        self.session = Session(databases, backend, weakref.proxy(self))
-        self.news: deque[tuple[tuple[Message, ...], bytes | None]] = deque()
-        """What was published and waits to be sent."""
-        self._pushed = self._taken = 0
-        """Bytes of all messages so far. Each is changed by one thread at a time, so their difference is exact."""
+    def __init__(self, port: Port, client: socket.socket, address: Any, server: Server) -> None:
+        login = Login(port.tokens)
+        parser = RedisParser(port.services.keyspace.max_value_bytes, server.limits.large_bytes, login.is_valid)
+        super().__init__(port, parser, login, client, address, server)
+        self._subscriber = Subscriber(port.services.channels, self._account, self._wake)
+        self._session = Session(port, Database(self._keyspace, port.services.metrics), login, self._subscriber)
+        self._transaction: Transaction | None = None
 
-    # Messages
+    # Dispatching
 
-    def push(self, messages: tuple[Message, ...], pattern: bytes | None) -> Wake | None:
-        """Takes messages that were published. Any thread may call this, one at a time (see `Channels`)."""
-        self.news.append((messages, pattern))
-        waiting = self._pushed - self._taken
-        self._pushed += sum(map(_size, messages))
-        if waiting > MAX_UNREAD_BYTES:
-            log.warning("subscriber disconnected, because too many messages were waiting for it")
-            self.session.leave_channels()
-            with suppress(OSError):  # it may be gone already
-                self.socket.shutdown(socket.SHUT_RDWR)
-        elif len(self.news) == 1:
-            return partial(self.server.notify, self)
-        return None
+    def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
+        command, arguments = self._admit(request)
+        if self._transaction and command.in_transaction is not InTransaction.RUNS:
+            if command.in_transaction is InTransaction.REFUSED:
+                raise Unsupported(f"{command.label.upper()} is not allowed in transactions")
+            self._transaction.add(command, arguments)
+            return _QUEUED
+        if command.run is None:
+            return _OWN_COMMANDS[command.label](self, *arguments)
+        needs_map = not self._first_sync.is_over and command.needs_map(arguments)
+        may_be_locked = command.is_on_database and self._keyspace.long_transactions
+        if needs_map or may_be_locked or command.is_slow or len(arguments) > command.max_quick_arguments:
+            return Deferred(partial(self._run_blocking, command, arguments))
+        return self._run(command, arguments)
+
+    def _admit(self, request: Request) -> tuple[CommandType, Arguments]:
+        """Returns the row of a command that the client may send now, and its arguments. Raises Refused."""
+        name = request[0]
+        command = _SPELLINGS.get(name) or COMMANDS.get(name.upper())
+        if command:
+            self._call.label = command.label
+        if not self._login.is_valid() and (isinstance(request, Oversized) or self._call.label not in _BEFORE_LOGIN):
+            raise Refused("NOAUTH Authentication required.")
+        if isinstance(request, Oversized):
+            raise OverLimit(request.reason)
+        if command is None:
+            raise self._unknown(name.upper())
+        arguments = request[1:]
+        if not command.min_arguments <= len(arguments) <= command.max_arguments:
+            raise Refused(f"ERR wrong number of arguments for '{command.label}' command")
+        if self._subscriber.subscriptions and not self._session.is_resp3 and command.label not in _WHILE_SUBSCRIBED:
+            raise Refused(
+                f"ERR {command.label.upper()} is not allowed while you are subscribed; use HELLO 3 or a second "
+                "connection"
+            )
+        self._call.keys = arguments[command.keys]
+        return command, arguments
+
+    def _unknown(self, name: bytes) -> Refused:
+        if name not in UNSUPPORTED:
+            return Refused(f"ERR unknown command '{name[:50].decode('ascii', 'backslashreplace')}'")
+        self._call.label = name.decode().lower()
+        self._session.has_failed_watch |= name == b"WATCH"
+        self._is_closing = name in ENDING_THE_CONNECTION
+        return Unsupported(UNSUPPORTED[name])
+
+    def _run(self, command: CommandType, arguments: Arguments) -> Reply | Deferred[Reply]:
+        assert command.run, "the dispatcher's own commands are never queued"
+        session = self._session
+        reply = command.run(session.database if command.is_on_database else session, *arguments)
+        if self._subscriber.waiting and not self._subscriber.subscriptions:
+            self._send_all_messages()  # first, or the client would take one for the reply to its next command
+        return reply
+
+    def _run_blocking(self, command: CommandType, arguments: Arguments) -> Reply:
+        if command.needs_map(arguments):
+            self._require_map()
+        reply = self._run(command, arguments)
+        return reply.finish() if isinstance(reply, Deferred) else reply
+
+    def _require_map(self) -> None:
+        if missing := self._wait_for_map():
+            raise Refused(f"LOADING {missing}; try again later", 503)
+
+    def _refusal(self, error: WriteRefused) -> Reply:
+        if self._call.label == "exec":
+            self._transaction = None
+        elif self._transaction:
+            self._transaction.abort()
+        return self._report(error, self._call.label)
+
+    def _report(self, error: WriteRefused, label: str) -> Refused:
+        """Returns the reply to a refused command. If Redis would have run the command, operators hear of it."""
+        refusal = error_for(error)
+        if refusal.is_reported:
+            self._port.report_refusal(label, str(refusal))
+        return refusal
+
+    def _shed(self, request: Request) -> bool:
+        command = COMMANDS.get(request[0].upper())
+        label = self._call.label = command.label if command else self._call.label
+        if label in ("exec", "discard"):
+            self._transaction = None
+        elif label == "multi" or self._transaction:  # so that none of its commands runs without the others
+            self._transaction = Transaction()
+            self._transaction.abort()
+        return True
+
+    # Transactions
+
+    def _multi(self) -> Reply:
+        if self._transaction:
+            return Refused("ERR MULTI calls can not be nested")  # raised, it would abort the transaction
+        self._transaction = Transaction()
+        return OK
+
+    def _discard(self) -> Reply:
+        if not self._transaction:
+            raise Refused("ERR DISCARD without MULTI")
+        self._transaction = None
+        return self._session.unwatch()
+
+    def _exec(self) -> Reply | Deferred[Reply]:
+        transaction = self._transaction
+        if not transaction:
+            raise Refused("ERR EXEC without MULTI")
+        has_failed_watch, self._session.has_failed_watch = self._session.has_failed_watch, False
+        if has_failed_watch:
+            raise Refused("EXECABORT Transaction discarded, because Gossipcar has refused the WATCH before it.")
+        if transaction.is_aborted:
+            raise Refused("EXECABORT Transaction discarded because of previous errors.")
+        needs_map = transaction.needs_map and not self._first_sync.is_over
+        if needs_map or transaction.is_long or self._keyspace.long_transactions:
+            return Deferred(partial(self._run_transaction, transaction, needs_map))
+        return self._run_transaction(transaction, needs_map=False)
+
+    def _run_transaction(self, transaction: Transaction, needs_map: bool) -> Reply:
+        """Runs all commands, or none. One that fails gets an error as its reply, and the others run, as in Redis."""
+        if needs_map:
+            self._require_map()
+        pieces, size = [b"*%d\r\n" % len(transaction.commands)], 0
+        with self._keyspace.transaction(*transaction.plan(self._session.database), transaction.is_long):
+            for number, (command, arguments) in enumerate(transaction.commands, 1):
+                try:
+                    reply = self._run(command, arguments)
+                    if isinstance(reply, Deferred):
+                        reply = reply.finish()
+                except WriteRefused as error:
+                    reply = self._report(error, command.label)
+                encoded = self._encode_within_limits(reply, command.label, size)
+                size += sum(map(len, encoded))
+                pieces += encoded
+                if not number % MAX_SHORT_WRITES and self._may_block:
+                    time.sleep(0)  # lets other clients run
+        self._transaction = None
+        return Encoded(coalesce(pieces))
+
+    # The connection itself
+
+    def _wait(self, peers: bytes, milliseconds: bytes) -> Deferred[Reply]:
+        """Returns how many peers have all writes of this connection, once so many do or time is up."""
+        wanted, timeout = max(0, integer(peers)), integer(milliseconds)
+        if timeout < 0:
+            raise Refused("ERR timeout is negative")
+        seconds = min(timeout / 1000 or MAX_WAIT_SECONDS, MAX_WAIT_SECONDS if wanted else WAIT_SECONDS)
+
+        def wait() -> Reply:
+            self._await_acks()
+            return self._replies.record.replicate_all(wanted, seconds)
+
+        return Deferred(wait)
+
+    def _reset(self) -> Reply:
+        self._transaction = None
+        self._subscriber.unsubscribe_all()
+        self._send_all_messages()
+        return self._session.reset()
+
+    def _quit(self, *_: bytes) -> Reply:
+        self._is_closing = True
+        return OK
+
+    def _session_bytes(self) -> int:
+        return self._subscriber.size + (self._transaction.size if self._transaction else 0)
+
+    # Replies
+
+    def _error(self, status: int, sentence: str) -> Reply:
+        return Refused(f"ERR {sentence}", status)
+
+    def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
+        if type(reply) is bytes:  # the fast path for GET
+            return (b"$%d\r\n" % len(reply), reply, b"\r\n"), 200
+        status = reply.status if isinstance(reply, Refused) else 200
+        return self._encode_within_limits(reply, self._call.label), status
+
+    def _encode_within_limits(self, reply: Reply, label: str, earlier_bytes: int = 0) -> list[bytes]:
+        """Returns the bytes of a reply, or those of an error if the reply takes too much memory.
+
+        `earlier_bytes` is the size of the replies before it in the same transaction.
+        """
+        if isinstance(reply, list) or (earlier_bytes > COPIED_BYTES and type(reply) is bytes):
+            size, limit = size_of(reply), self._port.memory.max_reply_bytes
+            if earlier_bytes + size > COPIED_BYTES and (
+                earlier_bytes + size > limit or not self._account.reserve(size)
+            ):
+                sentence = f"the command has run, but its reply is too large (limit {limit} bytes); read less at once"
+                reply = self._report(OverLimit(sentence), label)
+        pieces: list[bytes] = []
+        encode(reply, self._session.is_resp3, pieces)
+        return pieces
+
+    # Pub/sub
 
     @property
-    def waits_for_news(self) -> bool:
-        return bool(self.session.subscriptions)
+    def is_busy(self) -> bool:
+        return super().is_busy or bool(self._subscriber.subscriptions)
 
-    def send_news(self) -> None:
-        while self.news:
-            messages, pattern = self.news.popleft()
-            self._taken += sum(map(_size, messages))
-            for message in messages:
-                push = Push((b"message", *message) if pattern is None else (b"pmessage", pattern, *message))
-                self._respond(self._encode(push))
+    @property
+    def has_work(self) -> bool:
+        return (bool(self._subscriber.waiting) and self._may_send_messages()) or super().has_work
+
+    def _wake(self) -> None:
+        self.server.notify(self)
+
+    def _may_send_messages(self) -> bool:
+        return not (self._is_backed_up or self._is_closing or self._replies.held)
+
+    def _send_messages(self) -> None:
+        if self._subscriber.waiting:
+            self._send_messages_while(self._may_send_messages)
+
+    def _send_all_messages(self) -> None:
+        self._send_messages_while(lambda: True)
+
+    def _send_messages_while(self, goes_on: Callable[[], bool]) -> None:
+        if self._subscriber.waiting and not self._login.is_valid():  # its token was removed
+            raise ClientGone
+        for message in self._subscriber.take_messages(goes_on):
+            self._replies.add(self._encode(message)[0])
+            if self._output.new_bytes > COPIED_BYTES:
+                self._send()
+
+    def _disconnect(self) -> None:
+        super()._disconnect()
+        self._subscriber.discard_messages()
 
     def on_close(self) -> None:
         super().on_close()
-        self.session.leave_channels()
-
-    # Commands
-
-    def _serve_at_once(self, received: bytes) -> bytes:
-        database = self.session.database
-        if (get := _GET(received)) and self._is_ready and self.session.queue is None and len(get[2]) == int(get[1]):
-            self._count("get", 200)
-            if found := database.read_one(database.prefix + get[2]):
-                value, _ = found
-                size = len(value)
-                self._unsent += (b"$%d\r\n" % size, value, b"\r\n")
-                self._unsent_bytes += size
-            else:
-                self._respond(self._encode(None))
-            return b""
-        return self._answer_quickly(received)
-
-    def _serve_one(self) -> None:
-        super()._serve_one()
-        if self.reader.was_plain and not (self.is_logged or self.lingering) and (unread := self.reader.unread):
-            self.reader.feed(self._answer_quickly(unread))
-
-    @property
-    def _is_ready(self) -> bool:
-        """Whether the client may send any command, and gets a reply at once."""
-        session = self.session
-        return (
-            self._first_sync.is_over and not session.subscriptions and (not self._needs_token or session.login.is_valid)
-        )
-
-    def _answer_quickly(self, received: bytes) -> bytes:
-        """Answers the first commands, as long as they take no time. Returns the rest."""
-        if not self._is_ready:
-            return received
-        session, count = self.session, self.server.requests.of_this_thread.count
-        is_in_transaction = session.queue is not None
-        commands, lines = split_commands(received, self.reader.max_word_bytes)
-        done = size = 0
-        pieces: list[bytes] = []
-        for name, *words in commands:
-            label, command = QUICK.get(name, ("", None))
-            if command is None or (command.keys and len(words) > _MANY) or size > COPIED_BYTES:
-                break
-            status = 200
-            try:
-                if not command.least <= len(words) <= command.most:
-                    find(name.upper(), words)
-                if is_in_transaction:
-                    reply = session.enqueue(name.upper(), words)
-                elif command.keys and not self._had_peers:
-                    if self._backend.confirm:
-                        self._changed.update(map(session.database.prefix.__add__, words[command.keys]))
-                    reply = command.run(session.database, *words)
-                else:
-                    reply = self._run(command, words)
-            except WriteRefused as error:
-                reply, session.has_failed = _refusal(error), is_in_transaction
-                status = reply.status
-            except Exception:
-                break  # it fails again, and gets its reply
-            count(label, status)
-            if type(reply) is bytes:  # others are short, or refer to the values
-                size += len(reply)
-            encode(reply, session.is_v3, pieces)
-            done += 2 * len(words) + 3
-        self._respond(pieces)
-        return b"\r\n".join(lines[done:])
-
-    def _answer_next(self) -> Reply:
-        self.send_news()  # before the reply, as the client may end its subscription
-        try:
-            words = self.reader.read_command()
-            return self._answer(words[0].upper(), words[1:]) if words else Several()
-        except WriteRefused as error:
-            session = self.session
-            if self._label == "exec":
-                session.queue = None  # as if it had run, or the next commands would only be queued
-            session.has_failed = session.queue is not None
-            return _refusal(error)
-        except ForeignProtocol:
-            self.lingering = True
-            log.warning("a client was disconnected, because REDIS_PORT is not for HTTP or TLS; use CLIENT_PORT")
-            return Several()
-
-    def _answer(self, name: bytes, words: Sequence[bytes]) -> Reply:
-        session = self.session
-        if name in COMMANDS:
-            self._label = name.decode().lower()
-            self._keys = words[:1] if COMMANDS[name].needs_map else ()
-        if name not in _BEFORE_LOGIN and not session.login.is_valid:
-            raise Refused("NOAUTH Authentication required.")
-        command = find(name, words)
-        if session.only_listens and name not in _WHILE_LISTENING:
-            raise Refused(
-                f"ERR {name.decode()} is not allowed while you are subscribed; use HELLO 3 or a second connection"
-            )
-        if session.queue is not None and command.is_queued:
-            return session.enqueue(name, words)
-        if name == b"EXEC":
-            return self._execute()
-        self._prepare([(command, words)])
-        reply = self._run(command, words)
-        self.lingering = self.lingering or name == b"QUIT"
-        if name in _ENDING_SUBSCRIPTIONS:
-            self.send_news()  # or the client would take one for the next reply
-        return reply
-
-    def _execute(self) -> Reply:
-        """Runs the commands of a transaction. Refused ones get an error as reply."""
-        queue = [(find(name, words), words) for name, *words in self.session.queue or ()]
-        self._prepare(queue)
-        self.session.take_queue()
-        replies = []
-        for command, words in queue:
-            try:
-                replies.append(self._run(command, words))
-            except WriteRefused as error:
-                replies.append(_refusal(error))
-        return replies
-
-    def _prepare(self, commands: Sequence[tuple[CommandType, Sequence[bytes]]]) -> None:
-        """Waits for what the commands need, and moves them to a worker thread if they take long."""
-        takes_long = len(commands) > _MANY or any(
-            command.waits or (command.keys and len(words) > _MANY) for command, words in commands
-        )
-        if takes_long:
-            self._leave_event_loop()
-        if any(command.needs_map for command, _ in commands) and (missing := self._wait_for_map()):
-            raise Refused(f"LOADING {missing}; try again later", 503)
-
-    def _run(self, command: CommandType, words: Sequence[bytes]) -> Reply:
-        database = self.session.database
-        if command.keys and self._backend.confirm:
-            keys, prefix = words[command.keys], database.prefix
-            if prefix:
-                keys = [prefix + key for key in keys]
-            return self._note_changes(keys, command.run, database, *words)
-        return command.run(database if command.is_on_map else self.session, *words)
-
-    def _refuse(self, status: int, reason: str) -> Reply:
-        return Refused(f"ERR {reason}", status)
-
-    def _status(self, answer: Reply) -> int:
-        return answer.status if isinstance(answer, Refused) else 200
-
-    def _encode(self, answer: Reply) -> Sequence[bytes]:
-        pieces: list[bytes] = []
-        encode(answer, self.session.is_v3, pieces)
-        return pieces
+        self._subscriber.close()
+        self._transaction = None
 
 
-def _refusal(error: WriteRefused) -> Refused:
-    """Returns the reply to a command that has changed nothing."""
-    if isinstance(error, Refused):
-        return error.with_traceback(None)  # which refers to the error
-    return Refused(*_REFUSALS.get(type(error), _FULL))
-
-
-def _size(message: Message) -> int:
-    return len(message.channel) + len(message.data) + _MESSAGE_OVERHEAD_BYTES
-
-
-class LoggedRedisConnection(CommandLog, RedisConnection):
-    """A connection that logs each command."""
+_OWN_COMMANDS: dict[str, Callable[..., Reply | Deferred[Reply]]] = {
+    "multi": RedisConnection._multi,
+    "exec": RedisConnection._exec,
+    "discard": RedisConnection._discard,
+    "reset": RedisConnection._reset,
+    "quit": RedisConnection._quit,
+    "wait": RedisConnection._wait,
+}
+"""The commands whose row has no `run`."""
 
 
 def open_redis_port(
-    settings: Settings, services: Services, trust: Credentials, client_servers: list[Server]
+    settings: Settings, services: Services, trust: Credentials, memory: ClientMemory, client_servers: list[Server]
 ) -> list[Server]:
-    databases = [Database(services, number) for number in range(DATABASES)]
-    backend = backend_of(services, trust.tokens, "REDIS_WAIT", settings.redis_wait)
-    connection_class = LoggedRedisConnection if settings.access_log else RedisConnection
+    port = Port("redis", services, memory, trust.tokens, settings.redis_wait, bool(settings.access_log))
+    requests = services.metrics.redis_commands
     return open_command_port(
-        settings,
-        "REDIS_PORT",
-        settings.redis_port,
-        services.metrics.redis_commands,
-        partial(connection_class, databases, backend),
-        client_servers,
+        settings, "REDIS_PORT", settings.redis_port, requests, partial(RedisConnection, port), client_servers
     )

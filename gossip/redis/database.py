@@ -1,26 +1,27 @@
 """What Redis's commands do to the map.
 
 Rule 1: there is one map. Clients of HTTP and memcached see the values under the same keys; those of the databases 1 to
-        15 begin with `db1:` to `db15:`.
+        15 begin with `db1:` to `db15:`. So database 0 refuses such keys.
 Rule 2: a value with an expiry is a cache entry, which may be evicted. One without is kept, because applications store
         settings so, and Redis does not evict them by default.
 Rule 3: conditions such as NX decide by this node's copy, as they do over HTTP.
 Rule 4: INCR and its like change counters, so that increments at several nodes add up.
 """
 
+import random
 import re
-from collections.abc import Iterator, Sequence
-from functools import partial
-from operator import eq, not_, truth
+import threading
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+from operator import not_, truth
 
-from gossip.api.reads import CountedReads
-from gossip.api.services import Services
 from gossip.clock import MICROS
-from gossip.redis.replies import OK, Refused, Reply, Status
+from gossip.metrics import Metrics
+from gossip.redis.replies import OK, OverLimit, Refused, Reply, Status, Unsupported
+from gossip.service.keyspace import SCAN_CURSORS, Item, Keyspace
 from gossip.store.batches import MAX_CHANNEL_BYTES
 from gossip.store.entry import KEPT, MAX_TTL_SECONDS, Entry, encode_attributes, expiry_of, flags_of, replace_expiry
-from gossip.store.errors import ConditionFailed, NotANumber
-from gossip.store.parts import INTERNAL, MAX_NAME_BYTES
+from gossip.store.errors import ConditionFailed, NotANumber, OutOfRange
 from gossip.store.patterns import compile_pattern
 from gossip.store.store import Condition
 
@@ -28,13 +29,13 @@ DATABASES = 16
 
 MAX_LISTED = 250_000
 """The most keys in one reply: they take much memory."""
+_MAX_SCANNED = 1_000
+"""The most keys that one SCAN looks at. COUNT is only a hint."""
 
-KEYS_AT_ONCE = 1_000
-"""Keys that `MGET` reads in one go. Its columns take more memory than the values do."""
-DELETED_AT_ONCE = 100
-"""Keys that FLUSHDB deletes in one go, about 1 ms."""
+_listing = threading.Lock()
+"""Held while KEYS builds its list, which may take tens of megabytes. Two threads would not be faster than one."""
 
-_INTEGER = re.compile(rb"-?[0-9]{1,19}")
+_INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _MAX_INTEGER = 2**63 - 1
 _SYNTAX = "ERR syntax error"
 _NOT_INTEGER = "ERR value is not an integer or out of range"
@@ -62,64 +63,77 @@ _MAX_OWNER_BYTES = 300
 
 _OTHER_DATABASES = re.compile(rb"db(?:[1-9]|1[0-5]):").match
 
-LOCKS = (
-    "ERR Gossipcar has no locks, because two pods could get the same one at the same time; use a database or a "
-    "Kubernetes Lease for them"
+_NO_LOCKS = (
+    "Gossipcar has no locks, because two pods could get the same one at the same time; use a database or a Kubernetes "
+    "Lease for them"
 )
 
 
-class Database(CountedReads):
-    """One of the numbered databases. Safe to use from any thread.
+class Database:
+    """One of the numbered databases, as one client sees it.
 
-    The methods are commands: they take their words, and return the reply. If they raise WriteRefused, such as Refused,
-    nothing has changed.
+    The public methods are commands: they take their arguments, and return the reply. If they raise WriteRefused, such
+    as Refused, nothing has changed.
     """
 
-    def __init__(self, services: Services, number: int) -> None:
-        super().__init__(services)
+    def __init__(self, keyspace: Keyspace, metrics: Metrics, number: int = 0) -> None:
+        self._keyspace = keyspace
+        self._metrics = metrics
         self.prefix = b"db%d:" % number if number else b""
         """What its keys begin with in the map."""
 
-    def key(self, name: bytes) -> bytes:
-        """Returns the key in the map. Raises Refused if there can be none."""
-        if not name or name[0] == INTERNAL or len(name) > MAX_NAME_BYTES - len(self.prefix):
-            raise Refused(f"ERR keys have 1 to {MAX_NAME_BYTES} bytes here, and don't begin with a zero byte")
-        if not name.isascii():
-            try:
-                name.decode()
-            except UnicodeDecodeError:
-                raise Refused("ERR keys must be UTF-8 here; encode binary ones, for example with base64") from None
-        return self.prefix + name if self.prefix else name
+    def select(self, number: bytes) -> "Database":
+        """Returns the database with this number. Raises Refused."""
+        if not 0 <= integer(number) < DATABASES:
+            raise Refused("ERR DB index is out of range")
+        return Database(self._keyspace, self._metrics, int(number))
 
-    def keys_of(self, names: Sequence[bytes]) -> Sequence[bytes]:
-        """Does the same as `key` for many names."""
-        joined = b"\0%b\0" % b"\0".join(names)  # two zero bytes in a row if a name is empty, or begins with one
-        if self.prefix or b"\0\0" in joined or len(joined) > MAX_NAME_BYTES or not joined.isascii():
-            return [*map(self.key, names)]
-        return names
+    def stored_bytes(self, key: bytes) -> int:
+        """Returns the length of the value under a key of the map."""
+        entry = self._keyspace.peek(key)
+        return len(entry.value or b"") if entry else 0
+
+    def _key(self, name: bytes) -> bytes:
+        """Returns the key in the map. Raises Unsupported if that belongs to another database."""
+        if self.prefix:
+            return self.prefix + name
+        if name[:2] == b"db" and (other := _OTHER_DATABASES(name)):
+            prefix = other[0].decode()
+            raise Unsupported(
+                f"keys that begin with '{prefix}' are those of database {prefix[2:-1]} here; use SELECT, or another "
+                "prefix"
+            )
+        return name
 
     # Reading
 
     def get(self, name: bytes) -> bytes | None:
-        found = self.read_one(self.key(name))
-        return found[0] if found else None
+        entry = self._keyspace.get(self._key(name))
+        if entry is None:
+            self._metrics.cache_misses.add()
+            return None
+        self._metrics.cache_hits.add()
+        return entry.value
 
     def mget(self, *names: bytes) -> Reply:
-        if len(names) > KEYS_AT_ONCE:
-            slices = (names[start : start + KEYS_AT_ONCE] for start in range(0, len(names), KEYS_AT_ONCE))
-            return [value for some in slices for value in self.mget(*some)]
-        keys = self.keys_of(names)
-        found = self.read(keys)
-        if len(found.keys) == len(keys):
-            return found.values
-        values = dict(zip(found.keys, found.values, strict=True))
+        keys = [*map(self._key, names)]
+        found = self._get_many(keys)
+        if len(found) == len(keys):
+            return [entry.value for _, entry in found]
+        values = {key: entry.value for key, entry in found}
         return [*map(values.get, keys)]
 
+    def _get_many(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
+        found = self._keyspace.get_many(keys)
+        self._metrics.cache_hits.add(len(found))
+        self._metrics.cache_misses.add(len(keys) - len(found))
+        return found
+
     def exists(self, *names: bytes) -> int:
-        return sum(map(truth, map(self._store.get, self.keys_of(names))))
+        return len(self._keyspace.peek_many([*map(self._key, names)]))
 
     def touch(self, *names: bytes) -> int:
-        return sum(self.get(name) is not None for name in names)
+        return len(self._get_many([*map(self._key, names)]))
 
     def strlen(self, name: bytes) -> int:
         return len(self.get(name) or b"")
@@ -136,18 +150,18 @@ class Database(CountedReads):
         return Status(b"string" if self.exists(name) else b"none")
 
     def pttl(self, name: bytes) -> int:
-        entry = self._store.get(self.key(name))
+        entry = self._keyspace.peek(self._key(name))
         if entry is None:
             return -2
         expiry = expiry_of(entry.attributes)
-        return max(0, expiry - self._store.clock.wall()) // _MILLIS if expiry else -1
+        return max(0, expiry - self._keyspace.now()) // _MILLIS if expiry else -1
 
     def ttl(self, name: bytes) -> int:
         left = self.pttl(name)
         return (left + 500) // 1000 if left >= 0 else left
 
     def pexpiretime(self, name: bytes) -> int:
-        entry = self._store.get(self.key(name))
+        entry = self._keyspace.peek(self._key(name))
         return -2 if entry is None else expiry_of(entry.attributes) // _MILLIS or -1
 
     def expiretime(self, name: bytes) -> int:
@@ -155,19 +169,17 @@ class Database(CountedReads):
         return (until + 500) // 1000 if until >= 0 else until
 
     def time(self) -> Reply:
-        return [b"%d" % part for part in divmod(self._store.clock.wall(), MICROS)]
+        return [b"%d" % part for part in divmod(self._keyspace.now(), MICROS)]
 
     # Listing
 
     def keys(self, pattern: bytes) -> Reply:
         matches = compile_pattern(check_pattern(pattern)).fullmatch
-        found: dict[bytes, None] = {}
-        for name in self._names():
-            if matches(name):
-                found[name] = None
-                if len(found) > MAX_LISTED:
-                    raise Refused(f"ERR there are more than {MAX_LISTED} keys; use SCAN")
-        return [*found]
+        with _listing:
+            found = [*islice(filter(matches, self._names(self._keyspace.all_keys())), MAX_LISTED + 1)]
+        if len(found) > MAX_LISTED:
+            raise OverLimit(f"there are more than {MAX_LISTED} keys; use SCAN")
+        return found
 
     def scan(self, cursor: bytes, *options: bytes) -> Reply:
         """The cursor is the place in the map where the next call goes on. So nobody has to keep it."""
@@ -181,55 +193,47 @@ class Database(CountedReads):
             raise Refused(_SYNTAX)
         if not cursor.isdigit() or len(cursor) > 20:
             raise Refused("ERR invalid cursor")
-        keys, following = self._store.scan(int(cursor), min(count, MAX_LISTED))
-        names = [name for name in self._own_names(keys) if matches(name)] if wanted == b"string" else []
-        return [b"%d" % following, names]
+        keys, following = self._keyspace.scan(int(cursor), min(count, _MAX_SCANNED))
+        return [b"%d" % following, [*filter(matches, self._names(keys))] if wanted == b"string" else []]
 
     def dbsize(self) -> int:
-        return len({*self._names()})
+        return sum(1 for _ in self._names(self._keyspace.all_keys()))
 
     def randomkey(self) -> bytes | None:
-        return next(self._names(), None)
+        """Takes one of the first keys from a random place in the map on."""
+        for start in (random.randrange(SCAN_CURSORS), 0):
+            if names := [*islice(self._names(self._keyspace.all_keys(start)), 10)]:
+                return random.choice(names)
+        return None
 
-    def _names(self) -> Iterator[bytes]:
-        """Yields the names of all values. That of a counter may come twice."""
-        place = 0
-        while True:
-            keys, place = self._store.scan(place, 1000)
-            yield from self._own_names(keys)
-            if not place:
-                return
+    def _names(self, keys: Iterable[bytes]) -> Iterator[bytes]:
+        """Yields the names of those keys that belong to this database."""
+        return (key[len(self.prefix) :] for key in keys if self._includes(key))
 
-    def _own_names(self, keys: Sequence[bytes]) -> Iterator[bytes]:
-        """Yields the names of those keys that have a value and belong to this database."""
-        prefix = self.prefix
-        for key in keys:
-            is_own = key.startswith(prefix) if prefix else not _OTHER_DATABASES(key)
-            if is_own and self._store.get(key):
-                yield key[len(prefix) :]
+    def _includes(self, key: bytes) -> bool:
+        return key.startswith(self.prefix) if self.prefix else not _OTHER_DATABASES(key)
 
     # Writing
 
     def set(self, name: bytes, value: bytes, *words: bytes) -> Reply:
-        if not words:  # the common case
-            self._store.write(self.key(name), value, KEPT)
-            return OK
-        if len(words) == 2 and (unit := words[0].upper()) in _UNITS:  # what caches send
-            return self.setex(name, words[1], value, unit, "set")
-        options, until = self._parse_set(words)
+        options, until = self._parse_set(words) if words else ({}, 0)
         condition, returns_old = options.get("condition"), "result" in options
+        keeps_ttl = options.get("expiry") == b"KEEPTTL"
+        if not (condition or returns_old or keeps_ttl):
+            self._keyspace.put(self._key(name), value, _attributes(until))
+            return OK
         if condition == b"NX" and len(value) <= _MAX_OWNER_BYTES and _OWNER.fullmatch(value):
-            raise Refused(LOCKS)
-        key = self.key(name)
-        while True:
-            old = self._store.get(key)
-            before = old.value if old else None
+            raise Unsupported(_NO_LOCKS)
+
+        def change(old: Entry | None) -> Item | None:
             if (condition == b"NX" and old) or (condition == b"XX" and not old):
-                return before if returns_old else None
-            if options.get("expiry") == b"KEEPTTL":
-                until = expiry_of(old.attributes) if old else 0
-            if self._write_if_seen(key, old, value, until):
-                return before if returns_old else OK
+                return None
+            return Item(value, _attributes(_expiry(old) if keeps_ttl else until))
+
+        old, new = self._keyspace.update(self._key(name), change)
+        if returns_old:
+            return old.value if old else None
+        return OK if new else None
 
     def _parse_set(self, words: Sequence[bytes]) -> tuple[dict[str, bytes], int]:
         """Returns the options of SET by what they decide, and when the value expires; 0 for never."""
@@ -245,7 +249,7 @@ class Database(CountedReads):
 
     def setex(self, name: bytes, seconds: bytes, value: bytes, unit: bytes = b"EX", command: str = "setex") -> Reply:
         until = self._until(seconds, unit, command)
-        self._store.write(self.key(name), value, _attributes(until))
+        self._keyspace.put(self._key(name), value, _attributes(until))
         return OK
 
     def setnx(self, name: bytes, value: bytes) -> int:
@@ -258,35 +262,41 @@ class Database(CountedReads):
         option = words[0].upper() if words else b""
         if words and not (option == b"PERSIST" and len(words) == 1) and not (option in _UNITS and len(words) == 2):
             raise Refused(_SYNTAX)
-        value = self.get(name)
-        if value is not None and words:
-            until = 0 if option == b"PERSIST" else self._until(words[1], option, "getex")
-            self._store.change_attributes(self.key(name), lambda entry: _with_expiry(entry.attributes, until))
+        key = self._key(name)
+        with self._keyspace.transaction((key,), {}, is_long=False):
+            value = self.get(name)
+            if value is not None and words:
+                until = 0 if option == b"PERSIST" else self._until(words[1], option, "getex")
+                self._set_expiry(key, until, truth)
         return value
 
-    def mset(self, *words: bytes, condition: Condition | None = None) -> Reply:
-        if len(words) % 2:
-            raise Refused("ERR wrong number of arguments for 'mset' command")
-        items = {self.key(name): (value, KEPT) for name, value in zip(words[::2], words[1::2], strict=True)}
-        self._store.put_all(items, condition)
+    def mset(self, *words: bytes) -> Reply:
+        self._keyspace.put_all(self._items(words, "mset"))
         return OK
 
     def msetnx(self, *words: bytes) -> int:
         try:
-            self.mset(*words, condition=not_)
+            self._keyspace.put_all(self._items(words, "msetnx"), not_)
         except ConditionFailed:
             return 0
         return 1
 
+    def _items(self, words: Sequence[bytes], command: str) -> dict[bytes, tuple[bytes, bytes]]:
+        if len(words) % 2:
+            raise Refused(f"ERR wrong number of arguments for '{command}' command")
+        return {self._key(name): (value, KEPT) for name, value in zip(words[::2], words[1::2], strict=True)}
+
     def append(self, name: bytes, added: bytes) -> int:
-        key = self.key(name)
-        while True:
-            old = self._store.get(key)
+        limit = self._keyspace.max_value_bytes
+
+        def change(old: Entry | None) -> Item:
             value = (old.value or b"" if old else b"") + added
-            if len(value) > self._store.limits.value_bytes:
-                raise Refused(f"ERR the value would be too long (limit {self._store.limits.value_bytes} bytes)")
-            if self._write_if_seen(key, old, value, expiry_of(old.attributes) if old else 0):
-                return len(value)
+            if len(value) > limit:
+                raise OverLimit(f"the value would be too long (limit {limit} bytes)")
+            return Item(value, _attributes(_expiry(old)))
+
+        old, _ = self._keyspace.update(self._key(name), change)
+        return len(old.value or b"" if old else b"") + len(added)
 
     def incrby(self, name: bytes, amount: bytes) -> int:
         return self.add(name, integer(amount))
@@ -298,73 +308,58 @@ class Database(CountedReads):
         return self.add(name, -subtracted)
 
     def add(self, name: bytes, amount: int) -> int:
-        key = self.key(name)
+        key = self._key(name)
+        is_number = None if self._keyspace.is_counter(key) else _is_absent_or_integer
         try:
-            total = self._store.add(key, amount, KEPT)
-        except NotANumber:
+            return self._keyspace.add(key, amount, KEPT, is_number, accepts=_is_integer)
+        except (NotANumber, ConditionFailed):
             raise Refused(_NOT_INTEGER) from None
-        if not _is_integer(total):
-            self._store.add(key, -amount)
-            raise Refused("ERR increment or decrement would overflow")
-        return total
+        except OutOfRange:
+            raise Refused("ERR increment or decrement would overflow") from None
 
     def delete(self, *names: bytes) -> int:
-        return self._store.delete([*dict.fromkeys(self.keys_of(names))])
+        return self._keyspace.delete([*map(self._key, names)])
 
     def expire(self, name: bytes, time: bytes, *options: bytes, unit: bytes = b"EX") -> int:
         wanted = _parse_conditions(options)
-        key, until = self.key(name), self._until(time, unit, _EXPIRE_NAMES[unit], is_positive=False)
+        key, until = self._key(name), self._until(time, unit, _EXPIRE_NAMES[unit], is_positive=False)
 
         def condition(entry: Entry | None) -> bool:
-            old = expiry_of(entry.attributes) if entry else 0
+            old = _expiry(entry)
             holds = {b"NX": not old, b"XX": old > 0, b"GT": 0 < old < until, b"LT": not old or until < old}
             return entry is not None and all(holds[option] for option in wanted)
 
-        return self._renew(key, until, condition)
+        return self._set_expiry(key, until, condition)
 
     def persist(self, name: bytes) -> int:
-        return self._renew(self.key(name), 0, lambda entry: entry is not None and expiry_of(entry.attributes) > 0)
+        return self._set_expiry(self._key(name), 0, lambda entry: _expiry(entry) > 0)
 
-    def _renew(self, key: bytes, until: int, condition: Condition) -> int:
+    def _set_expiry(self, key: bytes, until: int, condition: Condition) -> int:
         """Gives a value another expiry if the condition holds. Returns how many values it has changed."""
         try:
-            if 0 < until <= self._store.clock.wall():
-                return self._store.delete([key], condition)
-            self._store.change_attributes(key, lambda entry: _with_expiry(entry.attributes, until), condition)
+            if 0 < until <= self._keyspace.now():
+                return self._keyspace.delete([key], condition)
+            entry = self._keyspace.change_attributes(key, lambda old: _with_expiry(old.attributes, until), condition)
         except ConditionFailed:
             return 0
-        return 1
+        return int(entry is not None)
 
-    def flushdb(self, *_: bytes) -> Reply:
+    def flushdb(self, *options: bytes) -> Reply:
         """Deletes what clients of Redis and memcached wrote. Values written over HTTP stay, such as feature flags."""
-        self._flush([self.prefix + name for name in self._names()])
+        _check_flush(options)
+        self._keyspace.flush(self._includes)
         return OK
 
-    def flushall(self, *_: bytes) -> Reply:
-        place = 0
-        self._store.flush_cache()
-        while True:
-            keys, place = self._store.scan(place, 1000)
-            self._flush(keys)
-            if not place:
-                return OK
-
-    def _flush(self, keys: Sequence[bytes]) -> None:
-        for at in range(0, len(keys), DELETED_AT_ONCE):
-            self._store.delete([key for key in keys[at : at + DELETED_AT_ONCE] if self._store.is_flushable(key)])
-
-    def _write_if_seen(self, key: bytes, seen: Entry | None, value: bytes, until: int) -> bool:
-        """Writes a value if nobody else has since the entry was read."""
-        try:
-            self._store.write(key, value, _attributes(until), partial(eq, seen))
-        except ConditionFailed:
-            return False
-        return True
+    def flushall(self, *options: bytes) -> Reply:
+        _check_flush(options)
+        self._keyspace.flush_cache()
+        self._keyspace.flush(lambda _: True)
+        return OK
 
     def _until(self, word: bytes, option: bytes, command: str, is_positive: bool = True) -> int:
         """Returns an expiry in microseconds since the Unix epoch. Raises Refused."""
         number, (unit, is_absolute) = integer(word), _UNITS[option]
-        now = self._store.clock.wall()
+        now = self._keyspace.now()
         until = number * unit + (0 if is_absolute else now)
         if (
             (is_positive and number <= 0)
@@ -373,6 +368,16 @@ class Database(CountedReads):
         ):
             raise Refused(f"ERR invalid expire time in '{command}' command")
         return max(1, min(until, now + MAX_TTL_SECONDS * MICROS))
+
+
+def _check_flush(options: Sequence[bytes]) -> None:
+    if [option.upper() for option in options] not in ([], [b"SYNC"], [b"ASYNC"]):
+        raise Refused(_SYNTAX)
+
+
+def _expiry(entry: Entry | None) -> int:
+    """Returns when a value expires; 0 for never, and if there is no value."""
+    return expiry_of(entry.attributes) if entry else 0
 
 
 def _attributes(until: int) -> bytes:
@@ -403,15 +408,21 @@ def _parse_conditions(options: Sequence[bytes]) -> set[bytes]:
 def check_pattern(pattern: bytes) -> bytes:
     """Returns the pattern itself. Raises Refused if it is too long: it would take much time and memory."""
     if len(pattern) > MAX_CHANNEL_BYTES:
-        raise Refused(f"ERR the pattern is too long (limit {MAX_CHANNEL_BYTES} bytes)")
+        raise OverLimit(f"the pattern is too long (limit {MAX_CHANNEL_BYTES} bytes)")
     return pattern
 
 
 def integer(word: bytes) -> int:
     """Parses a number. Raises Refused."""
-    if not _INTEGER.fullmatch(word) or not _is_integer(int(word)):
+    if not _INTEGER.fullmatch(word) or not _is_integer(number := int(word)):
         raise Refused(_NOT_INTEGER)
-    return int(word)
+    return number
+
+
+def _is_absent_or_integer(entry: Entry | None) -> bool:
+    """Whether INCR takes a value. The store would take more, such as `007`."""
+    value = entry.value or b"" if entry else b"0"
+    return _INTEGER.fullmatch(value) is not None and _is_integer(int(value))
 
 
 def _is_integer(number: int) -> bool:

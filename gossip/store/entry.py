@@ -67,8 +67,8 @@ SEED_TIME = 1
 a changed value is another version."""
 
 REVISED_SEED_TIME = 1_600_000_000 * MICROS
-"""The stamp of a revision whose write has no real time: a seed, or a counter without a plain entry. It is in 2020, so
-it is below every write too, but `MAX_TTL_SECONDS` lets the entry live until 2052."""
+"""The stamp of an entry that expires but has no real time: a seed with an expiry, or the anchor of a counter. It is in
+2020, so it is below every write too, but `MAX_TTL_SECONDS` lets the entry live until 2052."""
 
 MAX_ORIGIN = 2**64 - 1
 MAX_REVISION = 2**32 - 1
@@ -348,7 +348,7 @@ def _decode_attributes(attributes: bytes) -> Iterator[tuple[int, bytes]]:
 
 def has_value(entry: Entry | None, now: int) -> bool:
     """Whether a reader gets a value at this time: the entry exists, is no tombstone, and has not expired."""
-    return entry is not None and entry.value is not None and not (entry.attributes and _has_expired(entry, now))
+    return entry is not None and entry.value is not None and not 0 < effective_expiry(entry) <= now
 
 
 def apply_expiry(entry: Entry, now: int) -> Entry:

@@ -8,11 +8,6 @@ class WriteRefused(Exception):
 class StoreFull(WriteRefused):
     """There is no room for it."""
 
-    def __init__(self, seconds: int = 0) -> None:
-        """`seconds` says when deleted keys make room for it; 0 if they don't."""
-        super().__init__()
-        self.seconds = seconds
-
 
 class StoreFrozen(WriteRefused):
     """The node is stopping."""

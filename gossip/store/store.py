@@ -26,6 +26,7 @@ from gossip.store.entry import (
     KEPT,
     NEVER,
     PERMANENT,
+    REVISED_SEED_TIME,
     SEED_TIME,
     Entry,
     effective_expiry,
@@ -33,6 +34,7 @@ from gossip.store.entry import (
     encode_deleted,
     expiry_of,
     flags_of,
+    has_value,
     is_flushable,
     new_entry,
     replace_expiry,
@@ -120,6 +122,9 @@ class Store:
 
     def get(self, key: bytes) -> Entry | None:
         """Returns the entry that a reader sees: the stored one if it has a value now, or a combined number."""
+        if key not in self.combined_keys:
+            stored = self.get_stored(key)
+            return stored if has_value(stored, self.clock.wall()) else None
         while True:
             stored = self.get_stored(key)
             visible = self._visible(key, stored)
@@ -203,7 +208,8 @@ class Store:
         with self._lock:
             self._check_room(items)
             for key, item in items.items():
-                entry = Entry(SEED_TIME, 0, *item)
+                # An expiry counts only within 30 years of the stamp.
+                entry = Entry(REVISED_SEED_TIME if expiry_of(item[1]) else SEED_TIME, 0, *item)
                 self._table.set(key, entry._replace(origin=fingerprint(key, entry)))
             self.tombstones.kept = items.keys()
 
@@ -447,8 +453,7 @@ class Store:
 
         This node's part is among them even if its entry is not written yet. Some of the keys may have no entry.
         """
-        parts = self._counts.parts
-        return [*dict.fromkeys((key, parts.own_key(COUNTER, key), *parts.keys_of(key)))]
+        return [key, *self._counts.parts.keys_of(key)]
 
     def recent_writes(self) -> list[bytes]:
         """Returns the keys last written here, the latest first. A key may come several times."""

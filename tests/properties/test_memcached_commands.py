@@ -7,6 +7,7 @@ from unittest.mock import patch
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossip.http.limits import Limits
 from gossip.store.table import StoreLimits
 from tests.fuzz.targets import run_commands
 from tests.unit.memcached.serving import answers_to
@@ -75,8 +76,8 @@ def test_answers_do_not_depend_on_the_packets(commands: list[bytes], sizes: list
     one_by_one = answers_to(commands, store_limits=limits)
     assert answers_to([raw], store_limits=limits) == one_by_one
     assert answers_to(filter(None, pieces), store_limits=limits) == one_by_one
-    with patch("gossip.http.client_connection._TURN_SECONDS", -1):  # worker threads run all but the first command
+    with patch("gossip.command_port.connection.TURN_SECONDS", -1):  # worker threads run all but the first command
         assert answers_to(filter(None, pieces), store_limits=limits) == one_by_one
-    with patch("time.thread_time", count(0, 0.0015).__next__):  # a turn is over after some commands
-        assert answers_to(filter(None, pieces), store_limits=limits) == one_by_one
+    with patch("gossip.command_port.connection.time.monotonic", count(1, 0.0015).__next__):  # short turns
+        assert answers_to(filter(None, pieces), store_limits=limits, limits=Limits(request_seconds=1e9)) == one_by_one
     assert b"the node failed" not in one_by_one

@@ -38,7 +38,7 @@ class ScriptedSocket:
         pass
 
 
-@patch("gossip.http.client_connection._TURN_SECONDS", math.inf)  # otherwise, a worker thread may serve the last ones
+@patch("gossip.http.pipelining.TURN_SECONDS", math.inf)  # otherwise, a worker thread may serve the last ones
 @given(st.lists(st.sampled_from([*RESPONSES]), max_size=6), st.lists(st.integers(1, 400), min_size=1))
 def test_responses_do_not_depend_on_the_pieces(requests: list[bytes], sizes: list[int]) -> None:
     server = Server("127.0.0.1", 0, lambda _: echo, Limits())

@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from gossip.api.json import read_seeds
-from gossip.clock import MICROS
+from gossip.clock import MICROS, wall_micros
 from gossip.settings import SettingError, load_settings
+from gossip.store.entry import encode_attributes
 from tests.unit.api.api import Api, outcome
 from tests.unit.fakes import NOON, text_of
 
@@ -137,7 +138,14 @@ def test_seed_whose_expiry_has_passed_is_left_out(tmp_path: Path) -> None:
     assert seeds_in(tmp_path, json.dumps(items).encode()) == {b"flag": b"on"}
 
 
-def test_seed_that_would_expire_is_refused(tmp_path: Path) -> None:
-    reason = "'session' has an expiry, but values to start with cannot expire; remove the field or the key"
-    with pytest.raises(SettingError, match=reason):
-        seeds_in(tmp_path, json.dumps({"session": {"value": "ann", "expiry": YEAR_2100}}).encode())
+def test_seed_expires_at_its_expiry() -> None:
+    api = Api()
+    api.store.seed({b"session": (b"ann", encode_attributes(NOON + 60 * MICROS))})
+    assert outcome(api.get("/map/session")) == (200, "ann")
+    api.wall.now += 60 * MICROS
+    assert api.get("/map/session").status == 404
+
+
+def test_seed_whose_expiry_is_to_come_is_read(tmp_path: Path) -> None:
+    content = json.dumps({"session": {"value": "ann", "expiry": wall_micros() + 3600 * MICROS}}).encode()
+    assert seeds_in(tmp_path, content) == {b"session": b"ann"}

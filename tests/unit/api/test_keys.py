@@ -146,7 +146,7 @@ def test_deletion_with_a_limit_goes_on_after_the_last_key() -> None:
         ("prefix=", "say how the keys to delete begin: DELETE /keys?prefix=<text>\n"),
         ("prefix=a&limit=0", "limit must be a whole number from 1 to 10000, for example limit=1000\n"),
         ("prefix=a&prefix=b", "give one prefix; send a request for each\n"),
-        ("prefix=a&wait=1", "wait is not possible with a prefix; name the keys instead: DELETE /map?k=<key>&wait=1\n"),
+        ("prefix=a&wait=x", "wait must be a number of peers, majority or all, for example wait=2\n"),
     ],
 )
 def test_malformed_deletion_changes_nothing(query: str, sentence: str) -> None:

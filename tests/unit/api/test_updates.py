@@ -91,3 +91,10 @@ def test_value_of_a_node_that_stops_cannot_be_taken(api: Api) -> None:
     api.store.freeze()
     assert api.post("/take?k=a").status == 503
     assert outcome(api.get("/map?k=a")) == (200, "a=1")
+
+
+def test_shorter_ttl_keeps_the_etag_and_the_origin() -> None:
+    api = Api()
+    etag = dict(api.put("/map/a?ttl=600").headers)["ETag"]
+    assert dict(api.post("/renew?k=a&ttl=60").headers)["ETag"] == etag
+    assert api.get_json("/map?k=a")["a"]["origin"] == "0000000000000001"

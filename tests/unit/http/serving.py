@@ -86,11 +86,13 @@ def counted(server: Server, count: int) -> dict[tuple[str, int], int]:
 
 def serve_on_this_thread(connection: ClientConnection) -> None:
     """Answer all that a client sends, as the event loop and worker threads would."""
+    is_open = True
     with suppress(ClientGone):
-        while not connection.lingering:
+        while is_open:
             try:
                 connection.serve_ready()
-                connection.flush()
+                is_open = connection.flush()
             except NeedsThread:
                 connection.prepare_for_thread()
-                connection.serve_blocking()
+                is_open = connection.serve_blocking()
+    connection.on_close()

@@ -8,8 +8,10 @@ import pytest
 
 from gossip.address import Address
 from gossip.api.ports import open_client_port
+from gossip.command_port.memory import ClientMemory
 from gossip.http.server import Server
 from gossip.memcached.connection import open_memcached_port
+from gossip.metrics import Counter
 from gossip.security.credentials import Credentials
 from gossip.settings import load_settings
 from tests.unit.api.api import Api
@@ -21,7 +23,7 @@ TRUST = Credentials(None, None, tuple)
 def opened(api: Api, **settings: str) -> Iterator[list[Server]]:
     given = load_settings({}, {"CLIENT_PORT": "0", "CLIENT_HOST": "127.0.0.1", **settings})
     clients = open_client_port(given, api.services, TRUST)
-    servers = open_memcached_port(given, api.services, TRUST, clients)
+    servers = open_memcached_port(given, api.services, TRUST, ClientMemory(2**20, Counter()), clients)
     for server in servers:
         server.start()
     try:
@@ -60,7 +62,7 @@ def test_port_is_closed_by_default() -> None:
 
 
 def test_writes_wait_for_as_many_peers_as_the_setting_says() -> None:
-    api = Api(confirmed=(2, True))
+    api = Api(confirmed=(2, True), peers=[Address("10.0.0.2", 46747)])
     with opened(api, MEMCACHED_PORT="0", MEMCACHED_WAIT="majority") as (server,):
         assert ask(server, b"set a 0 0 1\r\n1\r\n") == b"STORED\r\n"
     ((keys, wanted, seconds),) = api.waits

@@ -13,8 +13,8 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.http.limits import Limits
-from gossip.redis import connection
-from gossip.redis.connection import LoggedRedisConnection, RedisConnection
+from gossip.redis import subscriber
+from gossip.redis.connection import RedisConnection
 from gossip.store.table import StoreLimits
 from tests.nodes import wait_until
 from tests.redis.protocol import encode
@@ -128,9 +128,10 @@ def test_long_value_changes_nothing_and_is_skipped(size: int) -> None:
         (b"*99999999\r\n", b"-ERR Protocol error: a length is too large (limit 250000)\r\n"),
         (b"*1\r\n$4\r\nPING__PING\r\n", b"-ERR Protocol error: a key or value is longer than its length says\r\n"),
         (b"\r\n*0\r\n*-1\r\nPING\r\n", b"+PONG\r\n"),
-        (encode("GET", b"\xe9"), b"-ERR keys must be UTF-8 here; encode binary ones, for example with base64\r\n"),
+        (encode("SET", b"\xe9", "1"), b"-UNSUPPORTED keys must be UTF-8 here; "
+         b"encode binary ones, for example with base64\r\n"),
         (encode("foo"), b"-ERR unknown command 'FOO'\r\n"),
-        (encode("INCRBYFLOAT", "a", "1"), b"-ERR Gossipcar has no numbers with a fraction; "
+        (encode("INCRBYFLOAT", "a", "1"), b"-UNSUPPORTED Gossipcar has no numbers with a fraction; "
          b"use INCRBY with whole ones, such as cents\r\n"),
     ],
 )  # fmt: skip
@@ -150,7 +151,7 @@ def test_wrong_line_that_begins_like_tls_gets_its_error_in_pieces() -> None:
 def test_refused_command_cancels_a_transaction() -> None:
     with serving() as redis, redis.client() as client:
         client.ask("MULTI")
-        assert (client.ask("SET", "a", "1"), str(client.ask("LPUSH", "l", "1"))[:4]) == ("+QUEUED", "-ERR")
+        assert (client.ask("SET", "a", "1"), str(client.ask("LPUSH", "l", "1"))[:12]) == ("+QUEUED", "-UNSUPPORTED")
         assert str(client.ask("EXEC")).startswith("-EXECABORT ")
         assert client.ask("GET", "a") is None
 
@@ -198,7 +199,7 @@ def test_write_waits_for_peers() -> None:
         client.ask("INCR", "n")
         client.ask("EXPIRE", "n", "60")
         client.ask("EXEC")
-    assert confirmed == [{b"a", b"b"}, {b"b"}, {b"n"}]
+    assert confirmed == [{b"a", b"b"}, {b"b", b"c"}, {b"n"}]
 
 
 def test_pipeline_waits_once_for_peers() -> None:
@@ -218,7 +219,7 @@ def test_pipeline_waits_once_for_peers() -> None:
         with client.makefile("rb") as answers:
             assert [answers.readline() for _ in writes] == [b"+OK\r\n"] * 100
             assert [answers.readline()[:20] for _ in range(6)] == [
-                b"$100\r\n", b"x" * 20, b"-ERR Gossipcar has n", b":1\r\n", b"$1\r\n", b"1\r\n",
+                b"$100\r\n", b"x" * 20, b"-UNSUPPORTED Gossipc", b":1\r\n", b"$1\r\n", b"1\r\n",
             ]  # fmt: skip
     assert confirmed == [{b"k%d" % number for number in range(100)} | {b"n"}]
     assert answered_early == []
@@ -266,11 +267,13 @@ def test_message_reaches_subscribers_in_order() -> None:
 def test_subscriber_with_too_much_waiting_is_disconnected(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(connection, "MAX_UNREAD_BYTES", 50_000)
-    monkeypatch.setattr(connection.RedisConnection, "send_news", lambda _: None)
+    monkeypatch.setattr(subscriber, "MAX_WAITING_BYTES", 50_000)
+    monkeypatch.setattr(RedisConnection, "_may_send_messages", lambda _: False)
     with serving() as redis, redis.client() as listener, redis.client() as client:
         listener.ask("SUBSCRIBE", "a")
-        assert [client.ask("PUBLISH", "a", b"x" * 60_000) for _ in range(3)] == [1, 1, 0]
+        assert [client.ask("PUBLISH", "a", b"x" * 60_000) for _ in range(2)] == [1, 1]
+        assert listener.stream.read() == b""
+        wait_until(lambda: client.ask("PUBLISH", "a", "x") == 0, what="the end of the subscription")
     assert "subscriber disconnected, because too many messages were waiting for it" in caplog.text
 
 
@@ -298,7 +301,7 @@ def test_client_may_wait_for_an_answer_within_a_command_although_peers_are_slow(
 def test_command_that_writes_many_keys_delays_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     is_over = threading.Event()
     with serving() as redis, redis.client() as deleting, redis.client() as other:
-        monkeypatch.setattr(redis.store, "delete", lambda keys: is_over.wait(10) and len(keys))
+        monkeypatch.setattr(redis.store, "delete", lambda keys, **_: is_over.wait(10) and len(keys))
         deleting.stream.write(encode("DEL", *range(500)))
         deleting.stream.flush()
         assert other.ask("PING") == "+PONG"
@@ -309,7 +312,7 @@ def test_command_that_writes_many_keys_delays_nobody(monkeypatch: pytest.MonkeyP
 
 def test_access_log(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "gossipcar.access")
-    with serving(connection_class=LoggedRedisConnection) as redis:
+    with serving(logs_commands=True) as redis:
         redis.talk(encode("SET", "a", "1"), encode("LPUSH", "a", "1"))
     lines = [line for line in logged(caplog) if "logger=access" in line]
     assert "command=set keys=a status=200" in lines[0]
@@ -319,9 +322,7 @@ def test_access_log(caplog: pytest.LogCaptureFixture) -> None:
 def test_access_log_includes_the_wait_for_peers(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "gossipcar.access")
     lines_before: list[int] = []
-    with serving(
-        connection_class=LoggedRedisConnection, confirm=lambda _: lines_before.append(len(caplog.records))
-    ) as redis:
+    with serving(logs_commands=True, confirm=lambda _: lines_before.append(len(caplog.records))) as redis:
         redis.talk(encode("SET", "a", "1"))
     assert lines_before == [0]
     assert "command=set keys=a status=200 bytes=5" in logged(caplog)[0]
@@ -347,7 +348,7 @@ def test_refused_transaction_has_ended() -> None:
 def test_transaction_has_a_limit() -> None:
     with serving() as redis, redis.client() as client:
         client.ask("MULTI")
-        replies = [str(client.ask("SET", "a", b"x" * 1_000_000)) for _ in range(9)]
+        replies = [str(client.ask("SET", "a", b"x" * 1_000_000)) for _ in range(51)]
         assert replies[-1].startswith("-ERR the transaction is too large")
         assert str(client.ask("EXEC")).startswith("-EXECABORT ")
 
@@ -372,12 +373,15 @@ def test_closed_connection_takes_no_memory() -> None:
     """The garbage collector ignores what existed when the node last froze the entries of the map."""
     connections: list[weakref.ref[RedisConnection]] = []
 
-    class Watched(RedisConnection):
-        def __init__(self, *arguments: object) -> None:
-            super().__init__(*arguments)
-            connections.append(weakref.ref(self))
+    with serving() as redis:
+        connect = redis.connection_class
 
-    with serving(connection_class=Watched) as redis:
+        def watched(*arguments: object) -> RedisConnection:
+            connection = connect(*arguments)
+            connections.append(weakref.ref(connection))
+            return connection
+
+        redis.connection_class = watched
         try:
             with redis.client() as client:
                 assert client.ask("SUBSCRIBE", "a") == [b"subscribe", b"a", 1]

@@ -1,0 +1,1 @@
+"""What the Redis port and the memcached port share: connections that answer commands instead of HTTP requests."""

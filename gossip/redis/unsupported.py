@@ -1,0 +1,50 @@
+"""Commands of Redis that Gossipcar does not have, each with what to use instead.
+
+They are refused at the first use, with an error that clients raise (see `Unsupported`). Commands with which clients
+probe a server when they connect, such as CLUSTER and SENTINEL, are not listed: they are unknown commands, and clients
+go on without them.
+"""
+
+_QUEUES = "use a Redis server for queues and shared collections, or store a whole value with SET"
+_KINDS = {
+    f"lists; {_QUEUES}": (
+        "LPUSH RPUSH LPUSHX RPUSHX LPOP RPOP BLPOP BRPOP LLEN LRANGE LREM LTRIM LINDEX LSET LINSERT LPOS LMOVE BLMOVE "
+        "RPOPLPUSH BRPOPLPUSH LMPOP BLMPOP SORT SORT_RO"
+    ),
+    f"hashes; {_QUEUES}": (
+        "HSET HGET HMSET HMGET HGETALL HDEL HEXISTS HLEN HKEYS HVALS HINCRBY HINCRBYFLOAT HSETNX HSCAN HEXPIRE HSTRLEN "
+        "HRANDFIELD HGETDEL HSETEX HGETEX HPEXPIRE HTTL HPTTL HPERSIST HEXPIREAT HPEXPIREAT"
+    ),
+    f"sets; {_QUEUES}": (
+        "SADD SREM SMEMBERS SISMEMBER SCARD SPOP SRANDMEMBER SUNION SINTER SDIFF SSCAN SMISMEMBER SMOVE SUNIONSTORE "
+        "SINTERSTORE SDIFFSTORE SINTERCARD"
+    ),
+    f"sorted sets; {_QUEUES}": (
+        "ZADD ZREM ZRANGE ZRANGEBYSCORE ZREVRANGE ZREVRANGEBYSCORE ZCARD ZCOUNT ZSCORE ZINCRBY ZRANK ZREVRANK "
+        "ZREMRANGEBYSCORE ZREMRANGEBYRANK ZPOPMIN ZPOPMAX BZPOPMIN BZPOPMAX ZSCAN ZUNIONSTORE ZINTERSTORE ZMSCORE "
+        "ZRANGEBYLEX ZREVRANGEBYLEX ZREMRANGEBYLEX ZLEXCOUNT ZRANGESTORE ZRANDMEMBER ZUNION ZINTER ZINTERCARD ZDIFF "
+        "ZDIFFSTORE ZMPOP BZMPOP"
+    ),
+    f"streams; {_QUEUES}": (
+        "XADD XREAD XREADGROUP XGROUP XLEN XRANGE XREVRANGE XACK XDEL XTRIM XINFO XPENDING XCLAIM XAUTOCLAIM"
+    ),
+    "bitmaps, HyperLogLogs and geospatial indexes; use a Redis server for them": (
+        "SETBIT GETBIT BITCOUNT BITPOS BITOP BITFIELD BITFIELD_RO PFADD PFCOUNT PFMERGE GEOADD GEODIST GEOHASH GEOPOS "
+        "GEOSEARCH GEOSEARCHSTORE GEORADIUS GEORADIUSBYMEMBER"
+    ),
+    "scripts; configure the library to work without Lua, or use a Redis server": (
+        "EVAL EVALSHA EVAL_RO EVALSHA_RO SCRIPT FCALL FCALL_RO FUNCTION"
+    ),
+    "commands that move or copy keys; use GET, SET and DEL": "RENAME RENAMENX COPY MOVE SWAPDB DUMP RESTORE MIGRATE",
+    "SETRANGE and LCS; use GET and SET": "SETRANGE LCS",
+    "transactions that depend on other values, because two pods could both succeed; use INCR for numbers": "WATCH",
+    "GETDEL, because two pods could both get the value; use GET and DEL if that does no harm": "GETDEL",
+    "numbers with a fraction; use INCRBY with whole ones, such as cents": "INCRBYFLOAT",
+    "sharded channels, which are for a Redis Cluster; use PUBLISH and SUBSCRIBE": "SPUBLISH SSUBSCRIBE SUNSUBSCRIBE",
+}
+
+UNSUPPORTED = {name.encode(): f"Gossipcar has no {kind}" for kind, names in _KINDS.items() for name in names.split()}
+"""The reason for the refusal, by the command's name in capitals."""
+
+ENDING_THE_CONNECTION = (b"HSCAN", b"SSCAN", b"ZSCAN")
+"""After an error for one of these, phpredis 5 takes each reply for that of the next command."""

@@ -1,0 +1,1 @@
+"""The keyspace: the rules of the map that HTTP, Redis and memcached share."""

@@ -1,0 +1,53 @@
+"""Which keys clients may write. Any other key has no value, so reading it is a miss."""
+
+from enum import Enum, auto
+
+from gossip.store.entry import MAX_KEY_BYTES
+from gossip.store.errors import WriteRefused
+from gossip.store.parts import INTERNAL
+
+
+class KeyProblem(Enum):
+    EMPTY = auto()
+    TOO_LONG = auto()
+    INTERNAL = auto()
+    """The key begins with the zero byte that marks the nodes' own entries."""
+    NOT_UTF8 = auto()
+    """The key could not be listed as JSON, and peers would refuse it."""
+
+
+class InvalidKey(WriteRefused):
+    """A key can't be written. Each protocol has its own words for the `problem`."""
+
+    def __init__(self, problem: KeyProblem) -> None:
+        super().__init__(problem)
+        self.problem = problem
+
+
+def check_key(key: bytes, max_bytes: int = MAX_KEY_BYTES) -> None:
+    """Raises InvalidKey unless a client may write this key."""
+    if not key:
+        raise InvalidKey(KeyProblem.EMPTY)
+    if len(key) > max_bytes:
+        raise InvalidKey(KeyProblem.TOO_LONG)
+    if key[0] == INTERNAL:
+        raise InvalidKey(KeyProblem.INTERNAL)
+    if not key.isascii():
+        try:
+            key.decode()
+        except UnicodeDecodeError:
+            raise InvalidKey(KeyProblem.NOT_UTF8) from None
+
+
+def is_valid(key: bytes) -> bool:
+    """Whether a client may write this key."""
+    try:
+        check_key(key)
+    except InvalidKey:
+        return False
+    return True
+
+
+def is_internal(key: bytes) -> bool:
+    """Whether a key names one of the nodes' own entries, which clients must not see."""
+    return bool(key) and key[0] == INTERNAL

@@ -1,0 +1,100 @@
+"""MULTI and EXEC: all commands or none, unseen by other clients until all have run."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from gossip.store.table import StoreLimits
+from tests.nodes import wait_until
+from tests.redis.protocol import encode
+from tests.unit.fakes import request_of
+from tests.unit.redis.serving import serving
+
+ABORTED = "-EXECABORT Transaction discarded, because Gossipcar has refused the WATCH before it."
+
+
+def transaction(*commands: tuple[object, ...]) -> bytes:
+    return b"".join(encode(*words) for words in (("MULTI",), *commands, ("EXEC",)))
+
+
+@pytest.mark.parametrize("count", [2, 100, 102, 2000])
+def test_transaction_is_isolated_at_any_size(count: int) -> None:
+    commands = transaction(*[("INCR", "n")] * count)
+    with serving() as redis, redis.client() as reader, ThreadPoolExecutor() as pool:
+        writing = pool.submit(redis.talk, commands * 5)
+        while not writing.done():
+            assert int(reader.ask("GET", "n") or 0) % count == 0
+        assert reader.ask("GET", "n") == b"%d" % (5 * count)
+
+
+def test_long_transaction_delays_only_clients_of_its_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    has_begun, may_end = threading.Event(), threading.Event()
+    with serving() as redis, redis.client() as same, redis.client() as other, ThreadPoolExecutor() as pool:
+        channels = redis.api.services.channels
+        monkeypatch.setattr(channels, "try_publish", lambda *_: has_begun.set() or may_end.wait(30) * 0)
+        pool.submit(redis.talk, transaction(("SET", "a", "half"), ("PUBLISH", "c", "x"), ("SET", "a", "whole")))
+        assert has_begun.wait(30)
+        request = request_of(b"GET /map/a HTTP/1.1\r\nHost: x\r\n\r\n")
+        waiting = pool.submit(same.ask, "GET", "a")
+        assert (other.ask("SET", "b", "1"), other.ask("GET", "b"), waiting.done()) == ("+OK", b"1", False)
+        assert redis.api.route(request.head).blocks_now(request), "HTTP leaves its event loop, too"
+        may_end.set()
+        assert waiting.result() == b"whole"
+
+
+def test_node_that_stops_lets_a_transaction_finish(monkeypatch: pytest.MonkeyPatch) -> None:
+    may_end = threading.Event()
+    with serving() as redis, ThreadPoolExecutor() as pool:
+        monkeypatch.setattr(redis.api.services.channels, "try_publish", lambda *_: may_end.wait(30) * 0)
+        running = pool.submit(redis.talk, transaction(("SET", "a", "1"), ("PUBLISH", "c", "x"), ("SET", "b", "1")))
+        wait_until(lambda: redis.store.get(b"a"), what="the first write")
+        stopping = pool.submit(redis.api.services.keyspace.freeze, 30)
+        may_end.set()
+        stopping.result()
+        assert running.result().endswith(b"*3\r\n+OK\r\n:0\r\n+OK\r\n")
+        assert redis.talk(encode("SET", "c", "1")).startswith(b"-LOADING ")
+
+
+def test_transaction_in_a_full_map_runs_whole_or_not_at_all() -> None:
+    with serving(store_limits=StoreLimits(store_bytes=10_000)) as redis, redis.client() as client:
+        client.ask("SET", "old", bytes(9000))
+        assert redis.talk(transaction(("SET", "new", bytes(2000)), ("DEL", "old"))).endswith(
+            b"+QUEUED\r\n-OOM the map is full; delete keys, or raise MAX_STORE_BYTES on all nodes\r\n"
+        )
+        assert redis.talk(transaction(("DEL", "x"), ("APPEND", "old", bytes(2000)))).count(b"-OOM") == 1
+        assert str(client.ask("MSET", *[word for number in range(500) for word in (number, "value")]))[:4] == "-OOM"
+        assert client.ask("KEYS", "*") == [b"old"]
+        assert redis.talk(transaction(("SET", "old", bytes(9000)), ("DEL", "old"))).endswith(b"*2\r\n+OK\r\n:1\r\n")
+
+
+def test_exec_fails_after_a_refused_watch() -> None:
+    with serving() as redis, redis.client() as client:
+        assert str(client.ask("WATCH", "k")).startswith("-UNSUPPORTED ")
+        assert [client.ask("MULTI"), client.ask("SET", "k", "2"), client.ask("EXEC")] == ["+OK", "+QUEUED", ABORTED]
+        assert [client.ask("MULTI"), client.ask("GET", "k"), client.ask("EXEC")] == ["+OK", "+QUEUED", [None]]
+
+
+@pytest.mark.parametrize("between", [["UNWATCH"], ["RESET"], ["MULTI", "DISCARD"]])
+def test_refused_watch_can_be_given_up(between: list[str]) -> None:
+    with serving() as redis:
+        replies = redis.talk(encode("WATCH", "k"), *map(encode, between), transaction(("SET", "k", "2")))
+        assert replies.endswith(b"*1\r\n+OK\r\n")
+
+
+@pytest.mark.parametrize("command", [("SUBSCRIBE", "a"), ("UNSUBSCRIBE",), ("WAIT", 1, 0), ("SET", "b", bytes(2000))])
+def test_command_that_cannot_be_queued_aborts_the_transaction(command: tuple[object, ...]) -> None:
+    with serving(store_limits=StoreLimits(value_bytes=1000)) as redis:
+        replies = redis.talk(transaction(("SET", "a", "1"), command))
+        assert replies.endswith(b"-EXECABORT Transaction discarded because of previous errors.\r\n")
+        assert redis.api.values() == {}
+
+
+def test_missed_majority_fails_the_writes_of_a_pipeline_but_not_its_reads() -> None:
+    with serving(wait="majority") as redis:
+        redis.api.services.peers.is_alone = lambda: False
+        replies = redis.talk(encode("SET", "a", "1"), encode("GET", "a"), transaction(("INCR", "a")), encode("PING"))
+        assert [line.split(b" ")[0] for line in replies.splitlines()] == [
+            b"-NOREPLICAS", b"$1", b"1", b"+OK", b"+QUEUED", b"-NOREPLICAS", b"+PONG",
+        ]  # fmt: skip
+        assert redis.metrics.redis_commands.counts[("set", 503)] == 1
