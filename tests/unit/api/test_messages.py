@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
+from gossip.address import Address
 from gossip.api.messages import Subscription
 from gossip.api.watch import STREAM_MESSAGES
 from gossip.http.request import Request
@@ -237,7 +238,7 @@ def test_messages_that_are_too_long_or_too_late_are_refused() -> None:
 
 
 def test_publisher_that_gets_no_room_for_30_seconds_is_refused() -> None:
-    api = MessagesApi(limits=StoreLimits(store_bytes=160_000))
+    api = MessagesApi(limits=StoreLimits(store_bytes=160_000), peers=[Address("127.0.0.1", 1)])
     api.publish(b"v" * 9_000)  # and nothing pushes it
     api.store.clock.steady = itertools.count(api.wall.now, 10_000_000).__next__
     response = api.post("/publish?channel=news", b"v" * 9_000)
@@ -250,15 +251,14 @@ def test_publisher_that_gets_no_room_for_30_seconds_is_refused() -> None:
 
 
 def test_publisher_waits_on_a_worker_thread_and_never_on_the_event_loop() -> None:
-    api = MessagesApi(limits=StoreLimits(store_bytes=160_000))
-    feed = api.subscribe()
+    api = MessagesApi(limits=StoreLimits(store_bytes=160_000), peers=[Address("127.0.0.1", 1)])
     head = request_of(b"POST /publish?channel=news HTTP/1.1\r\nHost: x\r\nContent-Length: 6000\r\n\r\n").head
     on_event_loop, endpoint = Request(head, received_body=b"v" * 6000), api.route(head)
     assert endpoint.blocks_now
     assert not endpoint.blocks_now(on_event_loop)
     api.publish(b"w" * 6000)  # another thread takes the room
     assert endpoint.answer(on_event_loop).status == 204
-    assert api.take(feed).count("data: ") == 2
+    assert api.services.channels.published == 2
     assert endpoint.blocks_now(on_event_loop)
 
 
