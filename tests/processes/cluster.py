@@ -3,11 +3,12 @@
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 
 import requests
 
 from gossip.commands.demo.nodes import free_ports
-from tests.nodes import RunningNode, wait_until
+from tests.nodes import ROOT, RunningNode, wait_until
 
 
 def peers_flag(ports: Sequence[int]) -> str:
@@ -16,16 +17,20 @@ def peers_flag(ports: Sequence[int]) -> str:
 
 
 @contextmanager
-def cluster(flags_by_node: Sequence[Sequence[str]], in_sync: bool = True) -> Iterator[list[RunningNode]]:
+def cluster(
+    flags_by_node: Sequence[Sequence[str]], in_sync: bool = True, fast_gossip: bool = True, root: Path = ROOT
+) -> Iterator[list[RunningNode]]:
     """Run nodes that list each other as peers: one for each list of flags.
 
     With `in_sync`, wait until all of them have met. Nodes that a test puts into the list are killed at the end, too.
+    Without `fast_gossip`, the nodes keep the default gossip interval. `root` is the folder with their code.
     """
+    interval = ["--gossip-interval=0.1"] if fast_gossip else []
     ports = free_ports(len(flags_by_node))
     nodes: list[RunningNode] = []
     try:
         for port, flags in zip(ports, flags_by_node, strict=True):
-            nodes.append(RunningNode(peers_flag(ports), "--gossip-interval=0.1", *flags, peer_port=port))
+            nodes.append(RunningNode(peers_flag(ports), *interval, *flags, peer_port=port, root=root))
         if in_sync:
             wait_until(lambda: are_in_sync(nodes), what="a cluster in sync")
         yield nodes

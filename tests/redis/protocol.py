@@ -1,11 +1,18 @@
 """A client that shows replies as they are."""
 
 import socket
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 COUNTS = {b"*": 1, b">": 1, b"~": 1, b"%": 2}
+
+
+class Servers(NamedTuple):
+    """The Redis port that each pod uses: that of its node, or that of one shared Redis server."""
+
+    ports: tuple[int, ...]
+    is_redis: bool
 
 
 def encode(*words: bytes | str | int) -> bytes:
@@ -17,6 +24,9 @@ def encode(*words: bytes | str | int) -> bytes:
 class Client:
     """Sends one command after the other."""
 
+    nulls: tuple[bytes, ...] = (b"$-1", b"*-1", b"_")
+    """The replies that `read` returns as None."""
+
     def __init__(self, stream: BinaryIO) -> None:
         self.stream = stream
 
@@ -24,6 +34,15 @@ class Client:
         self.stream.write(encode(*words))
         self.stream.flush()
         return self.read()
+
+    def pipeline(self, commands: Sequence[Sequence[bytes | str | int]]) -> list[object]:
+        """Send all commands before reading, and return their replies."""
+        self.send(commands)
+        return [self.read() for _ in commands]
+
+    def send(self, commands: Sequence[Sequence[bytes | str | int]]) -> None:
+        self.stream.write(b"".join(encode(*words) for words in commands))
+        self.stream.flush()
 
     def read(self) -> object:
         """Return the next reply: numbers and None, bytes for values, and text for the others, such as `+OK`."""
@@ -35,7 +54,7 @@ class Client:
             return self.stream.read(int(rest) + 2)[:-2]
         if kind in COUNTS and rest != b"-1":
             return [self.read() for _ in range(int(rest) * COUNTS[kind])]
-        return None if line in (b"$-1", b"*-1", b"_") else line.decode()
+        return None if line in self.nulls else line.decode()
 
 
 @contextmanager

@@ -1,0 +1,278 @@
+"""Generates command sequences for three pods. The same seed gives the same sequence.
+
+No reply may depend on timing, other than through `SHORT`. So a relative TTL is compared (`GT`, `LT`) only with TTLs
+that differ from it by minutes. Equal TTLs come from absolute times.
+"""
+
+import random
+from collections.abc import Callable, Iterator, Sequence
+from itertools import count
+from typing import NamedTuple
+
+PODS = range(3)
+DATABASES = ("0", "1", "15")
+
+
+class Key(str):
+    """The name of a key. Each run appends its own suffix, so that it inherits no tombstones from earlier runs."""
+
+
+SHORT = "<short>"
+"""A TTL in milliseconds that lasts until the next `Wait`."""
+LARGE = "<70kB>"
+OVERSIZED = "<over-1MiB-of-commands>"
+"""A value that nodes refuse. Its lines are commands that would change the keys."""
+
+
+class Command(NamedTuple):
+    pod: int
+    pipeline: int
+    """Neighbours with the same number are sent before the first reply is read."""
+    words: tuple[str, ...]
+    quotes: tuple[str, ...] = ()
+    """For an inline command, the preferred quote of each word: none, single or double."""
+    cuts: tuple[float, ...] = ()
+    """Where packets end, as fractions of the command's bytes."""
+    pause: float = 0.0
+    """Seconds between those packets."""
+
+
+class Wait(NamedTuple):
+    """Waits until all `SHORT` TTLs have passed, and then for so many seconds more."""
+
+    seconds: float = 0.0
+
+
+Step = Command | Wait
+Words = tuple[str, ...]
+
+_KEYS = [*map(Key, ["a", "a", "a", "b", "n", "é", "k" * 240])]
+_NUMBERS = ["1", "25", "-3", "100"]
+_TEXTS = ["x", "", "two\r\nlines", " 7", "1.5", "007", "+5", "App\\Models\\User", '{"a":"it\'s"}', "é\t\0", "*1\r\n$4"]
+_AMOUNTS = ["0", "1", "60", "-1", "x", "9223372036854775807", "-9223372036854775808"]
+_SECONDS = ["10000", "20000", "30000"]
+_BAD_SECONDS = ["0", "-1", "x", "9223372036854775807"]
+UNIX_TIMES = ["2500000000", "2500050000"]
+_SET_OPTIONS = [
+    "NX",
+    "XX",
+    "GET",
+    "KEEPTTL",
+    "EX 10000",
+    "px 20000000",
+    "EXAT 2500000000",
+    "EXAT 1",
+    "EX",
+    "EX 0",
+    "BAD",
+]
+_OFFSETS = ["0", "1", "-1", "-3", "100", "x"]
+
+
+class Generator:
+    """The methods in `KINDS` yield the steps of a sequence."""
+
+    def __init__(self, seed: int) -> None:
+        self._random = random.Random(seed)
+        self._pick = self._random.choice
+        self._pipelines = count()
+        self._keys = _KEYS
+        self._unused_seconds = [*range(5_500, 500_000, 1000)]
+
+    def mixed(self) -> Iterator[Step]:
+        """All commands, with wrong arguments too. A transaction may stay open while other pods write."""
+        yield from self._handshakes()
+        for _ in range(2):
+            for _ in range(8):
+                yield from self._at_random_pod(self._group(self._any_command))
+            yield Wait()
+
+    def counters(self) -> Iterator[Step]:
+        """Keys that are counted, get every form of TTL, and expire twice."""
+        yield from self._count([Key("n"), Key("m")], [Wait(), Wait()])
+
+    def long_expired(self) -> Iterator[Step]:
+        """Counters on keys that expired so long ago that the nodes have replaced them with tombstones."""
+        yield from self._count([Key(f"n{number}") for number in range(40)], [Wait(2.5)])
+
+    def _count(self, keys: Sequence[Key], waits: Sequence[Wait]) -> Iterator[Step]:
+        for wait in [*waits, None]:
+            for key in keys:
+                self._keys = [key]
+                groups = [[("INCR", key)], [self._change_ttl()]] if self._random.random() < 0.6 else []  # a rate limit
+                groups += [self._group(self._counter_command) for _ in range(self._random.randint(1, 3))]
+                for group in groups:
+                    yield from self._at_random_pod(group)
+                    yield from self._at_random_pod([("GET", key), ("PTTL", key)])
+            for key in keys:
+                endings = [[("SET", key, "100", "PX", SHORT)], [("INCR", key), ("PEXPIRE", key, SHORT)], []]
+                yield from self._at_random_pod(self._pick(endings) if wait else [])
+            yield wait or Wait()
+
+    def packets(self) -> Iterator[Step]:
+        """Inline commands and large values, in packets that end anywhere."""
+        yield from self._handshakes()
+        for _ in range(8):
+            group = self._group(lambda: self._pick([self._any_command, self._write, self._large_write])())
+            for command in self._at_random_pod(group):
+                if self._random.random() < 0.4 and LARGE not in command.words:
+                    command = command._replace(quotes=tuple(self._pick(["", "", "'", '"']) for _ in command.words))
+                yield self._cut(command)
+        yield Wait()
+
+    def oversized(self) -> Iterator[Step]:
+        """Values that are too long, between other commands of a pipeline or transaction."""
+        yield from self._at_random_pod([("MSET", Key("a"), "1", Key("b"), "2")])
+        for _ in range(2):
+            key = self._key()
+            forms = [("SET", key, OVERSIZED), ("SETEX", key, "10000", OVERSIZED), ("MSET", key, OVERSIZED, key, "1")]
+            group = [self._pick([("SET", Key("n"), "1"), ("INCR", Key("n")), ("GET", key)]) for _ in range(3)]
+            group.insert(self._random.randrange(4), self._pick([*forms, ("GET", OVERSIZED)]))
+            if self._random.random() < 0.3:
+                group = [("MULTI",), *group, ("EXEC",)]
+            yield from map(self._cut, self._at_random_pod(group))
+
+    # How commands are sent
+
+    def _handshakes(self) -> Iterator[Command]:
+        for pod in PODS:
+            yield Command(pod, next(self._pipelines), ("HELLO", self._pick("23")))
+
+    def _at_random_pod(self, group: Sequence[Words]) -> list[Command]:
+        pod, pipeline = self._pick(PODS), next(self._pipelines)
+        return [Command(pod, pipeline, words) for words in group]
+
+    def _group(self, command: Callable[[], Words]) -> list[Words]:
+        """Returns a single command, a pipeline or a transaction."""
+        kind = self._random.choices(["single", "pipeline", "transaction"], [6, 2, 2])[0]
+        if kind == "single":
+            return [command()]
+        commands = [command() for _ in range(110 if self._random.random() < 0.02 else self._random.randint(2, 5))]
+        if kind == "pipeline":
+            return commands
+        if self._random.random() < 0.15:
+            commands.insert(self._random.randrange(len(commands)), ("INCR",))  # aborts the transaction
+        return [("MULTI",), *commands, self._pick([("EXEC",)] * 9 + [("DISCARD",)])]
+
+    def _cut(self, command: Command) -> Command:
+        cuts = sorted(self._random.random() for _ in range(self._pick([0, 0, 1, 1, 3, 30])))
+        return command._replace(cuts=tuple(cuts), pause=self._pick([0, 0.001, 0.01]) if len(cuts) <= 3 else 0)
+
+    # Commands
+
+    def _any_command(self) -> Words:
+        makers = [self._read, self._write, self._change_ttl, self._counter_command, self._odd_command, self._control]
+        return self._random.choices(makers, [5, 5, 2, 2, 4, 2])[0]()
+
+    def _read(self) -> Words:
+        names = ["GET", "get", "STRLEN", "TYPE", "TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "GETEX"]
+        return self._pick(
+            [
+                *((name, self._key()) for name in names),
+                *((name, *self._some_keys()) for name in ("MGET", "EXISTS", "TOUCH")),
+                ("GETRANGE", self._key(), self._pick(_OFFSETS), self._pick(_OFFSETS)),
+                ("KEYS", self._pick(["*", "[ab]*", "?:*"])),
+                ("DBSIZE",),
+                ("RANDOMKEY",),
+            ]
+        )
+
+    def _write(self) -> Words:
+        key, value = self._key(), self._value()
+        pairs = [word for _ in range(self._pick([1, 2, 2, 60])) for word in (self._key(), self._value())]
+        return self._pick(
+            [
+                *((name, key, value) for name in ("SET", "SET", "SETNX", "GETSET", "APPEND")),
+                *(("SET", key, value, *self._options(_SET_OPTIONS, 3)) for _ in range(4)),
+                ("SETEX", key, self._pick(_SECONDS), value),
+                ("PSETEX", key, self._pick([SHORT, "20000000"]), value),
+                *((name, *pairs) for name in ("MSET", "MSETNX")),
+                *((name, *self._some_keys()) for name in ("DEL", "UNLINK")),
+            ]
+        )
+
+    def _large_write(self) -> Words:
+        return self._pick([("SET", self._key(), LARGE), ("GETSET", self._key(), LARGE), ("GET", self._key())])
+
+    def _counter_command(self) -> Words:
+        key, number = self._key(), self._pick(_NUMBERS)
+        additions = [("INCR", key), ("INCR", key), ("DECR", key), ("INCRBY", key, number), ("DECRBY", key, number)]
+        options = self._pick([(), ("PX", SHORT), ("PX", SHORT), ("EX", "20000"), ("KEEPTTL",), ("NX", "PX", SHORT)])
+        others = [("SET", key, number, *options)] * 2 + [("DEL", key), ("GET", key), ("TTL", key)]
+        return self._pick([self._pick(additions), self._change_ttl(), self._pick(others)])
+
+    def _change_ttl(self) -> Words:
+        key, seconds, unix_time = self._key(), self._pick(_SECONDS), self._pick(UNIX_TIMES)
+        presence = self._pick([(), (), (), ("NX",), ("XX",)])
+        comparison = self._pick([("GT",), ("LT",), ("XX", "GT"), ("xx", "lt")])
+        unused = self._pick(self._unused_seconds[:30])
+        changes = [
+            ("EXPIRE", key, seconds, *presence),
+            ("EXPIRE", key, seconds),
+            ("EXPIRE", key, str(unused), *comparison),
+            ("PEXPIRE", key, SHORT, *presence),
+            ("PEXPIRE", key, SHORT),
+            ("EXPIREAT", key, unix_time, *presence),
+            ("PEXPIREAT", key, unix_time + "000", *self._pick([(), comparison])),
+            ("PERSIST", key),
+            ("GETEX", key, *self._pick([("EX", seconds), ("PX", SHORT), ("EXAT", unix_time), ("PERSIST",)])),
+            self._pick(
+                [("EXPIRE", key, "-1", *presence), ("EXPIREAT", key, "1", *comparison), ("GETEX", key, "EXAT", "1")]
+            ),
+        ]
+        change = self._pick(changes)
+        if str(unused) in change:
+            self._unused_seconds.remove(unused)
+        return change
+
+    def _odd_command(self) -> Words:
+        """Returns a command whose arguments are probably wrong, or at a limit."""
+        key, seconds = self._key(), self._pick(_BAD_SECONDS)
+        conditions = self._options(["NX", "XX", "GT", "lt", "BAD"], 2)
+        return self._pick(
+            [
+                *((name, key, self._pick(_AMOUNTS)) for name in ("INCRBY", "DECRBY") * 2),
+                *((name, key, seconds, self._value()) for name in ("SETEX", "PSETEX")),
+                *((name, key, seconds, *conditions) for name in ("EXPIRE", "PEXPIRE")),
+                ("EXPIREAT", key, self._pick([*UNIX_TIMES, "1"]), *conditions),
+                ("GETEX", key, *self._pick([("EX",), ("PX", "0"), ("BAD",), ("PERSIST", "1")])),
+                (self._pick(["GET", "MGET", "EXISTS", "TOUCH", "DEL", "UNLINK", "MSET", "MSETNX", "SET", "TTL"]),),
+                (self._pick(["GET", "INCR", "PERSIST", "MSET", "MSETNX"]), key, "1", self._key()),
+                ("SELECT", self._pick(["16", "x", "-1"])),
+                ("FLUSHDB", "1"),
+            ]
+        )
+
+    def _control(self) -> Words:
+        return self._pick(
+            [
+                *((name,) for name in ("MULTI", "EXEC", "EXEC", "DISCARD", "RESET", "PING", "FLUSHDB", "FLUSHALL")),
+                ("FLUSHDB", self._pick(["ASYNC", "sync"])),
+                *(("SELECT", database) for database in ("0", *DATABASES)),
+                *((name, self._value()) for name in ("PING", "ECHO")),
+            ]
+        )
+
+    # Arguments
+
+    def _key(self) -> Key:
+        return self._pick(self._keys)
+
+    def _some_keys(self) -> list[Key]:
+        return [self._key() for _ in range(self._random.randint(1, 3))]
+
+    def _value(self) -> str:
+        return self._pick(self._pick([_NUMBERS, _TEXTS]))
+
+    def _options(self, options: Sequence[str], most: int) -> list[str]:
+        return " ".join(self._random.choices(options, k=self._random.randint(0, most))).split()
+
+
+KINDS: dict[str, tuple[Callable[[Generator], Iterator[Step]], int]] = {
+    "mixed": (Generator.mixed, 60),
+    "counters": (Generator.counters, 25),
+    "long_expired": (Generator.long_expired, 1),
+    "packets": (Generator.packets, 25),
+    "oversized": (Generator.oversized, 15),
+}
+"""Each kind of sequence, and how many of them a default run has."""
