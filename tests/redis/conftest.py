@@ -1,7 +1,7 @@
 """A lone node, three nodes with default settings, and Redis itself.
 
-`REDIS_TEST_TARGET` replaces the three nodes. With the path of another checkout, they run its code. With `redis`, one Redis
-server stands in for all three: a test that fails then expects something that Redis does not do.
+`REDIS_TEST_TARGET` replaces the three nodes. With the path of another checkout, they run its code. With `redis`, one
+Redis server stands in for all three: a test that fails then expects something that Redis does not do.
 """
 
 import os

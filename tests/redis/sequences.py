@@ -93,11 +93,13 @@ class Generator:
 
     def long_expired(self) -> Iterator[Step]:
         """Counters on keys that expired so long ago that the nodes have replaced them with tombstones."""
-        yield from self._count([Key(f"n{number}") for number in range(40)], [Wait(2.5)])
+        yield from self._count([Key(f"n{number}") for number in range(40)], [Wait(1.5)])
 
     def _count(self, keys: Sequence[Key], waits: Sequence[Wait]) -> Iterator[Step]:
         for wait in [*waits, None]:
             for key in keys:
+                if wait and self._random.random() < 0.4:
+                    continue  # a key without a history expires differently
                 self._keys = [key]
                 groups = [[("INCR", key)], [self._change_ttl()]] if self._random.random() < 0.6 else []  # a rate limit
                 groups += [self._group(self._counter_command) for _ in range(self._random.randint(1, 3))]
