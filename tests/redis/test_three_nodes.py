@@ -52,14 +52,10 @@ def race(first: Client, first_words: Sequence[str], second: Client, second_words
     second.read()
 
 
-def wait_for_warning(node: RunningNode, since: int, *words: str) -> None:
-    """Waits for a warning with one of these words, after so many characters of the log."""
-
-    def is_logged() -> bool:
-        lines = node.log[since:].lower().splitlines()
-        return any("level=warn" in line and word.lower() in line for line in lines for word in words)
-
-    wait_until(is_logged, 10, f"a warning with one of {words}")
+def wait_for_warning(node: RunningNode, since: int, text: str) -> None:
+    """Waits for a warning with this text, after so many characters of the log."""
+    warning = re.compile(f"level=warn.*{text}", re.IGNORECASE)
+    wait_until(lambda: warning.search(node.log, since), what=f"a warning with {text!r}")
 
 
 @contextmanager
@@ -196,7 +192,7 @@ def test_wait_counts_the_peers_that_have_the_writes(own_nodes: list[RunningNode]
             assert (pod.set("a", 2), pod.wait(1, 30_000), pod.wait(2, 100)) == (True, 1, 1)
             with paused(own_nodes[1]):
                 assert (pod.set("a", 3), pod.wait(1, 100)) == (True, 0)
-        wait_for_warning(own_nodes[0], since, "ack")
+        wait_for_warning(own_nodes[0], since, "not confirmed")
         wait_until(lambda: pod.set("a", 4) and pod.wait(2, 1000) == 2, what="acks from both peers")
 
 
@@ -291,8 +287,8 @@ def test_large_pipeline_runs_once_and_is_answered(pods: list[redis.Redis], pairs
 def test_client_gets_60_mib_of_replies_that_it_reads_late(servers: Servers, pods: list[redis.Redis]) -> None:
     value = b"v" * MIB
     with connected(servers.ports[0]) as client:
-        client.send([("SET", "page", value), ("GET", "page")] * 60 + [("SET", "done", 1)])
-        wait_until(lambda: pods[0].get("done"), PATIENCE, "the end of the pipeline")
+        client.send([("SET", "page", value), ("GET", "page")] * 60)
+        time.sleep(1.5)  # longer than a client that is over the limit may read nothing
         assert sum((client.read(), client.read()) == ("+OK", value) for _ in range(60)) == 60
 
 
@@ -302,7 +298,7 @@ def test_commands_past_the_backlog_limit_get_errors_and_do_not_run(
     value, since = b"v" * MIB, len(nodes[0].log)
     with connected(nodes[0].redis_port) as client:
         client.send([("SET", "page", value), ("GET", "page"), ("INCR", "runs")] * 120)
-        wait_for_warning(nodes[0], since, "backlog", "replies")
+        wait_for_warning(nodes[0], since, "does not read its replies")
         replies = [client.read() for _ in range(360)]
         refused = [isinstance(reply, str) and reply.startswith("-BACKLOG ") for reply in replies]
         served = refused.index(True)
