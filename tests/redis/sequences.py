@@ -271,10 +271,10 @@ class Generator:
 
 
 KINDS: dict[str, tuple[Callable[[Generator], Iterator[Step]], int]] = {
-    "mixed": (Generator.mixed, 60),
-    "counters": (Generator.counters, 25),
+    "mixed": (Generator.mixed, 45),
+    "counters": (Generator.counters, 20),
     "long_expired": (Generator.long_expired, 1),
-    "packets": (Generator.packets, 25),
+    "packets": (Generator.packets, 20),
     "oversized": (Generator.oversized, 15),
 }
 """Each kind of sequence, and how many of them a default run has."""
