@@ -370,7 +370,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         if self._errors_owed:  # the last reply would be taken for that of an earlier command
             raise ClientGone
         if isinstance(error, ForeignProtocol):
-            log.warning(f"a client was disconnected, because {error}")
+            log.warning(error.warning)
             self._replies.add((error.reply,), self._call, 400)
         else:
             log.warning(self.disconnected, extra={"error": str(error)})

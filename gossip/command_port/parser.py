@@ -31,9 +31,10 @@ class ProtocolError(Exception):
 class ForeignProtocol(Exception):
     """The client speaks another protocol. Browsers let any web page send HTTP requests here, with commands in them."""
 
-    def __init__(self, advice: str, reply: bytes = b"") -> None:
-        """`advice` is for the log. `reply` is sent before the connection ends."""
-        super().__init__(advice)
+    def __init__(self, warning: str, reply: bytes = b"") -> None:
+        """`warning` is a constant sentence for the log. `reply` is sent before the connection ends."""
+        super().__init__(warning)
+        self.warning = warning
         self.reply = reply
 
 

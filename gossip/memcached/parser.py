@@ -142,7 +142,7 @@ _GET_LINE, _SET_LINE = Line([b"get"], COMMANDS[b"get"]), Line([b"set"], COMMANDS
 
 _BINARY, _TLS = 0x80, 0x16
 """The first byte in memcached's binary protocol, and in TLS."""
-_NOT_FOR_HTTP = "MEMCACHED_PORT is not for HTTP or TLS; use CLIENT_PORT"
+_NOT_FOR_HTTP = "a client was disconnected, because MEMCACHED_PORT is not for HTTP or TLS; use CLIENT_PORT"
 
 
 class MemcachedParser(Parser[Request]):
@@ -202,8 +202,8 @@ class MemcachedParser(Parser[Request]):
     def _read_command_line(self) -> Generator[NeedsMemory | None, None, bytes | bytearray]:
         if self._buffer[self._position] == _BINARY:
             raise ForeignProtocol(
-                "it speaks memcached's binary protocol; switch it to the text protocol, for example with "
-                "OPT_BINARY_PROTOCOL=false or binary=False"
+                "a client was disconnected, because it speaks memcached's binary protocol; switch it to the text "
+                "protocol, for example with OPT_BINARY_PROTOCOL=false or binary=False"
             )
         if self._buffer[self._position] == _TLS:
             # to an answer, a TLS client reports that the server speaks no TLS, and not that the network failed

@@ -158,7 +158,7 @@ _ROWS: dict[bytes, CommandType] = {
     b"TIME": CommandType(Database.time, 0, 0, is_on_database=True),
     b"PUBLISH": CommandType(Session.publish, 2, 2, may_wait=True),
     b"SUBSCRIBE": _subscription(Session.subscribe, 1),
-    b"PSUBSCRIBE": _subscription(partial(Session.subscribe, is_pattern=True), 1),
+    b"PSUBSCRIBE": _subscription(partial(Session.subscribe, is_pattern=True), 1)._replace(is_slow=True),
     b"UNSUBSCRIBE": _subscription(Session.unsubscribe, 0),
     b"PUNSUBSCRIBE": _subscription(partial(Session.unsubscribe, is_pattern=True), 0),
     b"PUBSUB": CommandType(Session.pubsub, 1, _ANY, needs_map=_always, is_slow=True),

@@ -95,12 +95,16 @@ class RedisParser(Parser[Request]):
     def _read_request(self) -> Generator[NeedsMemory | None, None, Request]:
         """Reads one command in any form. An empty line or array gives an empty list."""
         if self._buffer[self._position] == _TLS:
-            raise ForeignProtocol("REDIS_PORT has no TLS; use redis:// instead of rediss://")
+            raise ForeignProtocol(
+                "a client was disconnected, because REDIS_PORT has no TLS; use redis://, not rediss://"
+            )
         line = yield from self._read_short_line()
         if line.startswith(b"*"):
             return (yield from self._read_array(_length(line, b"*", MAX_ARGUMENTS)))
         if is_request_line(line):
-            raise ForeignProtocol("REDIS_PORT is not for HTTP or TLS; use CLIENT_PORT")
+            raise ForeignProtocol(
+                "a client was disconnected, because REDIS_PORT is not for HTTP or TLS; use CLIENT_PORT"
+            )
         arguments = split_inline(line)
         too_long = (len(argument) for argument in arguments if len(argument) > self._max_value_bytes)
         return Oversized(arguments[0], self._too_long(size)) if (size := next(too_long, 0)) else arguments

@@ -443,16 +443,8 @@ class Store:
 
     # Sending
 
-    def own_part_key(self, key: bytes) -> bytes:
-        """The key of the entry for this node's part of a counter."""
-        with self._lock:
-            return self._counts.parts.own_key(COUNTER, key)
-
     def entry_keys(self, key: bytes) -> list[bytes]:
-        """The keys of all entries that a write of this key may have changed: itself, and the parts of its number.
-
-        This node's part is among them even if its entry is not written yet. Some of the keys may have no entry.
-        """
+        """The keys of all entries that a write of this key may have changed: itself, and the parts of its number."""
         return [key, *self._counts.parts.keys_of(key)]
 
     def recent_writes(self) -> list[bytes]:

@@ -106,7 +106,7 @@ def test_password_that_is_not_checked_is_logged(caplog: pytest.LogCaptureFixture
 def test_tls_client_is_told_to_use_the_plain_url(caplog: pytest.LogCaptureFixture) -> None:
     with serving() as redis:
         assert redis.talk(b"\x16\x03\x01") == b""
-    assert "use redis:// instead of rediss://" in caplog.text
+    assert "use redis://, not rediss://" in caplog.text
 
 
 def test_subscription_ends_when_its_token_is_removed() -> None:

@@ -55,7 +55,7 @@ def test_many_additions_are_one_write() -> None:
     assert [store.add(b"hits", 1) for _ in range(1000)] == [*range(1, 1001)]
     ((_, entry),) = store.items()
     assert entry.value == b"1000 0-0000000000000000"
-    assert store.recent_writes() == [store.own_part_key(b"hits")]
+    assert store.recent_writes() == [part_key(COUNTER, store.node_id, b"hits")]
 
 
 def test_plain_write_replaces_additions_that_are_not_written_yet() -> None:
@@ -83,7 +83,7 @@ def test_stopping_node_writes_all_additions() -> None:
     store.add(b"hits", 1)
     store.add(b"hits", 1)
     store.freeze()
-    stored = store.get_stored(store.own_part_key(b"hits"))
+    stored = store.get_stored(part_key(COUNTER, store.node_id, b"hits"))
     assert stored
     assert stored.value == b"2 0-0000000000000000"
 

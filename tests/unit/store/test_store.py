@@ -13,6 +13,7 @@ from gossip.store.errors import StoreFrozen, StoreFull
 from gossip.store.hash_tree import FIRST_LEAF, LEAVES, ROOT, leaf_of
 from gossip.store.key_index import KeyIndex
 from gossip.store.merge import MergeResult
+from gossip.store.parts import COUNTER, part_key
 from gossip.store.table import SLICE, StoreLimits
 from tests.nodes import wait_until
 from tests.unit.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
@@ -115,7 +116,7 @@ def test_recent_writes_are_those_of_clients_of_this_node() -> None:
     store.renew(b"session", NOON + 90 * MICROS)
     store.add(b"hits", 1)
     store.delete([b"a"])
-    assert store.recent_writes() == [b"a", store.own_part_key(b"hits"), b"session", b"a"]
+    assert store.recent_writes() == [b"a", part_key(COUNTER, store.node_id, b"hits"), b"session", b"a"]
     for _ in range(100):  # a busy counter leaves room for others
         store.add(b"hits", 1)
         store.write_parts()
@@ -123,7 +124,7 @@ def test_recent_writes_are_those_of_clients_of_this_node() -> None:
     wall.now += 10 * MICROS
     store.add(b"hits", 1)
     store.write_parts()
-    assert store.recent_writes()[0] == store.own_part_key(b"hits")
+    assert store.recent_writes()[0] == part_key(COUNTER, store.node_id, b"hits")
 
 
 def test_seeded_value_is_the_same_on_all_nodes_and_below_every_write() -> None:

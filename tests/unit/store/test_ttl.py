@@ -7,6 +7,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.store.entry import KEPT, encode_attributes, replace_expiry, version_of, write_of
 from gossip.store.errors import OutOfRange
+from gossip.store.parts import COUNTER, part_key
 from gossip.store.table import StoreLimits
 from tests.unit.fakes import NOON, FakeWallClock, make_store
 from tests.unit.store.ttl_cluster import (
@@ -282,7 +283,7 @@ def test_renewal_at_each_increment_does_not_send_the_parts_of_other_nodes() -> N
         stores.wall.now += 1000
         run(stores.a, INCR)
         expire_at(stores.a, stores.wall.now + 60 * MICROS)
-    assert {*stores.a.take_outbox()} == {KEY, stores.a.own_part_key(KEY)}
+    assert {*stores.a.take_outbox()} == {KEY, part_key(COUNTER, stores.a.node_id, KEY)}
 
 
 def test_ttl_change_gives_parts_with_their_own_ttl_one_ttl() -> None:
@@ -310,7 +311,8 @@ def test_entry_keys_include_the_parts_of_all_nodes() -> None:
     here, there = make_store(1), make_store(2)
     there.add(KEY, 1)
     here.merge(there.items())
-    assert here.entry_keys(KEY) == [b"k", b"\0+0000000000000001:k", b"\0+0000000000000002:k"]
+    here.add(KEY, 1)
+    assert sorted(here.entry_keys(KEY)) == [b"\0+0000000000000001:k", b"\0+0000000000000002:k", b"k"]
     assert there.entry_keys(KEY) == [b"k", b"\0+0000000000000002:k"]
 
 

@@ -8,6 +8,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.store.entry import Entry
 from gossip.store.hash_tree import ROOT, fingerprint
+from gossip.store.parts import COUNTER, part_key
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from gossip.sync import codec
@@ -321,7 +322,7 @@ def test_next_push_says_that_the_cache_was_flushed_or_that_the_node_is_leaving()
 
 def test_each_push_has_the_latest_additions_to_a_counter() -> None:
     store = make_store(1)
-    node, key = make_anti_entropy(store), store.own_part_key(b"hits")
+    node, key = make_anti_entropy(store), part_key(COUNTER, store.node_id, b"hits")
     for total in (b"1", b"2", b"3"):
         store.add(b"hits", 1)
         ((_, entry),) = node.push_message(deque([key])).entries
