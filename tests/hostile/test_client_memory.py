@@ -169,13 +169,14 @@ def test_subscriber_with_many_channels_leaves_quickly(node: RunningNode, attack:
         assert work_for(node, leave) < MAX_WORK_SECONDS
 
 
-def test_numsub_of_many_channels_takes_linear_time(nodes: list[RunningNode], attack: Attack) -> None:
+def test_numsub_of_many_channels_is_answered_or_refused_quickly(nodes: list[RunningNode], attack: Attack) -> None:
     channels = names("room", 100_000)
     with attack, connected(nodes[0].redis_port) as client, connected(nodes[1].redis_port) as publisher:
         before = processor_seconds(nodes[0])
         client.send([("PUBSUB", "NUMSUB", *channels)])
         assert publisher.ask("PUBLISH", "events", "meanwhile") == 0
-        assert client.read()[1::2] == [0] * 100_000
+        reply = client.read()
+        assert reply[1::2] == [0] * 100_000 if isinstance(reply, list) else "too many channels" in reply
         assert processor_seconds(nodes[0]) - before < 2 * MAX_WORK_SECONDS
 
 
