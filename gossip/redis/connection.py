@@ -1,8 +1,9 @@
 """The Redis port, and the dispatcher that each of its commands goes through."""
 
+import itertools
 import socket
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
@@ -27,6 +28,7 @@ from gossip.redis.replies import (
     Status,
     Unsupported,
     encode,
+    encode_messages,
     error_for,
     size_of,
 )
@@ -43,6 +45,9 @@ from gossip.store.errors import WriteRefused
 _BEFORE_LOGIN = ("auth", "hello", "quit", "reset")
 _WHILE_SUBSCRIBED = ("subscribe", "psubscribe", "unsubscribe", "punsubscribe", "ping", "quit", "reset")
 
+_RUNS_PER_TURN = 16
+"""Runs of pub/sub messages that a subscriber is sent before other connections have their turn."""
+
 _QUEUED = Status(b"QUEUED")
 _SPELLINGS = {spelling: row for name, row in COMMANDS.items() for spelling in (name, name.lower())}
 
@@ -52,17 +57,22 @@ class RedisConnection(CommandConnection[Request, Reply]):
     no_majority_error = f"-NOREPLICAS {NO_MAJORITY}\r\n".encode()
     backlog_error = f"-BACKLOG {BACKLOG}\r\n".encode()
 
-    def __init__(self, port: Port, client: socket.socket, address: Any, server: Server) -> None:
+    def __init__(
+        self, port: Port, client_ids: Iterator[int], client: socket.socket, address: Any, server: Server
+    ) -> None:
         login = Login(port.tokens)
         parser = RedisParser(port.services.keyspace.max_value_bytes, server.limits.large_bytes, login.is_valid)
         super().__init__(port, parser, login, client, address, server)
         self._subscriber = Subscriber(port.services.channels, self._account, self._wake)
-        self._session = Session(port, Database(self._keyspace, port.services.metrics), login, self._subscriber)
+        database = Database(self._keyspace, port.services.metrics)
+        self._session = Session(port, next(client_ids), database, login, self._subscriber)
         self._transaction: Transaction | None = None
 
     # Dispatching
 
     def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
+        if self._subscriber.waiting:
+            self._send_messages()
         command, arguments = self._admit(request)
         if self._transaction and command.in_transaction is not InTransaction.RUNS:
             if command.in_transaction is InTransaction.REFUSED:
@@ -271,19 +281,21 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return not (self._is_backed_up or self._is_closing or self._replies.held)
 
     def _send_messages(self) -> None:
-        if self._subscriber.waiting:
-            self._send_messages_while(self._may_send_messages)
+        turn = _RUNS_PER_TURN
+        while self._subscriber.waiting and turn and self._may_send_messages():
+            self._send_run()
+            turn -= 1
 
     def _send_all_messages(self) -> None:
-        self._send_messages_while(lambda: True)
+        while self._subscriber.waiting:
+            self._send_run()
 
-    def _send_messages_while(self, goes_on: Callable[[], bool]) -> None:
-        if self._subscriber.waiting and not self._login.is_valid():  # its token was removed
+    def _send_run(self) -> None:
+        if not self._login.is_valid():  # its token was removed
             raise ClientGone
-        for message in self._subscriber.take_messages(goes_on):
-            self._replies.add(self._encode(message)[0])
-            if self._output.new_bytes > COPIED_BYTES:
-                self._send()
+        self._replies.add(encode_messages(*self._subscriber.take_run(), self._session.is_resp3))
+        if self._output.new_bytes > COPIED_BYTES:
+            self._send()
 
     def _disconnect(self) -> None:
         super()._disconnect()
@@ -311,6 +323,5 @@ def open_redis_port(
 ) -> list[Server]:
     port = Port("redis", services, memory, trust.tokens, settings.redis_wait, bool(settings.access_log))
     requests = services.metrics.redis_commands
-    return open_command_port(
-        settings, "REDIS_PORT", settings.redis_port, requests, partial(RedisConnection, port), client_servers
-    )
+    connection_class = partial(RedisConnection, port, itertools.count(1))
+    return open_command_port(settings, "REDIS_PORT", settings.redis_port, requests, connection_class, client_servers)

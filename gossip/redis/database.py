@@ -202,7 +202,7 @@ class Database:
     def randomkey(self) -> bytes | None:
         """Takes one of the first keys from a random place in the map on."""
         for start in (random.randrange(SCAN_CURSORS), 0):
-            if names := [*islice(self._names(self._keyspace.all_keys(start)), 10)]:
+            if names := [*islice(self._names(self._keyspace.keys_from(start)), 10)]:
                 return random.choice(names)
         return None
 

@@ -145,6 +145,19 @@ def _encode_values(values: Sequence[bytes]) -> Sequence[bytes]:
     return coalesce(pieces) if sum(sizes) > COPIED_BYTES else (b"".join(pieces),)
 
 
+def encode_messages(messages: Sequence[tuple[bytes, bytes]], pattern: bytes | None, is_resp3: bool) -> list[bytes]:
+    """Encodes pub/sub messages, each a channel and its data, for a subscriber of the channel or of a pattern."""
+    start = b">" if is_resp3 else b"*"
+    if pattern is None:
+        start += b"3\r\n$7\r\nmessage"
+    else:
+        start += b"4\r\n$8\r\npmessage\r\n$%d\r\n%b" % (len(pattern), pattern)
+    pieces: list[bytes] = []
+    for channel, data in messages:
+        pieces += (b"%b\r\n$%d\r\n%b\r\n$%d\r\n" % (start, len(channel), channel, len(data)), data, b"\r\n")
+    return pieces
+
+
 def size_of(reply: Reply) -> int:
     """Returns how many bytes the values in a reply have."""
     if isinstance(reply, list):

@@ -1,6 +1,5 @@
 """What a client has chosen for its connection, and the commands for that."""
 
-import itertools
 import logging
 from functools import partial
 
@@ -19,7 +18,6 @@ MAX_NAME_BYTES = 1024
 """The longest name of a client."""
 
 _KEYSPACE_EVENTS = (b"__keyspace@", b"__keyevent@")
-_client_ids = itertools.count(1)
 
 log = logging.getLogger("gossipcar.serving")
 
@@ -27,13 +25,13 @@ log = logging.getLogger("gossipcar.serving")
 class Session:
     """The state of one connection. The methods are commands (see `Database`)."""
 
-    def __init__(self, port: Port, database: Database, login: Login, subscriber: Subscriber) -> None:
+    def __init__(self, port: Port, client_id: int, database: Database, login: Login, subscriber: Subscriber) -> None:
         self._port = port
         self._services = port.services
         self._channels = port.services.channels
         self._login = login
         self._subscriber = subscriber
-        self._id = next(_client_ids)
+        self._id = client_id
         self._name = b""
         self.database = database
         self.is_resp3 = False

@@ -2,7 +2,7 @@
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Sequence
 
 from gossip.command_port.memory import MIB, Account
 from gossip.redis.replies import OverLimit, Push
@@ -109,27 +109,21 @@ class Subscriber:
         account.enforce_limit()
         return wake
 
-    def take_messages(self, goes_on: Callable[[], bool]) -> Iterator[Push]:
-        """Yields the waiting messages, and stops before the next run of them unless `goes_on`."""
-        while goes_on() and (run := self._pop()):
-            messages, pattern = run
-            for message in messages:
-                yield Push((b"message", *message) if pattern is None else (b"pmessage", pattern, *message))
+    def take_run(self) -> tuple[tuple[Message, ...], bytes | None]:
+        """Removes and returns the next messages, with the pattern that matched; no messages if none are waiting."""
+        try:
+            messages, pattern = self.waiting.popleft()
+        except IndexError:  # another thread has discarded them
+            return (), None
+        size = _size(messages)
+        self._taken_bytes += size
+        self._account.release(((messages, size),))
+        return messages, pattern
 
     def discard_messages(self) -> None:
         """Frees the messages of a connection that has ended. Any thread may call this."""
-        while self._pop():
-            pass
-
-    def _pop(self) -> tuple[tuple[Message, ...], bytes | None] | None:
-        try:
-            run = self.waiting.popleft()
-        except IndexError:
-            return None
-        size = _size(run[0])
-        self._taken_bytes += size
-        self._account.release(((run[0], size),))
-        return run
+        while self.waiting:
+            self.take_run()
 
 
 def _subscription_bytes(name: bytes) -> int:

@@ -12,10 +12,10 @@ A method that raises WriteRefused has changed nothing.
 """
 
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from operator import eq
 from typing import NamedTuple, TypeVar
 
@@ -37,7 +37,6 @@ must not run on an event loop."""
 
 SCAN_CURSORS = LEAVES
 """Cursors of `scan` are below this number."""
-_SCAN_KEYS = 1_000
 
 
 class Item(NamedTuple):
@@ -139,25 +138,23 @@ class Keyspace:
     def scan(self, cursor: int, count: int) -> tuple[list[bytes], int]:
         """Returns about `count` keys with a value, in no order, and the next cursor, which is 0 at the end.
 
-        A key that has a value from the first call to the last comes at least once; only a counter comes more often.
+        A key that has a value from the first call to the last comes at least once; a counter may come more often.
         """
         keys, cursor = self._store.scan(cursor, count)
         return [key for some in _slices(keys, MAX_SHORT_READS) for key, _ in self.peek_many(some)], cursor
 
-    def all_keys(self, cursor: int = 0) -> Iterator[bytes]:
-        """Yields each key with a value once, in no order, from a cursor of `scan` on."""
-        counters: set[bytes] = set()
-        for keys in self._scan_all(cursor):
-            for key in keys:
-                if key not in counters:
-                    yield key
-                    if self.is_counter(key):
-                        counters.add(key)
+    def all_keys(self) -> Iterator[bytes]:
+        """Yields each key with a value once, in no order."""
+        counters = self._store.combined_keys.copy()  # they have an entry for each node, or no entry of their own
+        others = (key for key in self._store.plain_keys() if key not in counters)
+        for some in _slices(chain(counters, others), MAX_SHORT_READS):
+            yield from (key for key, _ in self.peek_many(some))
 
-    def _scan_all(self, cursor: int = 0) -> Iterator[list[bytes]]:
+    def keys_from(self, cursor: int) -> Iterator[bytes]:
+        """Yields what `scan` returns from this cursor to the end."""
         while True:
-            keys, cursor = self.scan(cursor, _SCAN_KEYS)
-            yield keys
+            keys, cursor = self.scan(cursor, MAX_SHORT_WRITES)
+            yield from keys
             if not cursor:
                 return
 
@@ -291,10 +288,9 @@ class Keyspace:
 
     def flush(self, includes: Callable[[bytes], bool]) -> None:
         """Deletes the values that clients of Redis and memcached have written, if `includes` their key."""
-        for keys in self._scan_all():
-            for some in _slices([*filter(includes, keys)], MAX_SHORT_WRITES):
-                with self._locks.lock(some):
-                    self.delete([*filter(self._store.is_flushable, some)])
+        for some in _slices(filter(includes, self.all_keys()), MAX_SHORT_WRITES):
+            with self._locks.lock(some):
+                self.delete([*filter(self._store.is_flushable, some)])
 
     def flush_cache(self) -> None:
         """Deletes all cache entries in one step, and without a tombstone for each. May block."""
@@ -329,7 +325,7 @@ class Keyspace:
             self._store.freeze()
 
 
-def _slices(items: Collection[T], size: int) -> Iterator[list[T]]:
+def _slices(items: Iterable[T], size: int) -> Iterator[list[T]]:
     """Yields up to `size` items at a time, and lets other threads run in between."""
     source = iter(items)
     while some := [*islice(source, size)]:

@@ -75,7 +75,7 @@ class Store:
         self._lock, self._find = table.lock, table.find
         self.node_id, self.clock, self.limits = node_id, table.clock, table.limits
         self.changes, self.outbox, self.batches = table.changes, table.outbox, table.batches
-        self.items = table.items
+        self.items, self.plain_keys = table.items, table.keys
         self.frozen = False
         """Whether writes of clients are refused, because the node is stopping."""
 

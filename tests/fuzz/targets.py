@@ -1,5 +1,6 @@
 """Functions for the fuzzer. An exception from one of them, such as an AssertionError, is a bug."""
 
+import random
 import re
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -138,15 +139,12 @@ def _answers_of_memcached(pieces: Iterator[bytes]) -> bytes:
 
 
 def run_redis_commands(data: bytes) -> None:
-    """Run all commands of a Redis client. The replies must not depend on how the bytes are split into pieces.
-
-    Only a malformed command may be noticed later: the node waits for as many bytes as a valid one would have.
-    """
-    at_once, in_pieces = _replies_of_redis(iter([data])), _replies_of_redis(_short_pieces(data))
-    assert at_once == in_pieces or (b"-ERR Protocol error: " in at_once and at_once.startswith(in_pieces))
+    """Run all commands of a Redis client. The replies must not depend on how the bytes are split into pieces."""
+    assert _replies_of_redis(iter([data])) == _replies_of_redis(_short_pieces(data))
 
 
 def _replies_of_redis(pieces: Iterator[bytes]) -> bytes:
+    random.seed(0)  # for RANDOMKEY
     client, redis = ScriptedClient(pieces), Redis()
     redis.server.server_close()
     serve_on_this_thread(redis.connection_class(cast(Any, client), ("127.0.0.1", 1), redis.server))

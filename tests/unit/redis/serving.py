@@ -1,5 +1,6 @@
 """A port for clients of Redis in this process."""
 
+import itertools
 from contextlib import AbstractContextManager
 from functools import partial
 
@@ -12,7 +13,7 @@ class Redis(CommandPort):
     protocol = "redis"
 
     def _connections(self, port):
-        return partial(RedisConnection, port), self.metrics.redis_commands
+        return partial(RedisConnection, port, itertools.count(1)), self.metrics.redis_commands
 
     def client(self) -> AbstractContextManager[Client]:
         return connected(self.server.port)

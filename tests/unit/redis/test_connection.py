@@ -389,3 +389,10 @@ def test_closed_connection_takes_no_memory() -> None:
             wait_until(lambda: redis.talk(encode("PING")) and not connections[0](), 5, "the end of the connection")
         finally:
             gc.unfreeze()
+
+
+def test_each_key_is_listed_once_whether_it_is_a_counter_or_was_one() -> None:
+    with serving() as redis, redis.client() as client:
+        for words in (("INCR", "was"), ("SET", "was", 1), ("SET", "is", 1), ("INCR", "is"), ("INCR", "new")):
+            client.ask(*words)
+        assert (sorted(client.ask("KEYS", "*")), client.ask("DBSIZE")) == ([b"is", b"new", b"was"], 3)
