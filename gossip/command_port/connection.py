@@ -139,6 +139,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     def _send_messages(self) -> None:
         """Adds what no command has asked for to the replies, as far as the connection is not backed up."""
 
+    def _before_reply(self) -> None:
+        """Adds what the client must get before the reply to the current command."""
+
     # What the server calls
 
     @property
@@ -337,6 +340,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         if isinstance(reply, Deferred):
             self._block(partial(self._answer, reply.finish))
             return
+        self._before_reply()
         pieces, status = self._encode(reply)
         self._replies.add(pieces, self._call, status)
         if self._reserved:

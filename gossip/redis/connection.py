@@ -71,8 +71,6 @@ class RedisConnection(CommandConnection[Request, Reply]):
     # Dispatching
 
     def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
-        if self._subscriber.waiting:
-            self._send_messages()
         command, arguments = self._admit(request)
         if self._transaction and command.in_transaction is not InTransaction.RUNS:
             if command.in_transaction is InTransaction.REFUSED:
@@ -121,10 +119,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
     def _run(self, command: CommandType, arguments: Arguments) -> Reply | Deferred[Reply]:
         assert command.run, "the dispatcher's own commands are never queued"
         session = self._session
-        reply = command.run(session.database if command.is_on_database else session, *arguments)
-        if self._subscriber.waiting and not self._subscriber.subscriptions:
-            self._send_all_messages()  # first, or the client would take one for the reply to its next command
-        return reply
+        return command.run(session.database if command.is_on_database else session, *arguments)
 
     def _run_blocking(self, command: CommandType, arguments: Arguments) -> Reply:
         if command.needs_map(arguments):
@@ -227,7 +222,6 @@ class RedisConnection(CommandConnection[Request, Reply]):
     def _reset(self) -> Reply:
         self._transaction = None
         self._subscriber.unsubscribe_all()
-        self._send_all_messages()
         return self._session.reset()
 
     def _quit(self, *_: bytes) -> Reply:
@@ -286,12 +280,16 @@ class RedisConnection(CommandConnection[Request, Reply]):
             self._send_run()
             turn -= 1
 
-    def _send_all_messages(self) -> None:
-        while self._subscriber.waiting:
+    def _before_reply(self) -> None:
+        """Keeps the messages of a subscription between its confirmation and its end.
+
+        A client would take a later one for the reply to its next command.
+        """
+        while self._subscriber.waiting and self._call.label not in ("subscribe", "psubscribe"):
             self._send_run()
 
     def _send_run(self) -> None:
-        if not self._login.is_valid():  # its token was removed
+        if not self._login.is_valid() and self._subscriber.subscriptions:  # its token was removed
             raise ClientGone
         self._replies.add(encode_messages(*self._subscriber.take_run(), self._session.is_resp3))
         if self._output.new_bytes > COPIED_BYTES:
