@@ -114,7 +114,7 @@ def main() -> None:
             server.run(source, half)
             server.hits = 0
             server.run(source, half)
-            wanted = show("memcached", server.hits)
+            show("memcached", server.hits)
     worst = 1.0
     for nodes in (1, 3):
         world = World(nodes, seed=1, fanout=3, limits=StoreLimits(store_bytes=64 * room))
@@ -123,7 +123,7 @@ def main() -> None:
         readers.hits = 0
         readers.run(half)
         worst = min(worst, show(f"Gossipcar, reads at {nodes} node{'s' * (nodes > 1)}", readers.hits))
-    print(f"\nat most {MAX_LOSS:.0%} fewer hits: {verdict(worst >= wanted - MAX_LOSS)}")
+    print(f"\nat most {MAX_LOSS:.0%} fewer hits than an exact LRU: {verdict(worst >= wanted - MAX_LOSS)}")
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ from gossip.command_port.memory import ClientMemory
 from gossip.http.parser import RequestHead
 from gossip.http.request import Endpoint
 from gossip.http.server import ConnectionClass, Server, open_servers
-from gossip.metrics import RequestMetrics
+from gossip.metrics import OTHER_METHOD, RequestMetrics
 from gossip.settings import Settings
 
 log = logging.getLogger("gossipcar.serving")
@@ -32,8 +32,9 @@ class Port(NamedTuple):
     def report_refusal(self, command: str, reason: str) -> None:
         """Logs and counts a command that the original server would have run, because libraries hide errors.
 
-        `command` must come from a fixed table.
+        `command` is its label in the metrics of requests, which comes from a fixed table.
         """
+        command = "unknown" if command == OTHER_METHOD else command
         self.services.metrics.refused_commands.add(self.protocol, command)
         log.warning("command refused", extra={"protocol": self.protocol, "command": command, "error": reason})
 

@@ -130,7 +130,7 @@ class MemcachedConnection(CommandConnection[Request, Answer]):
     def _refusal(self, error: WriteRefused) -> Answer:
         answer = answer_to(error)
         if answer == UNKNOWN and self._call.label == OTHER_METHOD:
-            self._port.report_refusal("unknown", "the command is unknown")
+            self._port.report_refusal(OTHER_METHOD, "the command is unknown")
         elif answer.startswith((b"SERVER_ERROR", NOT_UTF8)) and not isinstance(error, (StoreFrozen, _NotReady)):
             self._port.report_refusal(self._call.label, answer.decode())
         return (answer, b"\r\n")

@@ -35,7 +35,7 @@ from gossip.redis.replies import (
 from gossip.redis.session import Session
 from gossip.redis.subscriber import Subscriber
 from gossip.redis.transaction import Transaction
-from gossip.redis.unsupported import ENDING_THE_CONNECTION, UNSUPPORTED
+from gossip.redis.unsupported import ENDING_THE_CONNECTION, PROBES, UNSUPPORTED
 from gossip.security.credentials import Credentials
 from gossip.service.keyspace import MAX_SHORT_WRITES
 from gossip.service.replication import MAX_WAIT_SECONDS, WAIT_SECONDS
@@ -110,7 +110,8 @@ class RedisConnection(CommandConnection[Request, Reply]):
 
     def _unknown(self, name: bytes) -> Refused:
         if name not in UNSUPPORTED:
-            return Refused(f"ERR unknown command '{name[:50].decode('ascii', 'backslashreplace')}'")
+            shown = name[:50].decode("ascii", "backslashreplace")
+            return Refused(f"ERR unknown command '{shown}'", is_reported=name not in PROBES)
         self._call.label = name.decode().lower()
         self._session.has_failed_watch |= name == b"WATCH"
         self._is_closing = name in ENDING_THE_CONNECTION

@@ -1,8 +1,6 @@
 """Commands of Redis that Gossipcar does not have, each with what to use instead.
 
-They are refused at the first use, with an error that clients raise (see `Unsupported`). Commands with which clients
-probe a server when they connect, such as CLUSTER and SENTINEL, are not listed: they are unknown commands, and clients
-go on without them.
+They are refused at the first use, with an error that clients raise (see `Unsupported`).
 """
 
 _QUEUES = "use a Redis server for queues and shared collections, or store a whole value with SET"
@@ -45,6 +43,10 @@ _KINDS = {
 
 UNSUPPORTED = {name.encode(): f"Gossipcar has no {kind}" for kind, names in _KINDS.items() for name in names.split()}
 """The reason for the refusal, by the command's name in capitals."""
+
+PROBES = frozenset(b"ACL CLUSTER LATENCY MEMORY MODULE READONLY READWRITE ROLE SENTINEL SLOWLOG".split())
+"""Commands with which clients and monitoring tools probe a server. They go on without them, so these are answered as
+unknown commands, and not reported."""
 
 ENDING_THE_CONNECTION = (b"HSCAN", b"SSCAN", b"ZSCAN")
 """After an error for one of these, phpredis 5 takes each reply for that of the next command."""
