@@ -25,7 +25,7 @@ from tests.simulation.readers import ExactLru, Readers, some_keys
 from tests.simulation.world import World
 
 MAX_LOSS = 0.02
-"""How far the share of hits may be below that of memcached."""
+"""How far the share of hits may be below that of an exact LRU."""
 
 ROOM = 2_000
 """Items that fit if there is no memcached to ask."""
