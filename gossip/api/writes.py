@@ -90,7 +90,7 @@ class Write:
         """Returns the response once enough peers have acked the write; with status 202 if too few have."""
         if self._record is None:
             return response
-        acks = self._record.replicate(self._wanted, self._seconds, total_seconds=self._seconds)
+        acks = self._record.replicate(self._wanted, self._seconds, in_batches=False)
         if not acks.is_enough:
             self._services.metrics.unacked_writes.add("http")
         headers = (*response.headers, ("Gossip-Confirmed", str(acks.peers)))

@@ -130,14 +130,14 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     @abstractmethod
     def _shed(self, request: Request) -> bool:
-        """Notes that a command gets `backlog_error` instead of running. Returns False if it has no reply, and runs."""
+        """Notes that a command gets `backlog_error` instead of running. Returns False to run it, if it has no reply."""
 
     def _session_bytes(self) -> int:
         """Returns the memory that the client holds between commands, such as for an open transaction."""
         return 0
 
     def _send_messages(self) -> None:
-        """Adds what no command has asked for to the replies, as far as the connection is not backed up."""
+        """Adds waiting pub/sub messages to the replies, unless the connection is backed up."""
 
     def _before_reply(self) -> None:
         """Adds what the client must get before the reply to the current command."""
@@ -150,8 +150,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     @property
     def is_late(self) -> bool:
-        deadline = self._stall_deadline or self._command_deadline
-        return not self.lingering and 0 < deadline <= time.monotonic()
+        now = time.monotonic()
+        return not self.lingering and (0 < self._command_deadline <= now or 0 < self._stall_deadline <= now)
 
     @property
     def has_work(self) -> bool:
@@ -170,7 +170,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._send()
         is_waiting = self._has_input or self._parser.is_within_command or self._output.backlog_bytes
         if not (is_waiting or self._is_closing or self._input_has_ended or self.waits_to_write or self.has_work):
-            self._stall_deadline = 0.0
+            self._command_deadline = self._stall_deadline = 0.0
             return True  # the usual case: all commands are answered
         is_over = self._is_closing or (self._input_has_ended and not self._has_input and not self._errors_owed)
         is_sent = not self._output.backlog_bytes
@@ -198,7 +198,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._await_acks()
             if self.server.stopping:  # no event loop will send the rest
                 self._is_closing = True
-                self._drain()
+                self._wait_to_send(self.server.limits.request_seconds, until=lambda: not self._output.backlog_bytes)
             return self.flush()
         finally:
             tally.time(self._work_started)
@@ -211,7 +211,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._output.discard()
         self._release_input()
         self._parser.close()
-        # both refer to this connection, and the garbage collector skips objects that the store has frozen
+        # Breaks reference cycles, which would never be collected once the store has called `gc.freeze`.
         self._blocking_step, self._account.disconnect = None, lambda: None
 
     def _send_last(self, response: Response) -> None:
@@ -389,20 +389,20 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._stall_deadline = 0.0
         self._count_memory()
 
-    def _drain(self, seconds: float | None = None) -> None:
-        """Sends all released replies, by default within the time limit of a request. Blocks. Raises OSError."""
+    def _wait_to_send(self, seconds: float, until: Callable[[], bool]) -> None:
+        """Sends replies, and receives input, until a condition holds. Blocks. Raises OSError, also after `seconds`."""
+        deadline = time.monotonic() + seconds
         self._send()
-        if not self._output.backlog_bytes:
-            return
-        deadline = time.monotonic() + (self.server.limits.request_seconds if seconds is None else seconds)
-        with selectors.DefaultSelector() as selector:
-            selector.register(self.socket, selectors.EVENT_WRITE)
-            while self._output.backlog_bytes:
+        while not until():
+            read = selectors.EVENT_READ if self._may_receive() else 0
+            with selectors.DefaultSelector() as selector:
+                selector.register(self.socket, selectors.EVENT_WRITE | read)
                 left = deadline - time.monotonic()
                 if left <= 0 or not selector.select(left):
                     log.warning(self.disconnected, extra={"error": "it did not read a long reply in time"})
                     raise ClientGone
-                self._send()
+            self._receive()
+            self._send()
 
     def _send_owed_errors(self) -> None:
         while self._is_shedding and not self._is_backed_up and not self._replies.held:
@@ -435,7 +435,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _set_deadlines(self) -> None:
         """Starts the time limits that apply now, and ends the others."""
-        if not self._parser.is_within_command or self._has_input or self._is_closing:
+        # Input that waits for us is not late, unless other clients may be waiting for the memory that it has reserved.
+        if not self._parser.is_within_command or (self._has_input and not self._reserved) or self._is_closing:
             self._command_deadline = 0.0
         elif not self._command_deadline:
             self._command_deadline = time.monotonic() + self.server.limits.request_seconds
@@ -445,7 +446,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._stall_deadline = time.monotonic() + STALL_SECONDS
 
     def _on_timeout(self) -> None:
-        if not self._stall_deadline:
+        if 0 < self._command_deadline <= time.monotonic():
             self._fail(ProtocolError("the command didn't arrive in time; send it faster", 408))
             return
         self._send()

@@ -22,7 +22,7 @@ MAX_REPLY_BYTES = 64 * MIB
 _QUEUE_SLACK_BYTES = 3 * MIB
 """Room beyond `MAX_REPLY_BYTES` for the overhead of a full queue, and for small clients beside it."""
 _RESERVE_BYTES = 7 * MIB
-"""Room beyond that, which queued pipelines leave for the clients that read their replies."""
+"""Room that queued pipelines never take, so that clients which read their replies can go on."""
 
 _HOLD_OVERHEAD_BYTES = 80
 """What a reference to a shared object takes in a client's queue."""

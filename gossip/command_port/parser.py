@@ -71,7 +71,7 @@ class Parser(ABC, Generic[Request]):
         return len(self._buffer) - self._position
 
     def close(self) -> None:
-        """Frees the parser at once. Its generator refers to it, and the garbage collector skips frozen objects."""
+        """Frees the parser at once. It forms a cycle with its generator, which `gc.freeze` would keep for good."""
         self._requests.close()
 
     def _read_line(self, limit: int) -> Reading[bytes | None]:

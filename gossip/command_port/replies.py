@@ -1,4 +1,4 @@
-"""The way of a reply from its command to the output: the wait for the acks of peers, the metrics and the access log.
+"""Holds replies until peers have acked their writes, then passes them to the output, the metrics and the access log.
 
 Invariants:
 
@@ -68,7 +68,7 @@ class Replies:
         self.record = port.services.new_write_record()
         self._writes_seen = 0
         self.held: list[_Held] = []
-        """The replies from the first write on that waits for acks."""
+        """The reply of the first write that waits for acks, and all replies after it."""
         self.held_bytes = 0
         self.private_bytes = 0
         """The part of `held_bytes` that the account does not hold as shared."""
@@ -89,10 +89,10 @@ class Replies:
         if self.held:
             return call.wants_acks
         if wait in ("all", "majority") and self._port.services.peers.is_alone():
-            self.record.forget()
+            self.record.mark_acked()
             return False
         if wait == "0" or not call.wants_acks:
-            self.record.skip()
+            self.record.mark_unacked()
             return False
         return True
 
@@ -133,8 +133,11 @@ class Replies:
     def note(self, call: Call, status: int, pieces: Sequence[bytes]) -> None:
         """Counts and logs a command that gets this reply."""
         self.tally.count(call.label, status)
-        if not self._port.logs_commands:
-            return
+        if self._port.logs_commands:
+            self._log(call, status, pieces)
+        call.keys = ()  # they may take megabytes, and an idle connection keeps its last call
+
+    def _log(self, call: Call, status: int, pieces: Sequence[bytes]) -> None:
         fields: dict[str, object] = {} if call.label == OTHER_METHOD else {"command": call.label}
         if call.keys:
             fields["keys"] = b" ".join(call.keys[:_MAX_LOGGED_BYTES])[:_MAX_LOGGED_BYTES].decode(errors="replace")

@@ -62,7 +62,7 @@ class Poller:
         self._notified: deque[ClientConnection] = deque()
         """Connections that have work to do without further input."""
         self._is_waiting = False
-        """Whether only a wake-up makes the event loop look for them."""
+        """Whether the event loop is blocked in `wait`, so that `notify` must wake it."""
         self._closed = False
         self._lock = threading.Lock()
         self._waker = Waker()
@@ -76,7 +76,7 @@ class Poller:
         self._resume_accepting()
 
     def wait(self, seconds: float) -> list[ClientConnection | None]:
-        """Returns the connections with input, and None for each other event: a new connection or a wake-up.
+        """Returns the connections that are ready or notified, and None for a new connection or a wake-up.
 
         Without connections, nothing can time out. The wait then has no limit, so that an idle node takes less CPU time.
         """
@@ -86,11 +86,11 @@ class Poller:
             limit = 0
         ready = [self._connections.get(number) for number, _ in self._selector.poll(limit)]
         self._is_waiting = False
-        while self._notified:
-            connection = self._notified.popleft()
-            if self._connections.get(connection.socket.fileno()) is connection and connection not in ready:
-                ready.append(connection)
-        return ready
+        if not self._notified:
+            return ready
+        notified = [self._notified.popleft() for _ in range(len(self._notified))]
+        ready += [each for each in notified if self._connections.get(each.socket.fileno()) is each]
+        return [*dict.fromkeys(ready)]
 
     def notify(self, connection: ClientConnection) -> None:
         """Have the event loop serve a connection although nothing was received. Thread-safe."""

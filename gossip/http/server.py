@@ -152,7 +152,10 @@ class Server(ThreadingHTTPServer):
                 for connection in self._poller.sweep():
                     self._close(connection)
         for connection in self._poller.close():
-            self.close_connection(connection)
+            if connection.waits_to_write:  # a worker thread sends the rest of its replies
+                self.serve_in_thread(connection)
+            else:
+                self.close_connection(connection)
 
     def _serve_ready(self, ready: Sequence[ClientConnection | None]) -> None:
         """Answer all requests first, then send all responses: clients that wake up one by one are slow to ask again."""

@@ -18,6 +18,9 @@ from gossip.store.store import Condition
 _OK, _STORED = (b"OK\r\n",), (STORED + b"\r\n",)
 _VERSION = f"VERSION {statistics.VERSION}\r\n".encode()
 
+PIECES_PER_VALUE = 3
+"""How many pieces of an answer by `values` belong to each value."""
+
 
 def values(found: Found, with_cas: bool) -> Answer:
     """Returns the answer to `get` that has these values, or to `gets`."""

@@ -15,7 +15,7 @@ from gossip.command_port.port import Port, open_command_port
 from gossip.http.client_connection import COPIED_BYTES
 from gossip.http.server import Server
 from gossip.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, Refused
-from gossip.memcached.commands import CommandType
+from gossip.memcached.commands import PIECES_PER_VALUE, CommandType
 from gossip.memcached.items import STORED, TOO_LARGE, Answer, Items, Outcomes, answer_to
 from gossip.memcached.parser import Line, MemcachedParser, Request
 from gossip.metrics import OTHER_METHOD
@@ -23,6 +23,9 @@ from gossip.security.credentials import Credentials
 from gossip.service.replication import WAIT_SECONDS
 from gossip.settings import Settings
 from gossip.store.errors import StoreFrozen, WriteRefused
+
+_MAX_WHOLE_BYTES = 8 * 2**20
+"""A larger answer to a read of several keys is sent in parts, as the client reads them."""
 
 
 class MemcachedConnection(CommandConnection[Request, Answer]):
@@ -58,7 +61,8 @@ class MemcachedConnection(CommandConnection[Request, Answer]):
         needs_map = line.type.needs_map and not self._first_sync.is_over
         if needs_map or (command.keys and self._keyspace.long_transactions) or line.type.is_slow(command):
             return Deferred(partial(self._run_blocking, line.type, command, value))
-        return cast(Answer, self._run(line.type, command, value))  # commands whose answers come in parts are slow
+        answer = cast(Answer, self._run(line.type, command, value))  # only slow commands return iterators
+        return Deferred(partial(self._send_parts, _items_of(answer))) if _is_large(command, answer) else answer
 
     def _run(self, command_type: CommandType, command: Command, value: bytes | None) -> Answer | Iterator[bytes]:
         if value is None:
@@ -74,7 +78,9 @@ class MemcachedConnection(CommandConnection[Request, Answer]):
         answer = self._run(command_type, command, value)
         if command_type.always_waits and self._port.wait == "0":
             self._replies.record.replicate("all", WAIT_SECONDS)
-        return self._send_parts(answer) if isinstance(answer, Iterator) else answer
+        if isinstance(answer, Iterator):
+            return self._send_parts((line,) for line in answer)
+        return self._send_parts(_items_of(answer)) if _is_large(command, answer) else answer
 
     def _require_map(self) -> None:
         if missing := self._wait_for_map():
@@ -87,16 +93,15 @@ class MemcachedConnection(CommandConnection[Request, Answer]):
             self._call.keys = self._call.keys or keys
         self._require_map()
 
-        def values() -> Iterator[bytes]:
+        def values() -> Iterator[Answer]:
             for part in parts():
                 assert part.type, "it was parsed"
-                *found, _end = self._run(part.type, part.parse(), b"")
-                yield from found
+                yield from _items_of(cast(Answer, self._run(part.type, part.parse(), b"")))
 
         # within a time limit, because other clients may wait for the memory that the line takes
         return self._send_parts(values(), self.server.limits.request_seconds)
 
-    def _send_parts(self, lines: Iterator[bytes], seconds: float = math.inf) -> Answer:
+    def _send_parts(self, items: Iterator[Answer], seconds: float = math.inf) -> Answer:
         """Sends most of a long answer, and returns the rest. So it never is in memory as a whole.
 
         Raises ClientGone if sending takes more than so many seconds.
@@ -104,13 +109,13 @@ class MemcachedConnection(CommandConnection[Request, Answer]):
         self._await_acks()
         part: list[bytes] = []
         size = 0
-        for line in lines:
-            part.append(line)
-            size += len(line)
+        for item in items:
+            part += item
+            size += sum(map(len, item))
             if size > COPIED_BYTES:
                 started = time.monotonic()
                 self._replies.add(part)
-                self._drain(min(seconds, self.server.limits.request_seconds))
+                self._wait_to_send(min(seconds, self.server.limits.request_seconds), until=self._may_run)
                 seconds -= time.monotonic() - started
                 self._call.bytes_sent += size
                 part, size = [], 0
@@ -147,6 +152,15 @@ class MemcachedConnection(CommandConnection[Request, Answer]):
         if first.startswith((b"ERROR", b"CLIENT_ERROR", b"SERVER_ERROR")):
             status = 500 if first.startswith(b"SERVER_ERROR") else 400
         return () if self._call is self._silent_call else answer, status
+
+
+def _is_large(command: Command, answer: Answer) -> bool:
+    return len(command.keys) > 1 and sum(map(len, answer)) > _MAX_WHOLE_BYTES
+
+
+def _items_of(answer: Answer) -> Iterator[Answer]:
+    """Yields each value of the answer to a read, with its line and its line break, but not END."""
+    return (answer[start : start + PIECES_PER_VALUE] for start in range(0, len(answer) - 1, PIECES_PER_VALUE))
 
 
 class _NotReady(Refused):

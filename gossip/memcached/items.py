@@ -119,7 +119,7 @@ class Items:
         return found
 
     def note_read(self, key: bytes, is_hit: bool) -> None:
-        """Counts a value that a client has read by `find`. It is no hit if this has just created it."""
+        """Counts a value that a client has read by `find`. A value that the read has created counts as a miss."""
         self._keyspace.touch(key)
         (self._count_hits if is_hit else self.count_miss)()
 
@@ -144,7 +144,7 @@ class Items:
     def write(self, key: bytes, value: bytes, flags: int, expiry: int, condition: Condition | None = None) -> Entry:
         """Writes a value if the condition holds.
 
-        If there is none, and no room for the value, the old one is deleted, because it is outdated.
+        If an unconditional write finds no room, the old value is deleted, because it is outdated.
         """
         try:
             return self._keyspace.put(key, value, encode_attributes(self._until(expiry), flags=flags), condition)[0]

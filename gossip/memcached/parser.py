@@ -4,7 +4,7 @@ Rule 1: the answer to a line does not depend on the packets that it arrives in. 
         for what its beginning already tells.
 Rule 2: the size of a command's data block is known before anything can refuse the command. Otherwise, the lines of a
         value would run as commands.
-Rule 3: so is whether the client reads an answer. Otherwise, it would take one for that to its next command.
+Rule 3: `noreply` is parsed before the command is validated. Otherwise, an error would get the replies out of step.
 """
 
 import re
@@ -66,7 +66,7 @@ class Line(NamedTuple):
     names_internal_key: bool = False
     """Whether a key begins with the byte that marks internal ones."""
     parts: Callable[[], Iterator["Line"]] | None = None
-    """If it reads many keys: yields lines that each read some of them. All are valid, or else the line is not."""
+    """If it reads many keys: yields lines that each read some of them. One invalid key fails them all."""
 
     @property
     def is_login(self) -> bool:

@@ -160,7 +160,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
 
     def _multi(self) -> Reply:
         if self._transaction:
-            return Refused("ERR MULTI calls can not be nested")  # raised, it would abort the transaction
+            return Refused("ERR MULTI calls can not be nested")  # not raised, because the transaction goes on
         self._transaction = Transaction()
         return OK
 
@@ -189,7 +189,11 @@ class RedisConnection(CommandConnection[Request, Reply]):
         if needs_map:
             self._require_map()
         pieces, size = [b"*%d\r\n" % len(transaction.commands)], 0
-        with self._keyspace.transaction(*transaction.plan(self._session.database), transaction.is_long):
+        try:
+            plan = transaction.plan(self._session.database)
+        except WriteRefused as error:
+            raise Refused(f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True) from None
+        with self._keyspace.transaction(*plan, transaction.is_long):
             for number, (command, arguments) in enumerate(transaction.commands, 1):
                 try:
                     reply = self._run(command, arguments)
@@ -282,9 +286,9 @@ class RedisConnection(CommandConnection[Request, Reply]):
             turn -= 1
 
     def _before_reply(self) -> None:
-        """Keeps the messages of a subscription between its confirmation and its end.
+        """Sends waiting messages first, because a client takes one that follows UNSUBSCRIBE for its next reply.
 
-        A client would take a later one for the reply to its next command.
+        Only the reply to SUBSCRIBE must come before the messages.
         """
         while self._subscriber.waiting and self._call.label not in ("subscribe", "psubscribe"):
             self._send_run()

@@ -10,7 +10,6 @@ Rule 4: INCR and its like change counters, so that increments at several nodes a
 
 import random
 import re
-import threading
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from operator import not_, truth
@@ -31,9 +30,6 @@ MAX_LISTED = 250_000
 """The most keys in one reply: they take much memory."""
 _MAX_SCANNED = 1_000
 """The most keys that one SCAN looks at. COUNT is only a hint."""
-
-_listing = threading.Lock()
-"""Held while KEYS builds its list, which may take tens of megabytes. Two threads would not be faster than one."""
 
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _MAX_INTEGER = 2**63 - 1
@@ -93,7 +89,7 @@ class Database:
         entry = self._keyspace.peek(key)
         return len(entry.value or b"") if entry else 0
 
-    def _key(self, name: bytes) -> bytes:
+    def key(self, name: bytes) -> bytes:
         """Returns the key in the map. Raises Unsupported if that belongs to another database."""
         if self.prefix:
             return self.prefix + name
@@ -108,7 +104,7 @@ class Database:
     # Reading
 
     def get(self, name: bytes) -> bytes | None:
-        entry = self._keyspace.get(self._key(name))
+        entry = self._keyspace.get(self.key(name))
         if entry is None:
             self._metrics.cache_misses.add()
             return None
@@ -116,7 +112,7 @@ class Database:
         return entry.value
 
     def mget(self, *names: bytes) -> Reply:
-        keys = [*map(self._key, names)]
+        keys = [*map(self.key, names)]
         found = self._get_many(keys)
         if len(found) == len(keys):
             return [entry.value for _, entry in found]
@@ -130,10 +126,10 @@ class Database:
         return found
 
     def exists(self, *names: bytes) -> int:
-        return len(self._keyspace.peek_many([*map(self._key, names)]))
+        return len(self._keyspace.peek_many([*map(self.key, names)]))
 
     def touch(self, *names: bytes) -> int:
-        return len(self._get_many([*map(self._key, names)]))
+        return len(self._get_many([*map(self.key, names)]))
 
     def strlen(self, name: bytes) -> int:
         return len(self.get(name) or b"")
@@ -150,7 +146,7 @@ class Database:
         return Status(b"string" if self.exists(name) else b"none")
 
     def pttl(self, name: bytes) -> int:
-        entry = self._keyspace.peek(self._key(name))
+        entry = self._keyspace.peek(self.key(name))
         if entry is None:
             return -2
         expiry = expiry_of(entry.attributes)
@@ -161,7 +157,7 @@ class Database:
         return (left + 500) // 1000 if left >= 0 else left
 
     def pexpiretime(self, name: bytes) -> int:
-        entry = self._keyspace.peek(self._key(name))
+        entry = self._keyspace.peek(self.key(name))
         return -2 if entry is None else expiry_of(entry.attributes) // _MILLIS or -1
 
     def expiretime(self, name: bytes) -> int:
@@ -175,11 +171,11 @@ class Database:
 
     def keys(self, pattern: bytes) -> Reply:
         matches = compile_pattern(check_pattern(pattern)).fullmatch
-        with _listing:
-            found = [*islice(filter(matches, self._names(self._keyspace.all_keys())), MAX_LISTED + 1)]
+        start = len(self.prefix)
+        found = self._keyspace.find_keys(lambda key: self._includes(key) and matches(key, start), MAX_LISTED + 1)
         if len(found) > MAX_LISTED:
             raise OverLimit(f"there are more than {MAX_LISTED} keys; use SCAN")
-        return found
+        return [key[start:] for key in found]
 
     def scan(self, cursor: bytes, *options: bytes) -> Reply:
         """The cursor is the place in the map where the next call goes on. So nobody has to keep it."""
@@ -220,7 +216,7 @@ class Database:
         condition, returns_old = options.get("condition"), "result" in options
         keeps_ttl = options.get("expiry") == b"KEEPTTL"
         if not (condition or returns_old or keeps_ttl):
-            self._keyspace.put(self._key(name), value, _attributes(until))
+            self._keyspace.put(self.key(name), value, _attributes(until))
             return OK
         if condition == b"NX" and len(value) <= _MAX_OWNER_BYTES and _OWNER.fullmatch(value):
             raise Unsupported(_NO_LOCKS)
@@ -230,7 +226,7 @@ class Database:
                 return None
             return Item(value, _attributes(_expiry(old) if keeps_ttl else until))
 
-        old, new = self._keyspace.update(self._key(name), change)
+        old, new = self._keyspace.update(self.key(name), change)
         if returns_old:
             return old.value if old else None
         return OK if new else None
@@ -249,7 +245,7 @@ class Database:
 
     def setex(self, name: bytes, seconds: bytes, value: bytes, unit: bytes = b"EX", command: str = "setex") -> Reply:
         until = self._until(seconds, unit, command)
-        self._keyspace.put(self._key(name), value, _attributes(until))
+        self._keyspace.put(self.key(name), value, _attributes(until))
         return OK
 
     def setnx(self, name: bytes, value: bytes) -> int:
@@ -262,7 +258,7 @@ class Database:
         option = words[0].upper() if words else b""
         if words and not (option == b"PERSIST" and len(words) == 1) and not (option in _UNITS and len(words) == 2):
             raise Refused(_SYNTAX)
-        key = self._key(name)
+        key = self.key(name)
         with self._keyspace.transaction((key,), {}, is_long=False):
             value = self.get(name)
             if value is not None and words:
@@ -284,7 +280,7 @@ class Database:
     def _items(self, words: Sequence[bytes], command: str) -> dict[bytes, tuple[bytes, bytes]]:
         if len(words) % 2:
             raise Refused(f"ERR wrong number of arguments for '{command}' command")
-        return {self._key(name): (value, KEPT) for name, value in zip(words[::2], words[1::2], strict=True)}
+        return {self.key(name): (value, KEPT) for name, value in zip(words[::2], words[1::2], strict=True)}
 
     def append(self, name: bytes, added: bytes) -> int:
         limit = self._keyspace.max_value_bytes
@@ -295,7 +291,7 @@ class Database:
                 raise OverLimit(f"the value would be too long (limit {limit} bytes)")
             return Item(value, _attributes(_expiry(old)))
 
-        old, _ = self._keyspace.update(self._key(name), change)
+        old, _ = self._keyspace.update(self.key(name), change)
         return len(old.value or b"" if old else b"") + len(added)
 
     def incrby(self, name: bytes, amount: bytes) -> int:
@@ -308,7 +304,7 @@ class Database:
         return self.add(name, -subtracted)
 
     def add(self, name: bytes, amount: int) -> int:
-        key = self._key(name)
+        key = self.key(name)
         is_number = None if self._keyspace.is_counter(key) else _is_absent_or_integer
         try:
             return self._keyspace.add(key, amount, KEPT, is_number, accepts=_is_integer)
@@ -318,11 +314,11 @@ class Database:
             raise Refused("ERR increment or decrement would overflow") from None
 
     def delete(self, *names: bytes) -> int:
-        return self._keyspace.delete([*map(self._key, names)])
+        return self._keyspace.delete([*map(self.key, names)])
 
     def expire(self, name: bytes, time: bytes, *options: bytes, unit: bytes = b"EX") -> int:
         wanted = _parse_conditions(options)
-        key, until = self._key(name), self._until(time, unit, _EXPIRE_NAMES[unit], is_positive=False)
+        key, until = self.key(name), self._until(time, unit, _EXPIRE_NAMES[unit], is_positive=False)
 
         def condition(entry: Entry | None) -> bool:
             old = _expiry(entry)
@@ -332,7 +328,7 @@ class Database:
         return self._set_expiry(key, until, condition)
 
     def persist(self, name: bytes) -> int:
-        return self._set_expiry(self._key(name), 0, lambda entry: _expiry(entry) > 0)
+        return self._set_expiry(self.key(name), 0, lambda entry: _expiry(entry) > 0)
 
     def _set_expiry(self, key: bytes, until: int, condition: Condition) -> int:
         """Gives a value another expiry if the condition holds. Returns how many values it has changed."""

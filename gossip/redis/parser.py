@@ -63,7 +63,7 @@ class RedisParser(Parser[Request]):
                 del commands  # an idle connection keeps no arguments alive
                 continue
             request = yield from self._read_request()
-            self.command_bytes, self.is_within_command = 0, False
+            self.is_within_command = False
             if request:
                 yield request
             del request

@@ -84,7 +84,7 @@ _VALUES_AT_ONCE = 100
 
 
 class _LengthLines(BoundedDict[int, bytes]):
-    """What stands before a value, by the length of that. A hit costs no Python call."""
+    """Cache of RESP bulk headers, `$<length>`. A hit costs no Python call."""
 
     def __missing__(self, length: int) -> bytes:
         line = self[length] = b"$%d" % length

@@ -89,7 +89,7 @@ class Subscriber:
         """Ends all subscriptions of a connection that has ended."""
         self.unsubscribe_all()
         self.discard_messages()
-        self._wake = lambda: None  # it refers to the connection, and the garbage collector skips frozen objects
+        self._wake = lambda: None  # breaks a reference cycle, which `gc.freeze` would keep for good
 
     def push(self, messages: tuple[Message, ...], pattern: bytes | None) -> Wake | None:
         """Takes messages that were published. Any thread may call this, one at a time (see `Channels`)."""

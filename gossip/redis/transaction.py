@@ -8,6 +8,7 @@ from gossip.redis.database import Database
 from gossip.redis.parser import ARGUMENT_OVERHEAD_BYTES
 from gossip.redis.replies import OverLimit, Refused
 from gossip.service.isolation import Keys
+from gossip.service.keys import check_key
 from gossip.service.keyspace import MAX_SHORT_WRITES
 
 MAX_COMMANDS, MAX_BYTES = 100_000, 48 * 2**20
@@ -58,7 +59,10 @@ class Transaction:
         return self._is_slow or self._steps > MAX_SHORT_WRITES or self.size > _MAX_SHORT_BYTES
 
     def plan(self, database: Database) -> Plan:
-        """Returns which keys the commands use if they begin in this database, and how large the values may become."""
+        """Returns which keys the commands use, beginning in this database, and how large the values may become.
+
+        Raises WriteRefused for a key that Redis would take but Gossipcar doesn't, so that no command runs without it.
+        """
         keys: set[bytes] = set()
         sizes: dict[bytes, int] = {}
         uses_all_keys = False
@@ -69,9 +73,10 @@ class Transaction:
                 except Refused:
                     continue  # the command gets this error when it runs
             uses_all_keys = uses_all_keys or command.uses_all_keys
-            keys.update(database.prefix + name for name in arguments[command.keys])
+            keys.update(map(database.key, arguments[command.keys]))
             for name, value in command.values(arguments):
-                key = database.prefix + name
+                key = database.key(name)
+                check_key(key)
                 before = sizes.get(key, 0)
                 if command.appends:
                     sizes[key] = max(before, database.stored_bytes(key) + _ATTRIBUTES_BYTES) + len(value)

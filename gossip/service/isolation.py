@@ -13,7 +13,7 @@ Writes that arrive from peers are not isolated: they are merged entry by entry.
 import threading
 import time
 from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 Keys = Collection[bytes] | None
 """The keys of an operation; None stands for all keys."""
@@ -34,6 +34,7 @@ class KeyLocks:
         self._reserved: dict[int, frozenset[bytes] | None] = {}
         """The reserved keys, by thread."""
         self._released = threading.Condition(self.mutex)
+        self._listing = threading.Lock()
 
     def wait_for(self, keys: Keys, seconds: float | None = None) -> None:
         """Waits until no other thread has reserved any of these keys. Call it with the mutex held."""
@@ -45,6 +46,13 @@ class KeyLocks:
             keys is not None and reserved is not None and reserved.isdisjoint(keys)
             for reserved in self._reserved.values()
         )
+
+    def take_turns(self) -> AbstractContextManager[object]:
+        """Lets one listing run at a time, because each may take tens of megabytes.
+
+        A transaction doesn't wait for its turn: the listing that has the turn may be waiting for the transaction.
+        """
+        return nullcontext() if threading.get_ident() in self.long_transactions else self._listing
 
     @contextmanager
     def lock(self, keys: Keys) -> Iterator[None]:

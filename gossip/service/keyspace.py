@@ -130,7 +130,7 @@ class Keyspace:
         self._store.note_use(key)
 
     def was_used(self, key: bytes) -> bool:
-        """Whether a client of this node has read a cache entry since its last use was noted."""
+        """Whether a client of this node has read a cache entry since its last write or replicated use."""
         return self._store.cache.was_used(key)
 
     # Listing
@@ -149,6 +149,11 @@ class Keyspace:
         others = (key for key in self._store.plain_keys() if key not in counters)
         for some in _slices(chain(counters, others), MAX_SHORT_READS):
             yield from (key for key, _ in self.peek_many(some))
+
+    def find_keys(self, matches: Callable[[bytes], object], limit: int) -> list[bytes]:
+        """Returns up to `limit` keys with a value that match, in no order. Blocks."""
+        with self._locks.take_turns():
+            return [*islice(filter(matches, self.all_keys()), limit)]
 
     def keys_from(self, cursor: int) -> Iterator[bytes]:
         """Yields what `scan` returns from this cursor to the end."""

@@ -54,30 +54,32 @@ class WriteRecord:
         for key in keys:
             self._pending[key] = None
 
-    def replicate(self, wanted: str, seconds: float, total_seconds: float = math.inf) -> Acks:
+    def replicate(self, wanted: str, seconds: float, in_batches: bool = True) -> Acks:
         """Waits until the `wanted` peers have the writes since the last reply.
 
-        Each batch of keys has `seconds`, so that a large write fails only if peers stop making progress.
+        With `in_batches`, each batch of keys has `seconds`, so that a large write fails only if peers stop making
+        progress. Otherwise all keys together have that time.
         """
-        acks = self._send(self._pending, wanted, seconds, total_seconds)
+        batches = self._batches(self._pending, BATCH_KEYS if in_batches else None)
+        acks = self._send(batches, wanted, seconds, math.inf)
         if acks.peers < self._count_peers():
-            self.skip()
+            self.mark_unacked()
         else:
-            self.forget()
+            self.mark_acked()
         return acks
 
-    def skip(self) -> None:
+    def mark_unacked(self) -> None:
         """Notes that the client gets its reply although some peer has not acked the writes."""
         for key in self._pending:
             if key not in self._unacked:
                 self._unacked.add(key)
                 self._unacked_bytes += len(key) + _KEY_OVERHEAD_BYTES
             if self._unacked_bytes > MAX_UNACKED_BYTES:
-                self._unlist(acks=0)
+                self._drop_list(acks=0)
                 break
         self._pending.clear()
 
-    def forget(self) -> None:
+    def mark_acked(self) -> None:
         """Notes that no peer lacks the writes since the last reply. Peers that join later copy them."""
         self._pending.clear()
 
@@ -86,37 +88,37 @@ class WriteRecord:
 
         If the record no longer lists writes that too few peers have acked, this sends the whole map.
         """
-        self.skip()
+        self.mark_unacked()
         cluster = self._count_peers()
         needed = min(peers, cluster)
         keys: Iterable[bytes] = self._unacked
         known = self._acks_of_unlisted
         if known < (needed or cluster):
             keys, known = (key for key, _ in self._store.items()), math.inf
-        count, is_enough = self._send(keys, str(needed) if needed else "all", seconds, seconds)
+        count, is_enough = self._send(self._batches(keys, BATCH_KEYS), str(needed or "all"), seconds, seconds)
         count = int(min(count, known))
         if is_enough:
-            self._unlist(acks=count if count < cluster else math.inf)
+            self._drop_list(acks=count if count < cluster else math.inf)
         return count
 
-    def _unlist(self, acks: float) -> None:
+    def _drop_list(self, acks: float) -> None:
         self._unacked, self._unacked_bytes, self._acks_of_unlisted = set(), 0, acks
 
-    def _send(self, keys: Iterable[bytes], wanted: str, seconds: float, total_seconds: float) -> Acks:
+    def _send(self, batches: Iterator[list[bytes]], wanted: str, seconds: float, total_seconds: float) -> Acks:
         deadline = time.monotonic() + total_seconds
-        batches = self._batches(keys)
         # The first batch goes out even without keys: each message tells the peers about a flush of the cache.
-        count, is_enough = self._replicate(next(batches, []), wanted, min(seconds, total_seconds))
+        count, is_enough = self._replicate(next(batches, []), wanted, seconds)
         for batch in batches:
             left = min(seconds, deadline - time.monotonic())
-            if left <= 0 or not is_enough:
+            if left <= 0 or not (is_enough or count):
                 return Acks(0, False)  # no peer has acked this batch
-            acks, is_enough = self._replicate(batch, wanted, left)
-            count = min(count, acks)
+            # After a miss, the healthy peers still get everything, but a hung one costs no further timeout.
+            acks, has_enough = self._replicate(batch, wanted if is_enough else str(count), left)
+            count, is_enough = min(count, acks), is_enough and has_enough
         return Acks(count, is_enough)
 
-    def _batches(self, keys: Iterable[bytes]) -> Iterator[list[bytes]]:
-        """Yields the keys of the stored entries, which for a counter are several."""
+    def _batches(self, keys: Iterable[bytes], size: int | None) -> Iterator[list[bytes]]:
+        """Yields the keys of the stored entries, which for a counter are several, for `size` keys at a time."""
         source = iter(keys)
-        while batch := [*islice(source, BATCH_KEYS)]:
+        while batch := [*islice(source, size)]:
             yield [stored for key in batch for stored in self._store.entry_keys(key)]

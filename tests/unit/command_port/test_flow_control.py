@@ -1,12 +1,14 @@
 """Pipelines, slow readers, and the memory that all clients share."""
 
 import socket
+import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
 
 from gossip.command_port import connection
+from gossip.http.limits import Limits
 from gossip.store.table import StoreLimits
 from tests.nodes import wait_until
 from tests.redis.protocol import Client, encode
@@ -166,3 +168,67 @@ def test_paused_subscriber_gets_all_messages() -> None:
         assert {publisher.ask("PUBLISH", "a", VALUE) for _ in range(200)} == {1}
         assert all(subscriber.read() == [b"message", b"a", VALUE] for _ in range(200))
         wait_until(lambda: node.memory.total < 1000, what="the release of the messages")
+
+
+def test_idle_connection_keeps_nothing_of_its_last_command() -> None:
+    command = encode("MGET", *[b"%0200d" % number for number in range(10_000)])
+    with Redis() as node, node.connect() as client, client.makefile("rwb") as stream:
+        tracemalloc.start()
+        try:
+            client.sendall(command)
+            assert Client(stream).read() == [None] * 10_000
+            wait_until(lambda: tracemalloc.get_traced_memory()[0] < MIB, 10, "the release of the keys")
+        finally:
+            tracemalloc.stop()
+
+
+def test_stopping_node_sends_the_rest_of_a_reply() -> None:
+    with Redis() as node, node.connect() as client:
+        node.store.put(b"a", VALUE)
+        client.sendall(encode("MGET", *["a"] * 200))
+        wait_until(lambda: node.memory.total > 0, what="a backlog")
+        node.server.stop()
+        assert receive_all(client).count(VALUE) == 200
+
+
+def test_client_that_does_not_read_cannot_keep_the_memory_for_large_commands() -> None:
+    limits = Limits(request_seconds=1.0, large_bytes=MIB)
+    with Redis(limits=limits) as node, ExitStack() as stack:
+        stuck, budget = slow_reader(node, stack), node.server.memory_budgets.for_client(("", 0))
+        stuck.sendall(encode("HELLO", 3) + encode("SUBSCRIBE", "c") + encode("SET", "a", bytes(900_000))[:100])
+        wait_until(lambda: budget._free < MIB, what="the reservation")
+        node.talk(encode("PUBLISH", "c", bytes(60_000)) * 150)
+        stuck.sendall(b"more")
+        wait_until(lambda: node.talk(encode("SET", "b", bytes(900_000))) == b"+OK\r\n", what="room for a large value")
+
+
+def test_memcached_client_gets_an_answer_of_any_size_as_it_reads() -> None:
+    with Cache(**SMALL_LIMIT) as node:
+        for number in range(200):
+            node.store.put(b"%d" % number, b"%d%b" % (number, VALUE))
+        assert node.talk(b"get %b\r\n" % b" ".join(b"%d" % number for number in range(200))).count(VALUE) == 200
+
+
+def test_pipeline_with_reads_of_many_memcached_keys_is_answered() -> None:
+    with Cache() as node:
+        pipeline = [set_and_get(Cache, number) + b"get %d%b\r\n" % (number, b" x" * 300) for number in range(150)]
+        assert node.talk(*pipeline).count(VALUE) == 300
+
+
+def test_missed_majority_ends_an_answer_in_parts_between_two_values() -> None:
+    with Cache(wait="majority") as node:
+        node.api.services.peers.is_alone = lambda: False
+        node.store.put(b"a", VALUE)
+        assert node.talk(b"gat 60 a%b\r\n" % (b" x" * 300)).startswith(
+            b"VALUE a 0 100000\r\n%b\r\nSERVER_ERROR the write is stored" % VALUE
+        )
+
+
+def test_empty_line_in_two_packets_is_no_late_command() -> None:
+    with Redis(limits=Limits(request_seconds=0.5)) as node, node.connect() as client:
+        client.sendall(encode("PING") + b"\r")
+        assert client.recv(100) == b"+PONG\r\n"
+        client.sendall(b"\n")
+        client.settimeout(1.2)
+        with pytest.raises(TimeoutError):
+            client.recv(100)

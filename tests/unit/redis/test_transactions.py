@@ -98,3 +98,18 @@ def test_missed_majority_fails_the_writes_of_a_pipeline_but_not_its_reads() -> N
             b"-NOREPLICAS", b"$1", b"1", b"+OK", b"+QUEUED", b"-NOREPLICAS", b"+PONG",
         ]  # fmt: skip
         assert redis.metrics.redis_commands.counts[("set", 503)] == 1
+
+
+def test_listing_in_a_transaction_does_not_deadlock_with_another_listing() -> None:
+    with serving() as redis, ThreadPoolExecutor() as pool:
+        redis.talk(encode("MSET", *[word for number in range(5000) for word in (number, "")]))
+        listings = [encode("KEYS", "x*") * 10, transaction(("KEYS", "x*")) * 10]
+        assert [replies.count(b"*0\r\n") for replies in pool.map(redis.talk, listings)] == [10, 10]
+
+
+@pytest.mark.parametrize("key", [b"db1:k", b"\xe9", b""])
+def test_transaction_with_a_key_that_only_redis_takes_does_not_run(key: bytes) -> None:
+    with serving() as redis:
+        replies = redis.talk(transaction(("SET", "a", "1"), ("SET", key, "1")))
+        assert b"\r\n-EXECABORT Transaction discarded because of: UNSUPPORTED keys " in replies
+        assert redis.api.values() == {}

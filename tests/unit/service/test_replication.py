@@ -12,12 +12,15 @@ class Cluster:
     def __init__(self, acks: int = 2) -> None:
         self.acks = acks
         self.sent: list[list[bytes]] = []
+        self.misses = 0
         self.store = make_store()
         self.record = WriteRecord(self.store, self._replicate, lambda: 2)
 
     def _replicate(self, keys: Collection[bytes], wanted: str, _seconds: float) -> tuple[int, bool]:
         self.sent.append(sorted(keys))
-        return self.acks, self.acks >= (2 if wanted == "all" else int(wanted))
+        is_enough = self.acks >= (2 if wanted == "all" else int(wanted))
+        self.misses += not is_enough
+        return self.acks, is_enough
 
     def write(self, *keys: bytes) -> None:
         for key in keys:
@@ -35,11 +38,11 @@ def test_large_write_is_sent_in_batches() -> None:
     assert [len(batch) for batch in cluster.sent] == [2000, 2000, 1000]
 
 
-def test_large_write_waits_for_a_hung_peer_only_once() -> None:
+def test_large_write_reaches_the_healthy_peer_and_waits_for_a_hung_one_only_once() -> None:
     cluster = Cluster(acks=1)
     cluster.write(*MANY)
-    assert cluster.record.replicate("all", 1.0) == Acks(0, False)
-    assert len(cluster.sent) == 1
+    assert cluster.record.replicate("all", 1.0) == Acks(1, False)
+    assert ([len(batch) for batch in cluster.sent], cluster.misses) == ([2000, 2000, 1000], 1)
 
 
 def test_wait_sends_only_what_some_peer_has_not_acked() -> None:
@@ -60,7 +63,7 @@ def test_wait_sends_the_whole_map_once_after_more_writes_than_the_record_lists()
     cluster = Cluster()
     cluster.store.put(b"other", b"1")
     cluster.write(*MANY[:500])
-    cluster.record.skip()
+    cluster.record.mark_unacked()
     assert [cluster.record.replicate_all(2, 1.0) for _ in range(2)] == [2, 2]
     assert cluster.sent == [[*MANY[:500], b"other"], []]
 
