@@ -231,7 +231,8 @@ class Cache:
                 if part.is_cached and part.base[:2] == entry[:2] and table.find(part_key):
                     table.set(part_key, None)
         remains = remains_of(entry)
-        if remains:
+        # Until the next sweep, a forgotten tombstone would supersede a counter that a peer has started without it.
+        if remains and not table.expiry.tombstones.is_forgotten(remains, table.clock.wall()):
             table.set(key, remains)
         else:
             table.drop(key, entry)

@@ -288,10 +288,19 @@ def _is_only_cache(entry: Entry) -> bool:
 
 
 def remains_of(evicted: Entry) -> Entry | None:
-    """What stays of an evicted entry: nothing, or a tombstone if its key had a value that was no cache entry."""
+    """What stays of an evicted entry: nothing, or a tombstone if its key had a value that was no cache entry.
+
+    The tombstone of a revision expires at its last use. Its age counts from then, because the stamp may be years old.
+    """
     if _decode_time(evicted.attributes, _OLDER_HEAD) != NEVER:
         return None
-    return evicted._replace(value=None, attributes=replace_expiry(evicted.attributes, 0))
+    expiry = last_use(evicted) if revision_of(evicted.attributes) else 0
+    return evicted._replace(value=None, attributes=replace_expiry(evicted.attributes, expiry))
+
+
+def is_from_expiry(tombstone: Entry) -> bool:
+    """Whether a tombstone stands for an expired value, and not for a deleted or evicted one (see `remains_of`)."""
+    return effective_expiry(tombstone) not in (0, last_use(tombstone))
 
 
 def renew_use(attributes: bytes, time: int) -> bytes:

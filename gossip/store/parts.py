@@ -44,7 +44,6 @@ from gossip.store.entry import (
     REBASES,
     Entry,
     WriteId,
-    effective_expiry,
     encode_attributes,
     encode_revision,
     expiry_of,
@@ -52,6 +51,7 @@ from gossip.store.entry import (
     has_rebases,
     has_revision,
     has_value,
+    is_from_expiry,
     is_kept_value,
     replace_expiry,
     revision_of,
@@ -399,7 +399,7 @@ def is_orphan(part: Part, plain: Entry | None) -> bool:
     """Whether a part adds to a cache entry that was evicted, or has not arrived yet."""
     if not part.is_cached or (plain and plain[:2] > part.base[:2]):
         return False
-    return plain is None or plain[:2] < part.base[:2] or (plain.value is None and not effective_expiry(plain))
+    return plain is None or plain[:2] < part.base[:2] or (plain.value is None and not is_from_expiry(plain))
 
 
 def _as_part(plain: Entry, base: Base) -> Part:

@@ -1,0 +1,57 @@
+"""A counter that starts again after a flush, an eviction or tombstone GC keeps its increments."""
+
+import pytest
+
+from gossip.store.store import Store
+from tests.unit.fakes import exchange_between
+from tests.unit.store.ttl_cluster import INCR, KEY, Stores, run
+
+
+def push(source: Store, *targets: Store) -> None:
+    """Delivers the horizon and the entries of the key, as a push does: the targets don't sweep."""
+    source.write_parts()
+    for target in targets:
+        target.cache.adopt_horizon(source.cache.horizon, 0, source.clock.latest)
+        target.merge(source.get_all_stored(source.entry_keys(KEY)))
+
+
+@pytest.mark.parametrize("idle_seconds", [1, 2 * 86_400])
+def test_increment_after_a_flush_counts_at_a_node_that_has_not_swept(idle_seconds: int) -> None:
+    stores = Stores()
+    stores.run_in_turn(INCR, ("EXPIRE", 500_000), INCR)
+    stores.move_to(idle_seconds)
+    stores.a.flush_cache()
+    stores.a.remove_expired()
+    run(stores.a, INCR)
+    push(stores.a, stores.b, stores.c)
+    stores.converge()
+    assert stores.states() == {(b"1", 0)}
+
+
+def test_flushed_count_does_not_return_with_a_racing_increment() -> None:
+    stores = Stores()
+    run(stores.b, ("INCRBY", 500), ("EXPIRE", 60))
+    stores.converge()
+    stores.move_to(1)
+    run(stores.b, INCR)
+    stores.move_to(1.01)
+    stores.a.flush_cache()
+    stores.a.remove_expired()
+    run(stores.a, INCR, ("EXPIRE", 61))
+    push(stores.b, stores.a)
+    push(stores.a, stores.b, stores.c)
+    stores.converge()
+    assert stores.states() == {(b"1", 61)}
+
+
+def test_node_that_missed_the_first_ttl_does_not_bring_a_flushed_counter_back() -> None:
+    stores = Stores()
+    stores.run_in_turn(INCR, INCR)
+    run(stores.a, ("EXPIRE", 60))
+    stores.move_to(1)
+    stores.a.flush_cache()
+    stores.move_to(3)
+    for other in (stores.b, stores.c):
+        exchange_between(stores.a, other)
+    stores.converge()
+    assert stores.states() == {None}
