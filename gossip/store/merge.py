@@ -15,8 +15,10 @@ from gossip.metrics import ReplicationLag
 from gossip.store.entry import (
     MAX_ATTRIBUTES_BYTES,
     MAX_KEY_BYTES,
+    REVISED_SEED_TIME,
     SEED_TIME,
     Entry,
+    absent_since,
     add_past,
     apply_expiry,
     has_revision,
@@ -94,8 +96,9 @@ class Merger:
     def merge(self, items: Iterable[tuple[bytes, Entry]]) -> MergeResult:
         """Merges entries of other nodes. Takes the lock itself, in slices."""
         result = MergeResult()
-        # a part of a counter may need the plain value that it adds to
-        ordered = sorted(items, key=lambda item: item[0][0] == INTERNAL)
+        # The watermark says which tombstones are shed. A part of a counter may need the plain value that it adds to.
+        watermark_key = self._table.expiry.tombstones.leftovers.watermark_key
+        ordered = sorted(items, key=lambda item: item[0][0] == INTERNAL and (-1 if item[0] == watermark_key else 1))
         self._table.in_slices(ordered, lambda some: self._merge(some, result))
         return result
 
@@ -107,6 +110,8 @@ class Merger:
         for key, entry in items:
             if table.unsettled:
                 table.settle([client_key(key)])
+            if entry[2] is not None and (key[0] == INTERNAL or entry[0] == REVISED_SEED_TIME):
+                self._drop_shed(client_key(key))
             old, latest = table.find(key), entry[0]
             if key[0] == INTERNAL:
                 followed = table.counts.admit(key, entry, now)
@@ -134,6 +139,21 @@ class Merger:
                 self.replication_lag.add(now - stamp)
             result.applied += 1
 
+    def _drop_shed(self, name: bytes) -> None:
+        """Drops a key's shed leftover ahead of the sweep, as it would supersede a counter that started without it."""
+        table = self._table
+        if table.expiry.tombstones.leftovers.has_shed:
+            plain = table.find(name)
+            if plain and plain.value is None and table.expiry.tombstones.is_shed_leftover(name, plain):
+                table.drop(name, plain)
+
+    def _is_restarted(self, key: bytes, tombstone: Entry, old: Entry | None) -> bool:
+        """Whether the old entry is the anchor of a counter that was in use after this shed leftover came about."""
+        if old is None or old.value is None or old.stamp != REVISED_SEED_TIME:
+            return False
+        tombstones = self._table.expiry.tombstones
+        return tombstones.is_shed_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
+
     def _safe_length(self, count: int) -> int:
         """Up to this length, the values of so many entries can't be refused. So most entries need no closer look."""
         table = self._table
@@ -153,7 +173,9 @@ class Merger:
         if entry.attributes or entry.value is None:
             entry = apply_expiry(entry, now)
             if entry.value is None and (
-                hides_too_early(entry, old, now) or table.expiry.tombstones.is_forgotten(entry, now)
+                hides_too_early(entry, old, now)
+                or table.expiry.tombstones.is_forgotten(entry, now)
+                or self._is_restarted(key, entry, old)
             ):
                 return None
         if old is not None:

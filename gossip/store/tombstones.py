@@ -18,6 +18,7 @@ Rule 6: each pool has a watermark up to which it is shed. The watermark replicat
         `forgotten_until`: releases up to 0.5.0 limit that time to five minutes ago, and staleness is judged by it.
         `forgotten_until` follows five minutes later. Then those releases drop the same tombstones.
 Rule 7: a shed tombstone is still merged if a peer sends it, so it deletes an older value. Then it is dropped again.
+        A shed leftover doesn't delete a counter that has started since, although the counter's stamp is older.
 
 `gossip.sync.stale_node` recognizes nodes that missed a delete which the others have forgotten.
 """
@@ -153,6 +154,10 @@ class Tombstones:
         if absent_since(tombstone) <= self._oldest(now):
             return True
         return now >= self.legacy_until and 0 < needed_until(tombstone) <= now
+
+    def is_shed_leftover(self, key: bytes, tombstone: Entry) -> bool:
+        """Whether this tombstone is a leftover up to that pool's watermark, so that peers may have dropped it."""
+        return absent_since(tombstone) <= self.leftovers.watermark and not _is_delete(key, tombstone)
 
     def is_due(self, now: int) -> bool:
         """Whether `take` may find something, or a pool has shed tombstones. Needs no lock."""

@@ -2,9 +2,11 @@
 
 import pytest
 
+from gossip.store.entry import Entry
 from gossip.store.store import Store
+from gossip.store.tombstones import encode_watermark
 from tests.unit.fakes import exchange_between
-from tests.unit.store.ttl_cluster import INCR, KEY, Stores, run
+from tests.unit.store.ttl_cluster import INCR, KEY, Stores, at, run
 
 
 def push(source: Store, *targets: Store) -> None:
@@ -55,3 +57,36 @@ def test_node_that_missed_the_first_ttl_does_not_bring_a_flushed_counter_back() 
         exchange_between(stores.a, other)
     stores.converge()
     assert stores.states() == {None}
+
+
+def shed_after_two_windows() -> Stores:
+    """All stores have the tombstone of a counter's second window, until the first store sheds it."""
+    stores = Stores()
+    for start in (0, 10):
+        stores.run_in_turn(INCR, ("EXPIRE", start + 5))
+        stores.move_to(start + 10)
+    watermark = Entry(stores.a.clock.issue(), stores.a.node_id, None, encode_watermark(at(15)))
+    stores.a.merge([(stores.a.tombstones.leftovers.watermark_key, watermark)])
+    stores.a.remove_expired()
+    assert stores.a.get_stored(KEY) is None
+    return stores
+
+
+def test_shed_tombstone_that_is_still_stored_does_not_reset_the_next_window() -> None:
+    stores = shed_after_two_windows()
+    run(stores.a, INCR, ("EXPIRE", 30))
+    for other in (stores.b, stores.c):
+        other.merge(stores.a.get_all_stored([stores.a.tombstones.leftovers.watermark_key]))
+    push(stores.a, stores.b, stores.c)
+    stores.converge()
+    assert stores.states() == {(b"1", 30)}
+
+
+def test_shed_tombstone_of_a_peer_does_not_reset_the_next_window() -> None:
+    stores = shed_after_two_windows()
+    run(stores.a, INCR, ("EXPIRE", 30))
+    push(stores.b, stores.a)
+    for other in (stores.b, stores.c):
+        other.merge([*stores.a.items()])
+    stores.converge()
+    assert stores.states() == {(b"1", 30)}
