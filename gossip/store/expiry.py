@@ -19,7 +19,9 @@ from gossip.store.entry import (
     expiry_of,
     keeps_past,
     last_expiry,
+    write_of,
 )
+from gossip.store.parts import is_orphan
 from gossip.store.table import SLICE, Table
 from gossip.store.time_index import ExpiryQueue
 from gossip.store.tombstones import Pool, Tombstones, encode_watermark
@@ -202,14 +204,22 @@ class Expiry:
         def drop(items: list[tuple[bytes, Entry]]) -> None:
             nonlocal dropped
             for key, entry in table.find_all(key for key, _ in items):  # again, as they may have changed
-                if entry.stamp <= (own_time_limit if entry.origin == table.node_id else time_limit):
+                if entry.stamp <= (own_time_limit if write_of(entry)[1] == table.node_id else time_limit):
                     table.set(key, None)
                     dropped += 1
+
+        def drop_orphans(names: list[bytes]) -> None:
+            """Peers refuse the parts of a cache entry that was dropped, so the stores would differ."""
+            for name in names:
+                for key, part in [*table.counts.parts.of(name).items()]:
+                    if is_orphan(part, table.find(name)) and table.find(key):
+                        table.set(key, None)
 
         with table.lock:
             table.counts.write()
             table.counts.parts.own_id = secrets.randbits(64)
         table.in_slices(table.items(), drop)
+        table.in_slices([*table.numbers], drop_orphans)
         if dropped:
             table.changes.reset()
         return dropped
