@@ -29,7 +29,7 @@ from gossip.store.table import StoreLimits
 from gossip.sync import codec, transport
 from gossip.sync.codec import ENTRY_BYTES
 from gossip.sync.messages import Message
-from tests.unit.fakes import make_anti_entropy
+from tests.support.fakes import make_anti_entropy
 
 NOISE = random.Random(1).randbytes(2**20)
 SETTINGS = {"client_port": "0", "peer_port": "0", "peer_host": "127.0.0.1", "max_store_bytes": str(2**32)}

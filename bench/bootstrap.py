@@ -21,14 +21,15 @@ import requests
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from bench.common import MIB, cpu_seconds, peak_memory, print_header, print_row, resident, verdict
+from bench.common import print_header, print_row, verdict
 from bench.http_throughput import Load, Result, measure
 from gossip import settings
 from gossip.cli import SWITCH_SECONDS
 from gossip.commands.demo.nodes import free_ports
 from gossip.node import Node
 from gossip.store.entry import Entry
-from tests.nodes import ROOT, RunningNode, wait_until
+from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.probes import MIB, cpu_seconds, peak_memory, resident
 
 STORE_BYTES = 2**30
 IDLE_SECONDS = 20

@@ -20,9 +20,9 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from bench.common import verdict
 from gossip.commands.demo.nodes import free_ports
 from gossip.store.table import StoreLimits
-from tests.nodes import wait_until
-from tests.simulation.readers import ExactLru, Readers, some_keys
-from tests.simulation.world import World
+from tests.support.nodes import wait_until
+from tests.support.simulator.readers import ExactLru, Readers, some_keys
+from tests.support.simulator.world import World
 
 MAX_LOSS = 0.02
 """How far the share of hits may be below that of an exact LRU."""

@@ -25,9 +25,10 @@ from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from bench.common import cpu_seconds, percentile_99
+from bench.common import percentile_99
 from gossip.commands.demo.nodes import free_ports
-from tests.nodes import RunningNode, wait_until
+from tests.support.nodes import RunningNode, wait_until
+from tests.support.probes import cpu_seconds
 
 VALUE = b"v" * 100
 FORK = multiprocessing.get_context("fork")

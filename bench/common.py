@@ -1,33 +1,9 @@
-"""Measurements, clients and table rows that the benchmarks share. Linux only, as it reads /proc."""
+"""Table rows and loads that the benchmarks share."""
 
-import os
-import re
-import socket
 import threading
 import time
-from pathlib import Path
 
-from tests.nodes import RunningNode
-
-KIB, MIB = 2**10, 2**20
-
-
-def resident(pid: int | str = "self") -> int:
-    """Return the resident memory of a process in bytes."""
-    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-
-
-def peak_memory(pid: int) -> int:
-    """Return the greatest resident memory that a process has had, in bytes."""
-    kib = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
-    assert kib
-    return int(kib[1]) * KIB
-
-
-def cpu_seconds(pid: int) -> float:
-    """Return the processor time that a process has used."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+from tests.support.load import Client
 
 
 def verdict(met: bool) -> str:
@@ -43,34 +19,6 @@ def print_row(what: str, figure: float, unit: str, at_most: float | None = None,
     """Print a figure, with its target if there is one."""
     target = "|" if at_most is None else f"<= {at_most:g} {unit} | {verdict(figure <= at_most)}"
     print(f"| {what} | {figure:,.{digits}f} {unit} | {target} |", flush=True)
-
-
-class Client:
-    """A minimal HTTP client with one connection, so that the client's own work does not count."""
-
-    def __init__(self, node: RunningNode) -> None:
-        self._socket = socket.create_connection(("127.0.0.1", node.client_port))
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-
-    def put(self, key: str, value: str) -> bool:
-        """Return whether the write was acknowledged."""
-        head = f"PUT /map?k={key} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(value)}\r\n\r\n"
-        return self._send(head + value)[9:11] == b"20"
-
-    def get(self, key: str) -> bytes:
-        """Return the value; empty if there is none."""
-        response = self._send(f"GET /map?k={key} HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        return response.partition(b"=")[2].rstrip(b"\n") if response[9:12] == b"200" else b""
-
-    def limit(self, key: str, quota: int, seconds: int) -> bool:
-        """Return whether the request is within the rate limit."""
-        target = f"/limit?k={key}&max={quota}&per={seconds}"
-        response = self._send(f"POST {target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n")
-        return response[9:12] == b"200"
-
-    def _send(self, request: str) -> bytes:
-        self._socket.sendall(request.encode())
-        return self._socket.recv(65536)
 
 
 class PacedWrites:

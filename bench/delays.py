@@ -27,10 +27,10 @@ from gossip.memcached.commands import COMMANDS
 from gossip.store.entry import Entry, encode_attributes
 from gossip.sync import codec
 from gossip.sync.messages import Message
-from tests.hostile.attack import processor_seconds, status_of
-from tests.hostile.messages import now, sender
-from tests.hostile.ports import post
-from tests.nodes import RunningNode
+from tests.support.hostile.attack import processor_seconds, status_of
+from tests.support.hostile.messages import now, sender
+from tests.support.hostile.ports import post
+from tests.support.nodes import RunningNode
 
 MAX_DELAY_MS = 50.0
 PIPELINE_BYTES = 8000

@@ -15,8 +15,8 @@ import requests
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from bench.common import MIB, peak_memory, resident
-from tests.nodes import RunningNode, wait_until
+from tests.support.nodes import RunningNode, wait_until
+from tests.support.probes import MIB, peak_memory, resident
 
 KEY_BYTES = 11
 BATCH = 1_000

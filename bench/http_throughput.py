@@ -24,7 +24,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from bench.reference_servers import KINDS, LARGE, SMALL
 from gossip.commands.demo.nodes import free_ports
-from tests.nodes import ROOT, RunningNode, wait_until
+from tests.support.nodes import ROOT, RunningNode, wait_until
 
 MANY = 50
 """Keys of a request for many."""

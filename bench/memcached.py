@@ -22,7 +22,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from bench.closed_loop import VALUE, Load, Result, measure
 from bench.common import verdict
 from gossip.commands.demo.nodes import free_ports
-from tests.nodes import ROOT, RunningNode, wait_until
+from tests.support.nodes import ROOT, RunningNode, wait_until
 
 TARGETS = {"get": 0.8, "set": 0.7, "get of 100 keys": 0.3}
 """The least ratio of a node's rate to that of memcached."""

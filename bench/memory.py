@@ -22,12 +22,13 @@ import requests
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from bench.common import MIB, cpu_seconds, print_header, print_row, resident
+from bench.common import print_header, print_row
 from gossip.clock import MICROS
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.store import Store
 from gossip.store.table import CACHE_OVERHEAD, ENTRY_OVERHEAD, NUMBER_OVERHEAD, StoreLimits
-from tests.nodes import RunningNode, wait_until
+from tests.support.nodes import RunningNode, wait_until
+from tests.support.probes import MIB, cpu_seconds, resident
 
 IDLE_SECONDS = 20
 CONNECTIONS = 512

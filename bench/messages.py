@@ -17,9 +17,10 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from bench.common import cpu_seconds, percentile_99
-from tests.nodes import RunningNode
-from tests.processes.cluster import cluster
+from bench.common import percentile_99
+from tests.support.cluster import cluster
+from tests.support.nodes import RunningNode
+from tests.support.probes import cpu_seconds
 
 MESSAGE_BYTES = 200
 LAST = b"last"

@@ -8,45 +8,16 @@ doesn't count: the whole quota is free then, and all nodes give it away before t
 
 import argparse
 import sys
-import threading
-import time
-from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from bench.common import Client, verdict
+from bench.common import verdict
 from bench.replication_lag import Cluster
+from tests.support.load import allowed_by_window
 
 MAX_OVERSHOOT = 0.05
-
-
-def allowed_by_window(clients: list[Client], quota: int, seconds: int, load: float, windows: int) -> list[int]:
-    """Returns how many requests were allowed in each window, from the begin of the next one on."""
-    start = (time.time() // seconds + 1) * seconds
-    allowed = [Counter[int]() for _ in clients]
-    pause = seconds * len(clients) / (load * quota)
-
-    def run(client: Client, counts: Counter[int], due: float) -> None:
-        while (now := time.time()) < start + windows * seconds:
-            if now < due:
-                time.sleep(due - now)
-                continue
-            due += pause
-            if client.limit("key", quota, seconds):
-                counts[int((now - start) // seconds)] += 1
-
-    threads = [
-        threading.Thread(target=run, args=(client, counts, start + pause * number / len(clients)))
-        for number, (client, counts) in enumerate(zip(clients, allowed, strict=True))
-    ]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    total = sum(allowed, Counter[int]())
-    return [total[window] for window in range(windows)]
 
 
 def main() -> None:

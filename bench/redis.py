@@ -18,8 +18,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from bench.closed_loop import VALUE, Load, redis
 from bench.memcached import KEYS, Server, compare, options_of
-from tests.nodes import ROOT, RunningNode
-from tests.redis.protocol import connected, encode
+from tests.support.nodes import ROOT, RunningNode
+from tests.support.resp import connected, encode
 
 TARGETS = {"GET": 0.8, "SET": 0.7, "INCR": 0.7, "MGET of 100 keys": 0.3, "pipeline of 100": 0.1, "PUBLISH": 0.7}
 """The least ratio of a node's rate to that of Redis, as beside memcached. A pipeline is one request. Redis needs little

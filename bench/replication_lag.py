@@ -15,9 +15,10 @@ from statistics import median
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from bench.common import Client, PacedWrites, percentile_99, verdict
+from bench.common import PacedWrites, percentile_99, verdict
 from gossip.commands.demo.nodes import free_ports
-from tests.nodes import RunningNode, wait_until
+from tests.support.load import Client
+from tests.support.nodes import RunningNode, wait_until
 
 TARGETS = {8: (40.0, 400.0), 32: (150.0, 1500.0)}
 """The median and the maximum in milliseconds, by number of nodes."""

@@ -15,8 +15,8 @@ from statistics import median
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from bench.common import percentile_99, print_header, print_row
-from tests.netns.network import Network
-from tests.netns.rollout import PODS, roll_out
+from tests.support.netns.network import Network
+from tests.support.netns.rollout import PODS, roll_out
 
 MAX_WRITE_MS = 100.0
 

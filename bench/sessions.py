@@ -10,8 +10,8 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from bench.common import MIB, resident
-from tests.nodes import RunningNode
+from tests.support.nodes import RunningNode
+from tests.support.probes import MIB, resident
 
 KEY = b"session:%032x"
 BATCH = 1_000

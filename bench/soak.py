@@ -23,9 +23,9 @@ from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from bench.common import MIB, resident
 from gossip.commands.demo.nodes import free_ports
-from tests.nodes import RunningNode, wait_until
+from tests.support.nodes import RunningNode, wait_until
+from tests.support.probes import MIB, resident
 
 TTL_SECONDS = 30
 VALUE = bytes(100)

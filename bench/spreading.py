@@ -6,7 +6,7 @@ from statistics import mean
 from typing import NamedTuple
 
 from gossip.store.entry import Entry
-from tests.simulation.world import World
+from tests.support.simulator.world import World
 
 KEY, VALUE = b"key", b"v" * 100
 DELAY = 0.002

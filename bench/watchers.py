@@ -16,17 +16,10 @@ from statistics import median
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from bench.common import (
-    KIB,
-    Client,
-    PacedWrites,
-    cpu_seconds,
-    percentile_99,
-    print_header,
-    print_row,
-    resident,
-)
-from tests.nodes import RunningNode, wait_until
+from bench.common import PacedWrites, percentile_99, print_header, print_row
+from tests.support.load import Client
+from tests.support.nodes import RunningNode, wait_until
+from tests.support.probes import KIB, cpu_seconds, resident
 
 MAX_KIB_PER_WATCHER = 100.0
 MAX_GET_P99_MS = 10.0

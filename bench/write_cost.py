@@ -16,9 +16,10 @@ from statistics import median
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from bench.common import Client, cpu_seconds
 from gossip.commands.demo.nodes import free_ports
-from tests.nodes import ROOT, RunningNode, wait_until
+from tests.support.load import Client
+from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.probes import cpu_seconds
 
 PROBE_SECONDS = 0.25
 """The time between two writes whose arrival is measured."""

@@ -1,21 +1,37 @@
-"""The option `--full`, and the rule that no test may be skipped in CI."""
+"""The option `--full`, the folders' names of release 0.5, and the rule that no test may be skipped in CI."""
 
 import os
-from pathlib import Path
+import re
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-NEEDS_DEV_TOOLS = ("unit/security/test_certificates.py", "simulation/test_lean.py")
-"""Files that the quick run leaves out, because they import packages of `requirements-dev.txt`."""
+_MOVED = {
+    "properties": "unit/properties",
+    "integrations": "compat/openapi",
+    **{name: f"integration/{name}" for name in ("processes", "http", "hostile", "fuzz", "page", "dns", "metrics")},
+    **{name: f"compat/{name}" for name in ("redis", "memcached")},
+    **{name: f"system/{name}" for name in ("netns", "chaos", "kubernetes")},
+    **{name: f"packaging/{name}" for name in ("image", "manifests", "release", "docs")},
+}
+"""Where the folders of release 0.5 are now. The commands that it documented keep working."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--full", action="store_true", help="also run slow tests, and properties with more inputs")
-    parser.addoption("--after-quick", action="store_true", help="leave out what the quick run has just tested alike")
+    parser.addoption("--full", action="store_true", help="try all seeds, inputs and earlier releases")
+
+
+@pytest.fixture(scope="session")
+def is_full_run(request: pytest.FixtureRequest) -> bool:
+    return request.config.getoption("--full")
+
+
+def _follow_move(argument: str) -> str:
+    return re.sub(r"^(?:\./)?tests/(\w+)", lambda old: f"tests/{_MOVED.get(old[1], old[1])}", argument)
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    config.args[:] = map(_follow_move, config.args)
     # Unless PROPERTY_INPUTS asks for others, each run has the same inputs: a commit passes everywhere, or nowhere.
     # No test depends on how fast the machine is.
     random_inputs = int(os.environ.get("PROPERTY_INPUTS", "0"))
@@ -27,30 +43,6 @@ def pytest_configure(config: pytest.Config) -> None:
         suppress_health_check=[HealthCheck.too_slow],
     )
     settings.load_profile("gossipcar")
-
-
-def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    is_left_out = not config.getoption("--full") and collection_path.as_posix().endswith(NEEDS_DEV_TOOLS)
-    return is_left_out or None
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if not config.getoption("--full"):
-        left_out = {item for item in items if item.get_closest_marker("slow")}
-    elif config.getoption("--after-quick"):
-        left_out = {item for item in items if _is_same_in_quick_run(item, config)}
-    else:
-        return
-    config.hook.pytest_deselected(items=[*left_out])
-    items[:] = [item for item in items if item not in left_out]
-
-
-def _is_same_in_quick_run(item: pytest.Item, config: pytest.Config) -> bool:
-    """Whether the quick run also runs this test, with as many inputs."""
-    path = item.path.relative_to(config.rootpath).as_posix()
-    is_quick = path.startswith(tuple(config.getini("testpaths"))) and not path.endswith(NEEDS_DEV_TOOLS)
-    has_fewer_inputs = getattr(getattr(item, "obj", None), "is_hypothesis_test", False)
-    return is_quick and not has_fewer_inputs and not item.get_closest_marker("slow")
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:

@@ -4,11 +4,9 @@ import pytest
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Runs each test that takes a `seed` with several of them, or with one in the quick run."""
+    """Runs each test that takes a `seed` with one seed, or with three in the full run."""
     if "seed" in metafunc.fixturenames:
-        metafunc.parametrize(
-            "seed", [0, pytest.param(1, marks=pytest.mark.slow), pytest.param(2, marks=pytest.mark.slow)]
-        )
+        metafunc.parametrize("seed", range(3 if metafunc.config.getoption("--full") else 1))
 
 
 @pytest.fixture(autouse=True)

@@ -13,11 +13,11 @@ from gossip.store.errors import StoreFull, WriteRefused
 from gossip.store.parts import INTERNAL
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.releases import check_out
 from tests.simulation.earlier_release import EarlierNode, NodeOf030
-from tests.simulation.readers import FLAGS, ExactLru, Readers, some_keys
-from tests.simulation.world import World, contents
-from tests.unit.sync.test_stale_node import Cluster
+from tests.simulation.test_stale_node import Cluster
+from tests.support.releases import check_out
+from tests.support.simulator.readers import FLAGS, ExactLru, Readers, some_keys
+from tests.support.simulator.world import World, contents
 
 HISTORIES = int(os.environ.get("HISTORIES", "40"))
 SMALL = StoreLimits(store_bytes=64_000)
@@ -202,8 +202,8 @@ def act_at_random(world: World, rng: random.Random) -> None:
     rng.choices([*acts], [*acts.values()])[0]()
 
 
-@pytest.mark.parametrize("seeds", [range(10), pytest.param(range(10, HISTORIES), marks=pytest.mark.slow)])
-def test_nodes_agree_after_any_history(seeds: range) -> None:
+def test_nodes_agree_after_any_history(is_full_run: bool) -> None:
+    seeds = range(HISTORIES if is_full_run else 10)
     for seed in seeds:
         world = run_history(seed)
         world.rounds_until(world.in_sync, limit=60)

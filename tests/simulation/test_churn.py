@@ -9,10 +9,10 @@ from gossip.clock import MICROS
 from gossip.store.entry import KEPT, encode_attributes
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.releases import check_out
 from tests.simulation.release_050 import NodeOf050
-from tests.simulation.world import World
-from tests.unit.sync.test_stale_node import Cluster
+from tests.simulation.test_stale_node import Cluster
+from tests.support.releases import check_out
+from tests.support.simulator.world import World
 
 SMALL = StoreLimits(store_bytes=64_000)
 """Room for 1,000 entries. The latest 62 deletes are remembered in any case."""

@@ -6,7 +6,7 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entry import encode_attributes
-from tests.simulation.world import EPOCH, Node, World, contents
+from tests.support.simulator.world import EPOCH, Node, World, contents
 
 HOUR = 3_600.0
 
@@ -37,7 +37,6 @@ def test_later_write_wins_although_its_clock_is_a_minute_behind(seed: int) -> No
     assert all(node.store.get_stored(b"key") == second for node in world.nodes)
 
 
-@pytest.mark.slow
 def test_entries_from_the_future_are_refused_until_their_time_comes(seed: int) -> None:
     world = World(20, seed, interval=30.0)
     broken, others = world.nodes[0], world.nodes[1:]

@@ -1,6 +1,6 @@
 """Counters during partitions, message loss and restarts: in the end, every node has the exact total."""
 
-from tests.simulation.world import World
+from tests.support.simulator.world import World
 
 NODES = 8
 COUNTERS = [b"hits", b"visits", b"errors"]

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from gossip.store.table import StoreLimits
-from tests.releases import check_out
 from tests.simulation.earlier_release import EarlierNode
-from tests.unit.sync.test_stale_node import Cluster
+from tests.simulation.test_stale_node import Cluster
+from tests.support.releases import check_out
 
 KEYS = [b"%d" % number for number in range(300)]
 

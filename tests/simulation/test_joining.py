@@ -8,7 +8,7 @@ import pytest
 from gossip.address import Address
 from gossip.sync import codec
 from gossip.sync.messages import State
-from tests.simulation.world import Node, World
+from tests.support.simulator.world import Node, World
 
 WRITES = 300
 WRITE_SECONDS = 0.002

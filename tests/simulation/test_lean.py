@@ -11,8 +11,8 @@ import pytest
 
 from bench.lean import broadcast, rounds, rounds_to_all
 from bench.spreading import push_only
-from tests.simulation import synchronous
-from tests.simulation.world import World
+from tests.support.simulator import synchronous
+from tests.support.simulator.world import World
 
 THEORY = {10: 3.5, 100: 6.5, 1_000: 9.2, 10_000: 11.6}
 """Rounds by number of nodes."""

@@ -5,7 +5,7 @@ from functools import partial
 
 from gossip.store.batches import Message
 from gossip.store.channels import Channels
-from tests.simulation.world import Node, World
+from tests.support.simulator.world import Node, World
 
 
 class Subscriber:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.simulation.world import World, contents
+from tests.support.simulator.world import World, contents
 
 
 @pytest.mark.parametrize(("loss", "rounds"), [(0.0, 8), (0.2, 24)])
@@ -14,7 +14,6 @@ def test_100_nodes_get_in_sync(seed: int, loss: float, rounds: int) -> None:
     assert all(contents(node) == written for node in world.nodes)
 
 
-@pytest.mark.slow
 def test_slow_and_late_messages_do_no_harm(seed: int) -> None:
     """Writes continue while older ones spread, and requests arrive long after their senders gave up."""
     world = World(50, seed)

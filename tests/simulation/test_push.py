@@ -7,7 +7,7 @@ import pytest
 
 from gossip.store.entry import Entry
 from gossip.sync.messages import Message
-from tests.simulation.world import Node, Pusher, World, contents
+from tests.support.simulator.world import Node, Pusher, World, contents
 
 NEVER = 1e6
 """An interval that is longer than the tests, so that there are no gossip rounds."""
@@ -66,7 +66,6 @@ def test_each_node_receives_a_write_once_although_discovery_does_not_show_the_ne
         assert receivers == {n: 1 for n in range(40) if n != writer.number}
 
 
-@pytest.mark.slow
 def test_write_reaches_1000_nodes_within_50_ms() -> None:
     world = world_without_rounds(1_000, seed=1)
     make_known(world.nodes[0], world)
@@ -83,7 +82,6 @@ def test_fanout_of_zero_disables_pushes() -> None:
     assert world.pushes == []
 
 
-@pytest.mark.slow
 def test_simultaneous_writes_at_many_nodes_reach_all(seed: int) -> None:
     world = world_without_rounds(50, seed)
     written = {b"key %d" % node.number: node.put(b"key %d" % node.number, b"value") for node in world.nodes}

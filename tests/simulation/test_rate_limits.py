@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from tests.simulation.world import World
+from tests.support.simulator.world import World
 
 NODES = 5
 QUOTA = 10_000

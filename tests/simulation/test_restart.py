@@ -1,6 +1,6 @@
 """Nodes store nothing on disk. After a restart, they get everything back from the others."""
 
-from tests.simulation.world import World, contents
+from tests.support.simulator.world import World, contents
 
 
 def test_restarted_nodes_get_everything_back(seed: int) -> None:

@@ -14,7 +14,7 @@ from gossip.clock import MICROS
 from gossip.store.entry import encode_attributes
 from gossip.store.table import StoreLimits
 from gossip.sync.stale_node import ALONE_SECONDS, LastSync
-from tests.simulation.world import Node, World, contents
+from tests.support.simulator.world import Node, World, contents
 
 HISTORIES = int(os.environ.get("HISTORIES", "40"))
 TTL_SECONDS = 40.0
@@ -157,12 +157,11 @@ def returned_keys(seeds: range) -> Iterator[str]:
         yield from (f"seed {seed}: {key!r} is lost" for key in history.lost)
 
 
-@pytest.mark.parametrize("seeds", [range(5), pytest.param(range(5, HISTORIES), marks=pytest.mark.slow)])
-def test_no_deleted_key_returns(seeds: range) -> None:
+def test_no_deleted_key_returns(is_full_run: bool) -> None:
+    seeds = range(HISTORIES if is_full_run else 5)
     assert [*returned_keys(seeds)] == []
 
 
-@pytest.mark.slow
 def test_deleted_keys_would_return_without_sync_windows(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shows that the histories above are hard enough."""
     monkeypatch.setattr(LastSync, "on_peer_window", lambda *_: False)

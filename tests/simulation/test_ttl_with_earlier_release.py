@@ -8,9 +8,9 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.table import StoreLimits
-from tests.releases import check_out
 from tests.simulation.earlier_release import NodeOf050
-from tests.unit.fakes import FakeWallClock, make_anti_entropy, make_store, over_the_wire
+from tests.support.fakes import FakeWallClock, make_anti_entropy, make_store, over_the_wire
+from tests.support.releases import check_out
 from tests.unit.store.ttl_cluster import DEL, INCR, PERSIST, Command, State, at, in_redis, run, state
 
 

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.logs import Faults, Json, Logfmt, LogHandler
-from tests.nodes import ROOT
+from tests.support.nodes import ROOT
 from tests.unit.logged import logged
 
 

@@ -13,8 +13,8 @@ from gossip import metrics
 from gossip.clock import MICROS
 from gossip.metrics import Counter, LabelledCounter, ReplicationLag, RequestMetrics, method_label
 from gossip.store.entry import Entry, encode_attributes
-from tests.nodes import ROOT
-from tests.unit.fakes import NOON, FakeWallClock, exchange_between, make_store
+from tests.support.fakes import NOON, FakeWallClock, exchange_between, make_store
+from tests.support.nodes import ROOT
 
 
 def run_in_threads(count: int, work: Callable[[], None]) -> None:

@@ -5,8 +5,8 @@ from gossip.http.limits import Limits
 from gossip.http.parser import parse_head
 from gossip.http.request import Endpoint, Request
 from gossip.http.response import HttpError, Response, StreamResponse, text_response
+from tests.support.fakes import request_of
 from tests.unit.api.api import outcome
-from tests.unit.fakes import request_of
 
 DONE = (200, "done")
 FOREIGN = (403, "the request comes from a web page of another origin; to allow it, add the origin to CLIENT_ORIGINS")

@@ -4,8 +4,8 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entry import Entry
+from tests.support.fakes import NOON, text_of
 from tests.unit.api.api import Api, outcome
-from tests.unit.fakes import NOON, text_of
 
 ETAG = '"1700000000700000-0000000000000001"'
 OTHER_ETAG = '"1700000000700000-0000000000000002"'

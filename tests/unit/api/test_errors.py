@@ -5,8 +5,8 @@ import pytest
 from gossip.api.access import AccessControl
 from gossip.api.json import with_json_errors
 from gossip.http.response import HttpError, Response
+from tests.support.fakes import request_of, text_of
 from tests.unit.api.api import Api, outcome
-from tests.unit.fakes import request_of, text_of
 from tests.unit.http.serving import connect, serving
 
 SENTENCE = "none of the keys asked for is in the map"

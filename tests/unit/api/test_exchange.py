@@ -16,8 +16,8 @@ from gossip.store.entry import Entry, encode_attributes
 from gossip.store.table import StoreLimits
 from gossip.sync import codec
 from gossip.sync.messages import Message, message_limit
+from tests.support.fakes import NOON, make_anti_entropy, make_store, request_of, text_of
 from tests.unit.api.api import Api, outcome
-from tests.unit.fakes import NOON, make_anti_entropy, make_store, request_of, text_of
 from tests.unit.http.serving import connect, serving
 
 LIMITS = StoreLimits(value_bytes=1000)

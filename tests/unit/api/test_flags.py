@@ -1,4 +1,4 @@
-"""`tests/integrations` has the same for the providers of OpenFeature."""
+"""`tests/compat/openapi` has the same for the providers of OpenFeature."""
 
 import json
 import random
@@ -11,10 +11,10 @@ import pytest
 from gossip.api import flags
 from gossip.api.watch import Watcher
 from gossip.http.response import Response
-from tests.nodes import wait_until
+from tests.support.fakes import FakeMonotonicClock, make_store, text_of
+from tests.support.nodes import wait_until
 from tests.unit.api.api import Api, outcome
 from tests.unit.api.test_watch import WatchApi
-from tests.unit.fakes import FakeMonotonicClock, make_store, text_of
 
 PATH = "/ofrep/v1/evaluate/flags"
 

@@ -9,8 +9,8 @@ from gossip.http.limits import SMALL_BODY_BYTES
 from gossip.http.reader import Reader
 from gossip.http.request import Request
 from gossip.store.entry import encode_attributes
+from tests.support.fakes import request_of
 from tests.unit.api.api import WIDE, Api, outcome
-from tests.unit.fakes import request_of
 
 INVALID_BODIES = [
     b"",

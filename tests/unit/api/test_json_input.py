@@ -10,8 +10,8 @@ from gossip.api.json import read_seeds
 from gossip.clock import MICROS, wall_micros
 from gossip.settings import SettingError, load_settings
 from gossip.store.entry import encode_attributes
+from tests.support.fakes import NOON, text_of
 from tests.unit.api.api import Api, outcome
-from tests.unit.fakes import NOON, text_of
 
 YEAR_2020, YEAR_2100 = 1_577_836_800_000_000, 4_102_444_800_000_000
 

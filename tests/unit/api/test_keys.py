@@ -6,8 +6,8 @@ import pytest
 from gossip.api.keys import PAGE_BYTES
 from gossip.clock import MICROS
 from gossip.store.entry import Entry
+from tests.support.fakes import NOON, text_of
 from tests.unit.api.api import Api
-from tests.unit.fakes import NOON, text_of
 
 
 def api_with(*keys: str) -> Api:

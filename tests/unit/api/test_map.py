@@ -11,8 +11,8 @@ from gossip.http.request import Request
 from gossip.http.response import Response, text_response
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.table import StoreLimits
+from tests.support.fakes import NOON, request_of, socket_with, text_of
 from tests.unit.api.api import Api, outcome
-from tests.unit.fakes import NOON, request_of, socket_with, text_of
 
 ABSENT = text_response(404, "none of the keys asked for is in the map")
 ETAG = '"1700000000000000-0000000000000001"'

@@ -14,8 +14,8 @@ from gossip.http.response import StreamResponse
 from gossip.http.streaming import Streamer
 from gossip.store.channels import Channels
 from gossip.store.table import StoreLimits
+from tests.support.fakes import request_of
 from tests.unit.api.api import Api, outcome
-from tests.unit.fakes import request_of
 from tests.unit.logged import logged
 
 

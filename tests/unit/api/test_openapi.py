@@ -1,4 +1,4 @@
-"""`tests/http/test_openapi.py` checks the content of the document against a running node."""
+"""`tests/integration/http/test_openapi.py` checks the content of the document against a running node."""
 
 from gossip.api.openapi import document
 from gossip.api.routes import CLIENT_ROUTES

@@ -1,7 +1,7 @@
 import pytest
 
 from gossip.api.parameters import all_values, parse_path_key, parse_query
-from tests.unit.fakes import refusal_of
+from tests.support.fakes import refusal_of
 
 KEYS = [
     (b"", []),

@@ -17,8 +17,8 @@ from gossip.sync import codec
 from gossip.sync.heads import add_signature, encode_head, match_confirmation, match_request
 from gossip.sync.messages import NOBODY, NotAuthenticated
 from gossip.sync.transport import Transport
+from tests.support.fakes import NOON, TinyServer, make_anti_entropy, make_store, request_of
 from tests.unit.api.api import Api
-from tests.unit.fakes import NOON, TinyServer, make_anti_entropy, make_store, request_of
 from tests.unit.http.serving import connect, serving
 
 PEER = make_anti_entropy(make_store(2))

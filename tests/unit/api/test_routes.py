@@ -4,8 +4,8 @@ from gossip.api.routes import Route
 from gossip.api.services import Services
 from gossip.http.request import Request
 from gossip.http.response import Response, text_response
+from tests.support.fakes import request_of
 from tests.unit.api.api import Api, outcome
-from tests.unit.fakes import request_of
 
 
 def endpoint(name: str, method: str, path: str) -> Route:

@@ -4,8 +4,8 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.http.limits import Limits
+from tests.support.fakes import NOON, request_of, text_of
 from tests.unit.api.api import Api, outcome
-from tests.unit.fakes import NOON, request_of, text_of
 
 ABSENT = (404, "none of the keys asked for is in the map")
 

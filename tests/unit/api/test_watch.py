@@ -11,8 +11,8 @@ from gossip.http.response import StreamResponse
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.parts import COUNTER, part_key
 from gossip.store.store import Store
+from tests.support.fakes import NOON, FakeWallClock, make_store
 from tests.unit.api.api import Api, outcome
-from tests.unit.fakes import NOON, FakeWallClock, make_store
 
 ALL = KeyFilter()
 EVENT = re.compile(r"id: (\S+)\nevent: (\w+)\ndata: (.*)\n\n")

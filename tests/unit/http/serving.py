@@ -10,8 +10,8 @@ from gossip.http.limits import Limits
 from gossip.http.request import BodyLimit, Endpoint, Request
 from gossip.http.response import ClientGone, HttpError, NeedsThread, Response
 from gossip.http.server import Server
-from tests.nodes import wait_until
-from tests.unit.fakes import receive_all
+from tests.support.fakes import receive_all
+from tests.support.nodes import wait_until
 
 IMPATIENT = Limits(request_seconds=0.1, idle_seconds=0.1, drain_seconds=0.1)
 

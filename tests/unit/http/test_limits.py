@@ -4,8 +4,8 @@ import pytest
 
 from gossip.http.limits import MemoryBudget, MemoryBudgets
 from gossip.http.response import HttpError
-from tests.nodes import wait_until
-from tests.unit.fakes import error_of, refusal_of
+from tests.support.fakes import error_of, refusal_of
+from tests.support.nodes import wait_until
 
 
 class Reservation(threading.Thread):

@@ -4,7 +4,7 @@ import pytest
 
 from gossip.http.limits import Limits
 from gossip.http.parser import Framing, RequestHead, parse_head
-from tests.unit.fakes import error_of, refusal_of
+from tests.support.fakes import error_of, refusal_of
 
 LIMITS = Limits(fields=5, target_bytes=1000)
 

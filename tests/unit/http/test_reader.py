@@ -6,8 +6,8 @@ import pytest
 from gossip.http.limits import Limits
 from gossip.http.reader import Incomplete, Reader
 from gossip.http.response import ClientGone, NeedsThread
-from tests.fake_socket import FakeSocket
-from tests.unit.fakes import error_of, refusal_of, socket_with
+from tests.support.fake_socket import FakeSocket
+from tests.support.fakes import error_of, refusal_of, socket_with
 
 TIGHT = Limits(head_bytes=100, target_bytes=50, chunk_line_bytes=20, request_seconds=0.1)
 

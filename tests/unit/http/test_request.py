@@ -10,7 +10,7 @@ from gossip.http.parser import parse_head
 from gossip.http.reader import Reader
 from gossip.http.request import BodyLimit, Request
 from gossip.http.response import ClientGone, HttpError
-from tests.unit.fakes import error_of, refusal_of, request_of, socket_with
+from tests.support.fakes import error_of, refusal_of, request_of, socket_with
 
 LIMIT = BodyLimit(20, "that is too large")
 

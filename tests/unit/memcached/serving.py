@@ -5,8 +5,8 @@ from functools import partial
 
 from gossip.memcached.connection import MemcachedConnection
 from gossip.memcached.items import Outcomes
-from tests.fake_socket import FakeSocket
-from tests.unit.command_port.serving import CommandPort
+from tests.support.fake_socket import FakeSocket
+from tests.unit.command_port import CommandPort
 from tests.unit.http.serving import serve_on_this_thread
 
 

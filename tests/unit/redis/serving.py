@@ -5,8 +5,8 @@ from contextlib import AbstractContextManager
 from functools import partial
 
 from gossip.redis.connection import RedisConnection
-from tests.redis.protocol import Client, connected
-from tests.unit.command_port.serving import CommandPort
+from tests.support.resp import Client, connected
+from tests.unit.command_port import CommandPort
 
 
 class Redis(CommandPort):

@@ -4,7 +4,6 @@ import gc
 import logging
 import socket
 import threading
-import time
 import weakref
 from collections.abc import Collection
 from contextlib import suppress
@@ -12,13 +11,12 @@ from contextlib import suppress
 import pytest
 
 from gossip.clock import MICROS
-from gossip.http.limits import Limits
 from gossip.redis import subscriber
 from gossip.redis.connection import RedisConnection
 from gossip.store.table import StoreLimits
-from tests.nodes import wait_until
-from tests.redis.protocol import encode
-from tests.unit.fakes import NOON
+from tests.support.fakes import NOON
+from tests.support.nodes import wait_until
+from tests.support.resp import encode
 from tests.unit.logged import logged
 from tests.unit.redis.serving import serving
 
@@ -283,19 +281,6 @@ def test_refused_command_runs_once() -> None:
         assert client.ask("GETEX", "a", "EX", "0") == "-ERR invalid expire time in 'getex' command"
         assert "keyspace_hits:1\r\n" in client.ask("INFO").decode()
         assert redis.api.services.metrics.redis_commands.counts[("getex", 400)] == 1
-
-
-def test_client_may_wait_for_an_answer_within_a_command_although_peers_are_slow() -> None:
-    """The wait for peers takes longer than the client has for a command."""
-    with (
-        serving(confirm=lambda _: time.sleep(0.6), limits=Limits(request_seconds=0.5)) as redis,
-        socket.create_connection(("127.0.0.1", redis.server.port), timeout=5) as client,
-    ):
-        last = encode("SET", "b", b"x" * 30_000)
-        client.sendall(encode("SET", "a", "1") + last[:20_000])
-        assert client.recv(100) == b"+OK\r\n"
-        client.sendall(last[20_000:])
-        assert client.recv(100) == b"+OK\r\n"
 
 
 def test_command_that_writes_many_keys_delays_nobody(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.address import Address
-from tests.redis.protocol import encode
+from tests.support.resp import encode
 from tests.unit.logged import logged
 from tests.unit.redis.serving import serving
 

@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from gossip.store.table import StoreLimits
-from tests.nodes import wait_until
-from tests.redis.protocol import encode
-from tests.unit.fakes import request_of
+from tests.support.fakes import request_of
+from tests.support.nodes import wait_until
+from tests.support.resp import encode
 from tests.unit.redis.serving import serving
 
 ABORTED = "-EXECABORT Transaction discarded, because Gossipcar has refused the WATCH before it."

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from gossip.security.credentials import ReloadingValue, UnusableFile
-from tests.nodes import wait_until
-from tests.unit.fakes import FakeMonotonicClock
+from tests.support.fakes import FakeMonotonicClock
+from tests.support.nodes import wait_until
 
 
 class Sum:

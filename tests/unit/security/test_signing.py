@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.security.signing import Challenge, ReplayCache, SignatureError, Signer, signed_bytes
-from tests.unit.fakes import NOON, FakeWallClock
+from tests.support.fakes import NOON, FakeWallClock
 
 SECRET, OTHER_SECRET = b"a secret of 25 bytes here", b"another secret of 30 bytes now"
 SECOND = 1_000_000
@@ -270,16 +270,3 @@ def test_flood_affects_only_its_own_seconds() -> None:
     assert accepted(cache, 6000, NOON + 3 * SECOND, NOON) == 4800
     assert accepted(cache, 100, NOON + 6 * SECOND, NOON + 6 * SECOND) == 100
     assert error_of(cache.add, NOON, b"first", NOON + 60 * SECOND) == "the message was sent before"
-
-
-@pytest.mark.slow
-def test_replay_cache_accepts_1600_messages_a_second_in_bounded_memory() -> None:
-    """The bound: 21 slots that were about now, the next one, and 19 of later times."""
-    cache = ReplayCache()
-    for now in range(NOON, NOON + 66 * SECOND, SECOND):
-        assert accepted(cache, 1600, now, now) == 1600
-    for now in range(NOON + 66 * SECOND, NOON + 132 * SECOND, 3 * SECOND):
-        for ahead, count in ((0, 5000), (3, 5000), (57, 700), (60, 700)):
-            accepted(cache, count, now + ahead * SECOND, now)
-        assert size(cache) <= 22 * 4800 + 19 * 600
-    assert size(cache) > 22 * 4800

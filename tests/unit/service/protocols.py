@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from urllib.parse import quote
 
-from tests.redis.protocol import Client
+from tests.support.fakes import text_of
+from tests.support.resp import Client
 from tests.unit.api.api import Api
-from tests.unit.fakes import text_of
 from tests.unit.memcached.serving import Cache
 from tests.unit.redis.serving import Redis
 

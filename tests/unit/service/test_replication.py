@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from gossip.service.replication import Acks, WriteRecord
-from tests.unit.fakes import make_store
+from tests.support.fakes import make_store
 
 
 class Cluster:

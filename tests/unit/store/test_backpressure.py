@@ -10,8 +10,8 @@ from gossip.clock import MICROS
 from gossip.store.channels import Channels
 from gossip.store.errors import MessageTooLong, StoreFrozen, TooManyMessages
 from gossip.store.table import StoreLimits
-from tests.nodes import wait_until
-from tests.unit.fakes import FakeWallClock, exchange_between, make_store
+from tests.support.fakes import FakeWallClock, exchange_between, make_store
+from tests.support.nodes import wait_until
 from tests.unit.logged import logged
 from tests.unit.store.test_channels import SMALL, Node, make_nodes
 

@@ -15,7 +15,7 @@ from gossip.store.entry import (
 from gossip.store.errors import StoreFrozen, StoreFull
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.unit.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
+from tests.support.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
 
 EXPIRY = 4_000_000_000_000_000
 FLAGS = encode_attributes(flags=7)

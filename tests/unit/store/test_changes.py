@@ -1,11 +1,11 @@
 """The log of changes for watchers, and the outbox of writes to push."""
 
 from gossip.clock import MICROS
-from gossip.store.changes import BATCH_KEYS, MAX_FULL_BATCHES, Change, Outbox
+from gossip.store.changes import BATCH_KEYS, Change
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.unit.fakes import NOON, FakeWallClock, filled, make_store
+from tests.support.fakes import NOON, FakeWallClock, filled, make_store
 
 
 def recording_store(wall: FakeWallClock | None = None, limits: StoreLimits | None = None) -> tuple[Store, list[str]]:
@@ -180,13 +180,3 @@ def test_writes_that_no_peer_accepted_are_sent_first() -> None:
     store.put(b"b", b"")
     store.put_back_into_outbox(keys)
     assert store.take_outbox() == [b"a", b"b"]
-
-
-def test_outbox_is_bounded() -> None:
-    outbox = Outbox()
-    outbox.start(lambda: None)
-    for number in range(BATCH_KEYS * (MAX_FULL_BATCHES + 5)):
-        outbox.add(b"%d" % number)
-    taken = list(iter(outbox.take, []))
-    assert len(taken) == 1000
-    assert taken[-1][0] == b"10000", "the oldest batches are dropped"

@@ -9,7 +9,7 @@ from gossip.store.entry import Entry
 from gossip.store.errors import MessageTooLong, StoreFrozen
 from gossip.store.parts import part_key
 from gossip.store.table import StoreLimits
-from tests.unit.fakes import FakeWallClock, exchange_between, make_store
+from tests.support.fakes import FakeWallClock, exchange_between, make_store
 
 SMALL = StoreLimits(store_bytes=160_000)
 """Messages may take 10,000 bytes."""

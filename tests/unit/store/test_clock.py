@@ -3,7 +3,7 @@
 import time
 
 from gossip.clock import Clock, wall_micros
-from tests.unit.fakes import FakeWallClock
+from tests.support.fakes import FakeWallClock
 
 
 def test_clock_follows_the_wall_clock() -> None:

@@ -1,4 +1,4 @@
-"""Entry: the last-write-wins rule as a table, and attributes as bytes. `tests/properties` has the algebra."""
+"""Entry: the last-write-wins rule as a table, and attributes as bytes. `tests/unit/properties` has the algebra."""
 
 import pytest
 

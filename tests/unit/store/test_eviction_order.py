@@ -7,7 +7,7 @@ from gossip.store.entry import Entry, encode_attributes, renew_use
 from gossip.store.errors import StoreFull
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.unit.fakes import NOON, FakeWallClock, exchange_between, make_store
+from tests.support.fakes import NOON, FakeWallClock, exchange_between, make_store
 
 CACHED = encode_attributes(flags=0)
 SMALL = StoreLimits(store_bytes=64_000)

@@ -1,19 +1,14 @@
 """The store over time: deletes, expiry, conditions, batches, and dropped entries."""
 
-import logging
-import tracemalloc
-
 import pytest
 
-from gossip.clock import MICROS, wall_micros
+from gossip.clock import MICROS
 from gossip.store.entry import NEVER, Entry, encode_attributes
 from gossip.store.errors import ConditionFailed, StoreFrozen, StoreFull
-from gossip.store.housekeeping import Sweeper
 from gossip.store.merge import MergeResult
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.nodes import wait_until
-from tests.unit.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
+from tests.support.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
 
 DAY = 24 * 3600 * MICROS
 SHORT = StoreLimits(tombstone_micros=10 * MICROS)
@@ -52,22 +47,6 @@ def test_tombstone_is_dropped_after_its_ttl() -> None:
     store.remove_expired()
     assert items_of(store) == {}
     assert (store.entries, store.total_bytes, store.fingerprint()) == (0, 0, 0)
-
-
-def test_dropped_tombstones_free_their_memory() -> None:
-    wall = FakeWallClock()
-    store = make_store(wall=wall, limits=SHORT)
-    tracemalloc.start()
-    try:
-        for turn in range(3):
-            store.merge((b"key %d of turn %d" % (number, turn), Entry(wall.now, 9, None)) for number in range(2_000))
-            wall.now += 11 * MICROS
-            store.remove_expired()
-        assert store.entries == 0
-        left, most = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
-    assert left < most / 5
 
 
 def test_tombstone_count() -> None:
@@ -285,23 +264,6 @@ def test_delete_is_forgotten_once_the_deleted_value_would_have_expired() -> None
     assert items_of(store) == {b"much later": None}
 
 
-def test_store_never_fills_up_with_keys_that_are_gone() -> None:
-    """Remembered for a day, the keys of these twenty minutes would fill the store three times."""
-    wall = FakeWallClock()
-    store = make_store(wall=wall, limits=StoreLimits(store_bytes=64 * 8_000))
-    most = 0
-    for second in range(1200):
-        keys = [b"%d %d" % (second, number) for number in range(10)]
-        store.put_all(dict.fromkeys(keys, (b"", encode_attributes(wall.now + 30 * MICROS))))
-        store.put_all(dict.fromkeys((key + b" deleted" for key in keys), (b"", b"")))
-        store.delete(key + b" deleted" for key in keys)
-        wall.now += MICROS
-        store.remove_expired()
-        most = max(most, store.entries)
-        assert store.entries - store.tombstones.count <= 300
-    assert most < 300 + 10 * 310, "deletes are remembered for 5 minutes"
-
-
 def test_new_keys_take_the_place_of_deleted_ones() -> None:
     wall = FakeWallClock()
     limits = StoreLimits(store_bytes=64_000)  # up to 1,000 keys
@@ -459,26 +421,3 @@ def test_expiry_is_capped_at_thirty_years() -> None:
     wall.now = NOON + 10**9 * MICROS + DAY
     store.remove_expired()
     assert store.entries == 0
-
-
-def test_sweeper_frees_expired_values() -> None:
-    store = make_store(wall=wall_micros)
-    store.write(b"k", b"v" * 1000, encode_attributes(wall_micros() + MICROS // 10))
-    assert store.total_bytes > 1000
-    sweeper = Sweeper(store)
-    sweeper.start()
-    wait_until(lambda: store.total_bytes < 100, what="the memory to come back")
-    assert sweeper.alive
-    sweeper.stop()
-    wait_until(lambda: not sweeper.alive, what="the end of the thread")
-
-
-def test_sweeper_survives_a_failed_sweep(caplog: pytest.LogCaptureFixture) -> None:
-    store = make_store(wall=wall_micros)
-    store.remove_expired = lambda: 1 // 0
-    sweeper = Sweeper(store)
-    with caplog.at_level(logging.ERROR):
-        sweeper.start()
-        wait_until(lambda: "removing expired keys failed" in caplog.text, what="a line in the log")
-    assert sweeper.alive
-    sweeper.stop()

@@ -11,7 +11,7 @@ from gossip.store.errors import NotANumber, StoreFrozen, StoreFull
 from gossip.store.parts import COMBINE, COUNTER, Part, client_key, decode_part, part_key
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.unit.fakes import NOON, FakeWallClock, exchange_between, make_store
+from tests.support.fakes import NOON, FakeWallClock, exchange_between, make_store
 
 
 def total(store: Store, key: bytes = b"hits") -> bytes | None:

@@ -8,7 +8,7 @@ from gossip.store.errors import StoreFrozen, StoreFull
 from gossip.store.rate_limits import NO_HITS, NodeHits, decode_hits
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.unit.fakes import NOON, FakeWallClock, exchange_between, make_store
+from tests.support.fakes import NOON, FakeWallClock, exchange_between, make_store
 
 START = NOON - NOON % (60 * MICROS)
 """The begin of a window of 60 s."""

@@ -5,7 +5,7 @@ import pytest
 from gossip.store.entry import Entry
 from gossip.store.store import Store
 from gossip.store.tombstones import encode_watermark
-from tests.unit.fakes import exchange_between
+from tests.support.fakes import exchange_between
 from tests.unit.store.ttl_cluster import INCR, KEY, Stores, at, run
 
 

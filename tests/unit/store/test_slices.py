@@ -9,7 +9,7 @@ from gossip.clock import MICROS
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.unit.fakes import NOON, FakeWallClock, make_store
+from tests.support.fakes import NOON, FakeWallClock, make_store
 
 HOUR = 3600 * MICROS
 

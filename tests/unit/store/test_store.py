@@ -15,8 +15,8 @@ from gossip.store.key_index import KeyIndex
 from gossip.store.merge import MergeResult
 from gossip.store.parts import COUNTER, part_key
 from gossip.store.table import SLICE, StoreLimits
-from tests.nodes import wait_until
-from tests.unit.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
+from tests.support.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
+from tests.support.nodes import wait_until
 
 SMALL = StoreLimits(store_bytes=10, value_bytes=8, skew_micros=60 * MICROS)
 

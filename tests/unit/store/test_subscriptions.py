@@ -11,7 +11,7 @@ from gossip.store.batches import NOTICE
 from gossip.store.channels import SUBSCRIPTION_BYTES, TooManyChannels, TooManySubscriptions
 from gossip.store.entry import Entry
 from gossip.store.parts import part_key
-from tests.unit.fakes import FakeWallClock, exchange_between
+from tests.support.fakes import FakeWallClock, exchange_between
 from tests.unit.store.test_channels import Node
 
 

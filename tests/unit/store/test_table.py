@@ -1,14 +1,12 @@
 """The expiry queue, and the memory that keys leave behind."""
 
-import tracemalloc
-
 import pytest
 
 from gossip.clock import MICROS
 from gossip.store import hash_tree
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.expiry import ExpiryQueue
-from tests.unit.fakes import NOON, make_store
+from tests.support.fakes import NOON, make_store
 
 SECOND = MICROS
 
@@ -64,31 +62,6 @@ def test_postponed_key_is_in_the_queue_once() -> None:
 
 STORED = 45_000
 ENTRY = Entry(1, 1, b"value", b"")
-
-
-@pytest.mark.slow
-def test_key_churn_allocates_no_large_blocks() -> None:
-    """Allocators rarely give large blocks back to the system."""
-    table = make_store()._table
-    keys = [b"%d" % number for number in range(2 * STORED)]
-
-    def churn(first: int, last: int) -> None:
-        for number in range(first, last):
-            if number >= STORED:
-                table.set(keys[number - STORED], None)
-            table.set(keys[number], ENTRY)
-
-    tracemalloc.start()
-    try:
-        churn(0, STORED + STORED // 10)
-        before, _ = tracemalloc.get_traced_memory()
-        tracemalloc.reset_peak()
-        churn(STORED + STORED // 10, STORED + STORED // 2)
-        _, most = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
-    assert table.entries == STORED
-    assert most - before < 1.5 * 2**20
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from gossip.clock import MICROS
 from gossip.store.entry import KEPT, encode_attributes, expiry_of, flags_of, replace_expiry
 from gossip.store.errors import NotANumber
 from gossip.store.store import Store
-from tests.unit.fakes import NOON, FakeWallClock, make_store
+from tests.support.fakes import NOON, FakeWallClock, make_store
 
 KEY = b"k"
 

@@ -1,4 +1,4 @@
-"""Exchanges between two stores, every message as bytes on the way. `tests/properties` has them with random contents."""
+"""Exchanges between two stores, every message as bytes on the way. `tests/unit/properties` has random ones."""
 
 from collections import deque
 from zlib import crc32
@@ -23,7 +23,7 @@ from gossip.sync.messages import (
     SyncResult,
     SyncWindow,
 )
-from tests.unit.fakes import (
+from tests.support.fakes import (
     NOON,
     FakeWallClock,
     exchange_between,

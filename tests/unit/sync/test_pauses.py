@@ -4,8 +4,8 @@ import threading
 
 from gossip.clock import MICROS
 from gossip.sync.pauses import PauseDetector
-from tests.nodes import wait_until
-from tests.unit.fakes import FakeMonotonicClock, FakeWallClock
+from tests.support.fakes import FakeMonotonicClock, FakeWallClock
+from tests.support.nodes import wait_until
 
 
 class Process:

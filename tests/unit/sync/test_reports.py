@@ -7,7 +7,7 @@ import pytest
 from gossip.address import Address
 from gossip.sync.messages import Sender
 from gossip.sync.reports import Report, Reports
-from tests.unit.fakes import FakeMonotonicClock
+from tests.support.fakes import FakeMonotonicClock
 
 A, B = Address("a", 1), Address("b", 1)
 

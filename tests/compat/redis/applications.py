@@ -1,0 +1,109 @@
+"""Small applications with the settings in `docs/redis-memcached.md`, each in a process of its own beside a node."""
+
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from gossip.commands.demo.nodes import free_ports
+from tests.compat.memcached.applications import DJANGO, SERVE, running
+from tests.packaging.docs.markdown import DOCS
+from tests.support.nodes import RunningNode
+from tests.support.programs import program
+
+PAGE = (DOCS / "redis-memcached.md").read_text().partition("\n## Redis\n")[2]
+
+FLASK = """
+import sys
+from uuid import uuid4
+from flask import Flask, session
+from flask_caching import Cache
+from flask_session import Session
+
+app = Flask(__name__)
+{settings}
+
+@app.get("/login/<name>")
+def login(name):
+    session["user"] = name
+    return name
+
+@app.get("/user")
+def user():
+    return session.get("user", "nobody")
+
+@app.get("/report")
+@cache.cached(timeout=600)
+def report():
+    return uuid4().hex
+"""
+
+EXPRESS = """
+import express from "express";
+import session from "express-session";
+{settings}
+app.get("/login/:name", (request, response) => {{
+  request.session.user = request.params.name;
+  response.send(request.params.name);
+}});
+app.get("/user", (request, response) => response.send(request.session.user ?? "nobody"));
+app.listen(Number(process.argv[2]), "127.0.0.1");
+"""
+
+SOCKET_IO = """
+import {{ createServer }} from "node:http";
+import {{ Server }} from "socket.io";
+const server = createServer(async (request, response) => {{
+  if (request.url === "/user") return response.end("nobody");
+  if (request.url === "/count") return response.end(String((await io.fetchSockets()).length));
+  io.emit("news", request.url.slice(1));
+  response.end();
+}});
+const io = new Server(server);
+{settings}
+server.listen(Number(process.argv[2]), "127.0.0.1");
+"""
+
+PHP = """<?php
+session_start();
+[$_, $page, $name] = explode("/", $_SERVER["REQUEST_URI"] . "/");
+if ($page == "login") $_SESSION["user"] = $name;
+echo $_SESSION["user"] ?? "nobody";
+"""
+
+PROGRAMS = {
+    "Django": ("python", DJANGO + SERVE),
+    "Flask": ("python", FLASK + SERVE),
+    "Express": ("js", EXPRESS),
+    "Socket.IO": ("js", SOCKET_IO),
+    "PHP": ("ini", PHP),
+}
+
+
+def settings(framework: str, language: str, node: RunningNode) -> str:
+    """Returns the settings for a framework, which then uses this node."""
+    (section,) = re.findall(rf"^### {re.escape(framework)}\n(.*?)^##", PAGE, re.DOTALL | re.MULTILINE)[:1]
+    code = "\n".join(re.findall(rf"^```{language}\n(.*?)^```", section, re.DOTALL | re.MULTILINE))
+    assert "localhost:6379" in code
+    return code.replace("localhost:6379", f"127.0.0.1:{node.redis_port}")
+
+
+@contextmanager
+def application(framework: str, node: RunningNode, folder: Path) -> Iterator[str]:
+    """Runs an application beside a node, and yields its URL. Node's packages are in this folder."""
+    (port,) = free_ports(1)
+    language, code = PROGRAMS[framework]
+    found = settings(framework, language, node)
+    path = folder / f"app-{port}.{'mjs' if language == 'js' else 'php'}"
+    if language == "python":
+        command = [sys.executable, "-c", code.format(settings=found), str(port)]
+    elif language == "js":
+        path.write_text(code.format(settings=found.replace("app.use", "const app = express();\napp.use")))
+        command = [program("node"), str(path), str(port)]
+    else:
+        path.write_text(code)
+        options = [f"-d{line.replace(' ', '')}" for line in found.splitlines()]
+        command = [program("php"), *options, "-S", f"127.0.0.1:{port}", str(path)]
+    with running(command, port, framework) as url:
+        yield url

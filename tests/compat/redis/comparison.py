@@ -1,0 +1,269 @@
+"""Runs a sequence against the nodes and against Redis, and shrinks it if they differ.
+
+Each pod has one connection to its node and one to Redis, so both sides keep the same `SELECT`, `MULTI` and `HELLO`.
+"""
+
+import reprlib
+import socket
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from itertools import count, groupby, pairwise
+
+from tests.compat.redis.sequences import DATABASES, LARGE, OVERSIZED, PODS, SHORT, UNIX_TIMES, Command, Key, Step, Wait
+from tests.support.nodes import wait_until
+from tests.support.resp import Client, Servers, connected, encode
+
+SHORT_SECONDS = (0.06, 0.5, 3.0, 15.0)
+"""What `SHORT` stands for. A run that differs after it was too slow for one of these is repeated with the next."""
+ACK_SECONDS = 1.0
+"""How long a write waits for its peers. After a slower write, another pod may rightly return the old value."""
+SHRINK_SECONDS = 30.0
+
+_TIME_UNITS = {"TTL": 1, "EXPIRETIME": 1, "PTTL": 1000, "PEXPIRETIME": 1000}
+_ESCAPES = {ord("\n"): b"\\n", ord("\r"): b"\\r", ord("\t"): b"\\t", ord('"'): b'\\"', ord("\\"): b"\\\\"}
+
+_runs = count()
+_brief = reprlib.Repr()
+_brief.maxstring = _brief.maxother = 100
+_brief.maxlist = 12
+
+
+class Difference(Exception):
+    """The nodes did not do what Redis did."""
+
+
+def find_difference(steps: Sequence[Step], servers: Servers, reference: Servers) -> str | None:
+    """Returns the first difference from Redis in the replies or in the final state, if there is one."""
+    for short_seconds in SHORT_SECONDS:
+        with ExitStack() as stack:
+            run = _Run(stack, servers, reference, short_seconds)
+            try:
+                run.play(steps)
+            except Difference as difference:
+                if not run.was_slow or short_seconds == SHORT_SECONDS[-1]:
+                    return str(difference)
+            else:
+                break
+    return None
+
+
+def shrink(steps: Sequence[Step], difference: str, servers: Servers, reference: Servers) -> tuple[list[Step], str]:
+    """Returns a shorter and plainer sequence that still differs, and its difference."""
+    steps, deadline = [*steps], time.monotonic() + SHRINK_SECONDS
+
+    def adopt(candidate: list[Step]) -> bool:
+        nonlocal steps, difference
+        found = time.monotonic() < deadline and find_difference(candidate, servers, reference)
+        if found:
+            steps, difference = candidate, found
+        return bool(found)
+
+    for key in _keys_of(steps):
+        if f"'{key}:" in difference:  # the other keys probably don't matter
+            adopt([step for step in steps if key in _keys_of([step]) or not _keys_of([step])])
+    size = len(steps)
+    while size > 1:
+        size = (size + 1) // 2
+        for start in reversed(range(0, len(steps), size)):
+            adopt(steps[:start] + steps[start + size :])
+    for index, step in enumerate(steps):
+        if isinstance(step, Command) and (step.cuts or step.quotes):
+            adopt([*steps[:index], step._replace(cuts=(), quotes=()), *steps[index + 1 :]])
+    return steps, difference
+
+
+def describe(steps: Sequence[Step]) -> str:
+    """Returns one line for each command. `+` marks a command that is pipelined after the previous one."""
+    lines = []
+    for group in _pipelines(steps):
+        for index, step in enumerate(group):
+            if isinstance(step, Wait):
+                lines.append(f"wait until {SHORT} has passed" + (f", and {step.seconds:g} s more" * bool(step.seconds)))
+                continue
+            words = [word.encode() for word in step.words]
+            shown = (
+                f"inline {_inline(words, step.quotes)!r}" if step.quotes else _inline(words, [""] * len(words)).decode()
+            )
+            cuts = f"  (cut at {', '.join(f'{cut:.0%}' for cut in step.cuts)}; pauses of {step.pause:g} s)"
+            lines.append(f"{'     +' if index else f'pod {step.pod}:'} {shown.rstrip()}{cuts * bool(step.cuts)}")
+    return "\n".join(lines)
+
+
+def empty(servers: Servers) -> None:
+    """Deletes all keys, and waits until no pod has any."""
+    with ExitStack() as stack:
+        clients = [stack.enter_context(connected(port)) for port in servers.ports]
+        listing = [words for database in DATABASES for words in (("SELECT", database), ("KEYS", "*"))]
+
+        def flush() -> bool:
+            remaining = [client for client in clients if any(client.pipeline(listing)[1::2])]
+            return not remaining or remaining[0].ask("FLUSHALL") != "+OK"
+
+        wait_until(flush, what="empty databases", pause=0)
+
+
+class _Connection(Client):
+    nulls = ()  # RESP2 and RESP3 have different ones
+
+    def __init__(self, stack: ExitStack, port: int) -> None:
+        self.socket = stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=20))
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        super().__init__(stack.enter_context(self.socket.makefile("rwb")))
+
+
+class _Run:
+    """One run of a sequence, on new connections and new keys."""
+
+    def __init__(self, stack: ExitStack, servers: Servers, reference: Servers, short_seconds: float) -> None:
+        empty(servers)
+        empty(reference)
+        self._is_redis = servers.is_redis
+        self._tested = [_Connection(stack, port) for port in servers.ports]
+        self._reference = [_Connection(stack, port) for port in reference.ports]
+        self._queued: list[list[Command]] = [[] for _ in PODS]
+        """The commands that each pod has sent since MULTI."""
+        self._suffix = f":{next(_runs)}"
+        self._short_seconds = short_seconds
+        self._started = time.monotonic()
+        self._first_expiry = self._last_expiry = 0.0
+        """Bounds of the times at which the `SHORT` TTLs since the last `Wait` pass; 0 if there are none."""
+        self.was_slow = False
+        """Whether a `SHORT` TTL may have passed before its `Wait`, or a write may have missed its acks."""
+
+    def play(self, steps: Sequence[Step]) -> None:
+        """Raises Difference."""
+        for group in _pipelines([*steps, Wait()]):
+            if isinstance(group[0], Wait):
+                self._wait(group[0].seconds)
+            else:
+                self._compare(group)
+        keys = _keys_of(steps)
+        reads = [*((name, key) for key in keys for name in ("GET", "PTTL")), ("KEYS", "*"), ("DBSIZE",)]
+        for pod in PODS:
+            commands = [("RESET",), *(words for number in DATABASES for words in (("SELECT", number), *reads))]
+            self._compare([Command(pod, 0, words) for words in commands], "at the end, ")
+            self._compare_scan(pod)
+
+    def _wait(self, seconds: float) -> None:
+        if self._last_expiry:
+            time.sleep(max(0, self._last_expiry - time.monotonic()) + seconds)
+        self._first_expiry = self._last_expiry = 0.0
+
+    def _compare(self, commands: Sequence[Command], when: str = "") -> None:
+        pod, started = commands[0].pod, time.monotonic()
+        expected = self._exchange(self._reference[pod], commands, is_redis=True)
+        try:
+            actual = self._exchange(self._tested[pod], commands, self._is_redis)
+        except (OSError, ValueError) as error:
+            raise Difference(f"{when}pod {pod} gave no valid replies: {error!r}") from error
+        ended = time.monotonic()
+        if any(SHORT in command.words for command in (*commands, *self._queued[pod])):
+            self._first_expiry = self._first_expiry or started + self._short_seconds - 0.002  # Redis counts in ms
+            self._last_expiry = ended + self._short_seconds + 0.002
+        self.was_slow |= ended - started >= ACK_SECONDS or 0 < self._first_expiry <= ended
+        for command, reply, right in zip(commands, actual, expected, strict=True):
+            self._compare_reply(command, reply, right, when)
+
+    def _compare_reply(self, command: Command, reply: object, right: object, when: str) -> None:
+        name, queued = command.words[0].upper(), self._queued[command.pod]
+        if right == "+QUEUED":
+            queued.append(command)
+        elif name in ("EXEC", "DISCARD", "RESET"):
+            self._queued[command.pod] = []
+            if isinstance(right, list) and isinstance(reply, list) and len(reply) == len(right):
+                for inner in zip(queued, reply, right, strict=True):
+                    self._compare_reply(*inner, when="in EXEC, ")
+                return
+        if not self._agree(command, reply, right):
+            words = [word + self._suffix if isinstance(word, Key) else word for word in command.words]
+            right = "one error" if OVERSIZED in words else _brief.repr(right)
+            raise Difference(
+                f"{when}pod {command.pod} answered {_brief.repr(words)} with {_brief.repr(reply)}, not {right}"
+            )
+
+    def _agree(self, command: Command, reply: object, right: object) -> bool:
+        name = command.words[0].upper()
+        if OVERSIZED in command.words:
+            return isinstance(reply, str) and reply.startswith("-") and (self._is_redis or "too long" in reply)
+        if type(reply) is not type(right):
+            return False
+        if name in _TIME_UNITS and isinstance(right, int) and right >= 0:
+            unit = _TIME_UNITS[name]
+            tolerance = 0 if str(right // unit) in UNIX_TIMES else (time.monotonic() - self._started + 1) * unit
+            return reply >= 0 and abs(reply - right) <= tolerance
+        if name == "KEYS" and isinstance(right, list):
+            return sorted(reply) == sorted(right)
+        if name == "HELLO" and isinstance(right, list):
+            return reply[4:6] == right[4:6]  # the protocol; the rest describes the server
+        return reply == right or (name == "RANDOMKEY" and isinstance(right, bytes))
+
+    def _compare_scan(self, pod: int) -> None:
+        client, cursor, found = self._tested[pod], None, set()
+        client.ask("SELECT", 0)
+        while cursor != b"0":
+            cursor, keys = client.ask("SCAN", cursor or 0, "COUNT", 1000)
+            found.update(keys)
+        _, right = self._reference[pod].pipeline([("SELECT", 0), ("KEYS", "*")])
+        if found != {*right}:
+            raise Difference(f"at the end, SCAN at pod {pod} found {sorted(found)}, not {sorted(right)}")
+
+    def _exchange(self, connection: _Connection, commands: Sequence[Command], is_redis: bool) -> list[object]:
+        packet = b""
+        for command in commands:
+            words = [*map(self._resolve, _for_redis(command.words) if is_redis else command.words)]
+            raw = _inline(words, command.quotes) if len(command.quotes) == len(words) else encode(*words)
+            cuts = () if connection in self._reference else command.cuts
+            *pieces, rest = (raw[int(a * len(raw)) : int(b * len(raw))] for a, b in pairwise([0, *cuts, 1]))
+            for piece in pieces:
+                connection.socket.sendall(packet + piece)
+                packet = b""
+                time.sleep(command.pause)
+            packet += rest
+        connection.socket.sendall(packet)
+        return [connection.read() for _ in commands]
+
+    def _resolve(self, word: str) -> bytes:
+        """Returns the bytes of a word in this run."""
+        if isinstance(word, Key):
+            return (word + self._suffix).encode()
+        if word == SHORT:
+            return b"%d" % (self._short_seconds * 1000)
+        if word == LARGE:
+            return b"0123\r\n6789" * 7000
+        if word == OVERSIZED:
+            lines = b"\r\nDEL %b\r\n%b" % (self._resolve(Key("a")), encode("INCR", self._resolve(Key("b"))))
+            return (lines + b"x" * 1000) * 1050
+        return word.encode()
+
+
+def _for_redis(words: tuple[str, ...]) -> tuple[str, ...]:
+    """Returns the command that makes Redis do what is expected of a node."""
+    if OVERSIZED in words:  # one error, which aborts a transaction, and no other effect
+        return ("REFUSED",)
+    if words == ("DBSIZE",):  # Redis's own count includes expired keys until it has noticed them
+        return ("EVAL", "return #redis.call('KEYS', '*')", "0")
+    return words
+
+
+def _inline(words: Sequence[bytes], quotes: Sequence[str]) -> bytes:
+    """Returns an inline command. A word gets double quotes if it can't have the preferred ones."""
+    quoted = []
+    for word, quote in zip(words, quotes, strict=True):
+        is_printable = all(byte >= 32 for byte in word)
+        if quote == "" and word and is_printable and not {*word} & {*b" '\""}:
+            quoted.append(word)
+        elif quote == "'" and is_printable:
+            quoted.append(b"'%b'" % word.replace(b"'", b"\\'"))
+        else:
+            escaped = (_ESCAPES.get(byte, b"%c" % byte if 32 <= byte < 127 else b"\\x%02x" % byte) for byte in word)
+            quoted.append(b'"%b"' % b"".join(escaped))
+    return b" ".join(quoted) + (b"\n" if quotes[0] else b"\r\n")
+
+
+def _pipelines(steps: Sequence[Step]) -> Iterator[list[Step]]:
+    return ([*group] for _, group in groupby(steps, lambda step: getattr(step, "pipeline", step)))
+
+
+def _keys_of(steps: Sequence[Step]) -> list[Key]:
+    return sorted({word for step in steps for word in getattr(step, "words", ()) if isinstance(word, Key)})

@@ -1,0 +1,132 @@
+"""Three nodes with default settings answer as one Redis does.
+
+`DIFFERENTIAL_SEED` is the first seed (default 0), and `DIFFERENTIAL_SCALE` multiplies the number of sequences and races
+(default 1; with 0, one seed runs). `conftest.py` shows how to test another checkout, or the test itself.
+
+The known differences from Redis, which `docs/redis-memcached.md` lists too:
+
+1. A value over 1 MiB gets one error, and changes nothing (`comparison._for_redis`). TTLs are capped at 31 years.
+2. If two TTL changes race and one has a condition (`NX`, `XX`, `GT`, `LT`), each is decided by its own pod's copy, and
+   one of them wins (`_is_conditional_ttl_race`).
+3. Conditional writes (`NX`, `XX`, `KEEPTTL`, `GETSET`, `APPEND`) are decided by their own pod's copy, so they don't
+   race here. `NX` with a value like a lock token is refused, so no such value is generated.
+4. Races are decided key by key: two `MSET`s may each win some keys.
+"""
+
+import os
+import random
+from collections.abc import Iterator, Sequence
+
+import pytest
+
+from tests.compat.redis.comparison import describe, find_difference, shrink
+from tests.compat.redis.races import Race, Round
+from tests.compat.redis.sequences import KINDS, PODS, Generator
+from tests.support.resp import Servers
+
+FIRST_SEED = int(os.environ.get("DIFFERENTIAL_SEED", "0"))
+SCALE = float(os.environ.get("DIFFERENTIAL_SCALE", "1"))
+
+SETUPS = {
+    "absent": [],
+    "deleted": ["INCR {key}", "DEL {key}"],
+    "text": ["SET {key} old"],
+    "text_with_ttl": ["SET {key} old EXAT {at}"],
+    "number": ["SET {key} 100"],
+    "number_with_ttl": ["SET {key} 100 EXAT {at}"],
+    "counter": ["INCRBY {key} 100", "INCRBY {key} 200", "INCRBY {key} 400"],
+    "counter_with_ttl": ["INCRBY {key} 100", "EXPIREAT {key} {at}", "INCRBY {key} 200", "INCRBY {key} 400"],
+}
+WRITES = [
+    "SET {key} {pod}000",
+    "SETEX {key} 4{pod}000 {pod}0000",
+    "MSET {key} new{pod} {key}:{pod} other",
+    "DEL {key}",
+    "EXPIRE {key} -1",
+    "INCR {key}",
+    "INCRBY {key} {pod}0",
+]
+TTL_CHANGES = [
+    "EXPIRE {key} 3{pod}000",
+    "EXPIRE {key} 1{pod}000",
+    "EXPIREAT {key} {at}",
+    "PERSIST {key}",
+    "GETEX {key} EX {pod}000",
+    "GETEX {key} PERSIST",
+]
+CONDITIONAL_TTL_CHANGES = [
+    "EXPIRE {key} 5{pod}000 NX",
+    "EXPIRE {key} 6{pod}000 XX",
+    "EXPIRE {key} 7{pod}000 GT",
+    "EXPIRE {key} {pod}5000 LT",
+]
+MAX_ATTEMPTS = 10
+"""How often a round is run, at most, until its commands are concurrent."""
+MAX_SHOWN = 30
+
+
+def seeds(default_count: int) -> range:
+    return range(FIRST_SEED, FIRST_SEED + max(1, round(default_count * SCALE)))
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_sequences_give_the_replies_and_the_state_of_redis(servers: Servers, reference: Servers, kind: str) -> None:
+    generate, default_count = KINDS[kind]
+    for seed in seeds(default_count):
+        steps = [*generate(Generator(seed))]
+        if difference := find_difference(steps, servers, reference):
+            steps, difference = shrink(steps, difference, servers, reference)
+            pytest.fail(
+                f"DIFFERENTIAL_SEED={seed} DIFFERENTIAL_SCALE=0\n{describe(steps)}\n{difference}", pytrace=False
+            )
+
+
+@pytest.mark.parametrize("setup", SETUPS)
+def test_race_ends_as_one_order_does_in_redis(servers: Servers, reference: Servers, setup: str) -> None:
+    for seed in seeds(1):
+        chance = random.Random(seed)
+        results = [_race(SETUPS[setup], races, chance.sample(PODS, 3), servers, reference) for races in _rounds()]
+        if failures := [line for lines, _ in results for line in lines]:
+            head = [f"DIFFERENTIAL_SEED={seed} DIFFERENTIAL_SCALE=0", f"{len(failures)} races after {SETUPS[setup]}:"]
+            pytest.fail("\n".join(head + failures[:MAX_SHOWN]), pytrace=False)
+        concurrent = sum(was_concurrent for _, was_concurrent in results)
+        assert servers.is_redis or concurrent > len(results) / 2, "most commands must really race"
+
+
+def _rounds() -> Iterator[list[Race]]:
+    """Yields all ordered pairs. FLUSHDB changes every key, so a pod sends nothing else in a round with it."""
+    commands = [*WRITES, *TTL_CHANGES, *CONDITIONAL_TTL_CHANGES]
+    for first in [*commands, "FLUSHDB"]:
+        yield [Race(first, second) for second in commands]
+    yield [Race(first, "FLUSHDB") for first in commands]
+    yield [Race("FLUSHDB", "FLUSHDB")]
+
+
+def _race(
+    setup: Sequence[str], races: Sequence[Race], pods: Sequence[int], servers: Servers, reference: Servers
+) -> tuple[list[str], bool]:
+    """Returns a line for each race that ends wrong in some attempt, and whether the last attempt was concurrent."""
+    model = Round(setup, races)
+    orders = zip(model.in_order(reference, 0, 1), model.in_order(reference, 1, 0), strict=True)
+    alone = zip(model.in_order(reference, 0), model.in_order(reference, 1), strict=True)
+    allowed = [
+        {*ordered, *(single if _is_conditional_ttl_race(race) else ())}
+        for race, ordered, single in zip(races, orders, alone, strict=True)
+    ]
+    for _ in range(MAX_ATTEMPTS):
+        states, was_concurrent = Round(setup, races).at_once(servers, pods)
+        failures = [
+            f"pod {pods[0]}: {race.first.format(key='k', pod=1, at='T')} | "
+            f"pod {pods[1]}: {race.second.format(key='k', pod=2, at='T')} "
+            f"gives {' and '.join(str(tuple(state)) for state in {*found})}, "
+            f"not {' or '.join(str(tuple(state)) for state in right)}"
+            for race, right, *found in zip(races, allowed, *states, strict=True)
+            if len({*found}) > 1 or found[0] not in right
+        ]
+        if failures or was_concurrent or servers.is_redis:
+            break
+    return failures, was_concurrent
+
+
+def _is_conditional_ttl_race(race: Race) -> bool:
+    return {*race} <= {*TTL_CHANGES, *CONDITIONAL_TTL_CHANGES} and not {*race} <= {*TTL_CHANGES}

@@ -1,0 +1,278 @@
+"""Rolling upgrades: nodes of earlier releases and of this version form one cluster."""
+
+import random
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from threading import Event
+
+import pytest
+import requests
+from pymemcache.client.base import Client
+
+from gossip.commands.demo.nodes import free_ports
+from tests.support.cluster import authentication_failures, peers_flag
+from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.releases import check_out, releases_to_test
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    if "version" in metafunc.fixturenames:
+        metafunc.parametrize("version", releases_to_test(metafunc.config), scope="module")
+
+
+@pytest.fixture(scope="module")
+def any_release(tmp_path_factory: pytest.TempPathFactory, version: str) -> Path:
+    """The folder with an earlier release's code."""
+    return check_out(version, tmp_path_factory)
+
+
+def start(port: int, peers: list[int], root: Path, *flags: str) -> RunningNode:
+    return RunningNode(peers_flag(peers), "--gossip-interval=0.1", *flags, root=root, peer_port=port)
+
+
+def get_path(node: RunningNode, key: str) -> requests.Response:
+    """Return the response for one value, with its metadata."""
+    return requests.get(f"{node.url}/map/{key}", timeout=5)
+
+
+def add(node: RunningNode, key: str, amount: int) -> str:
+    return requests.post(f"{node.url}/map?k={key}&add={amount}", timeout=5).text
+
+
+def write_newer_features(node: RunningNode) -> None:
+    """Leave behind a counter, an expired value and a delete."""
+    assert add(node, "hits", 5) == "5\n"
+    assert requests.put(f"{node.url}/map?k=brief&ttl=0.2", b"1", timeout=5).status_code == 201
+    assert node.put("gone", b"1") == 201
+    assert requests.delete(f"{node.url}/map?k=gone", timeout=5).status_code == 204
+    wait_until(lambda: node.get("brief") is None)
+
+
+def test_rolling_upgrade_loses_no_write(any_release: Path) -> None:
+    with ExitStack() as stack:
+        ports = free_ports(4)
+        nodes = [
+            stack.enter_context(start(port, ports, root))
+            for port, root in zip(ports, [any_release] * 3 + [ROOT], strict=True)
+        ]
+        write_newer_features(nodes[3])
+        written: dict[str, str] = {}
+
+        def all_have_all() -> bool:
+            lines = "".join(f"{key}={text}\n" for key, text in written.items()).encode()
+            return all(node.get(*written) == lines for node in nodes)
+
+        for turn in range(3):
+            for number, node in enumerate(nodes):
+                for key in (f"{turn}-{number}", f"{(number + turn) % 4}"):
+                    assert node.put(key, f"{turn} at {number}".encode()) in (201, 204)
+                    written[key] = f"{turn} at {number}"
+            wait_until(all_have_all, what="all writes at all nodes")
+            old = nodes[turn]
+            assert old.put(f"last-{turn}", b"words") == 201
+            written[f"last-{turn}"] = "words"
+            old.process.terminate()
+            assert old.process.wait(timeout=10) == 0
+            assert "lost with this node" not in old.log
+            nodes[turn] = stack.enter_context(start(ports[turn], ports, ROOT))
+            ready = partial(requests.get, f"{nodes[turn].peer_url}/readyz", timeout=5)
+            wait_until(lambda: ready().status_code == 200, seconds=5, what="readiness of the new node")  # noqa: B023
+            wait_until(all_have_all, what="all writes at the new node")
+        wait_until(lambda: len({node.stats()["fingerprint"] for node in nodes}) == 1, what="equal fingerprints")
+        assert {node.get("hits", "brief", "gone") for node in nodes} == {b"hits=5\n"}
+        assert not [node.log for node in nodes if "Traceback" in node.log]
+
+
+def test_rolling_downgrade_keeps_the_map(any_release: Path) -> None:
+    with ExitStack() as stack:
+        ports = free_ports(3)
+        nodes = [stack.enter_context(start(port, ports, ROOT)) for port in ports]
+        assert nodes[0].put("a", b"1") == 201
+        assert add(nodes[0], "hits", 5) == "5\n"
+        wait_until(lambda: {node.get("a", "hits") for node in nodes} == {b"a=1\nhits=5\n"})
+        for turn, port in enumerate(ports):
+            nodes[turn].process.terminate()
+            assert nodes[turn].process.wait(timeout=30) == 0
+            nodes[turn] = stack.enter_context(start(port, ports, any_release))
+            wait_until(lambda: nodes[turn].get("a", "hits") == b"a=1\nhits=5\n")  # noqa: B023
+
+
+class Visitors:
+    """Set flags over HTTP, and cache pages, at random nodes. A context manager: until the end of the `with` block."""
+
+    def __init__(self, nodes: list[RunningNode], pages: int) -> None:
+        """Each visit sets one flag and caches this many pages."""
+        self.count = 0
+        self.confirmed: list[str] = []
+        """Flags that a node has confirmed."""
+        self.refused = 0
+        """Flags for which a node had no room."""
+        self._nodes = nodes
+        self._pages = pages
+        self._end = Event()
+        self._thread = ThreadPoolExecutor(1)
+        self._outcome = self._thread.submit(self._run)
+
+    def __enter__(self) -> "Visitors":
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._end.set()
+        self._thread.shutdown()
+        self._outcome.result()
+
+    def _run(self) -> None:
+        while not self._end.wait(0.03):
+            self.count += 1
+            flag, node, wait = f"flag{self.count}", random.choice(self._nodes), ("", "&wait=1")[self.count % 2]
+            try:
+                status = requests.put(f"{node.url}/map?k={flag}{wait}", b"on", timeout=10).status_code
+                self.refused += status == 507
+                if status == 201:
+                    self.confirmed.append(flag)
+                if node.memcached_port:
+                    cache = Client(("127.0.0.1", node.memcached_port), timeout=10)
+                    cache.set_many({f"{flag}-page{page}": b"x" * 500 for page in range(self._pages)})
+                    cache.close()
+            except OSError:  # the node is stopping
+                continue
+
+    def wait_for_more(self) -> None:
+        target = self.count + 20
+        wait_until(lambda: self.count >= target, what="more visits")
+
+
+def has_flags(node: RunningNode, flags: list[str]) -> bool:
+    parts = [flags[start : start + 200] for start in range(0, len(flags), 200)]
+    return all(node.get(*part) == b"".join(b"%s=on\n" % flag.encode() for flag in part) for part in parts)
+
+
+@pytest.mark.parametrize("flush", [False, True])
+def test_rollback_with_a_full_cache_loses_no_confirmed_write(
+    flush: bool, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """`docs/runbook.md` says to flush the cache first, because 0.3.0 has no room for new values otherwise."""
+    limit, memcached, ports = "--max-store-bytes=200000", "--memcached-port=0", free_ports(3)
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(start(port, ports, ROOT, limit, memcached)) for port in ports]
+        cache = Client(("127.0.0.1", nodes[0].memcached_port), default_noreply=False)
+        cache.set_many({f"page{number}": b"x" * 500 for number in range(1000)})
+        assert int(cache.stats()[b"evictions"])
+        if flush:
+            cache.flush_all()
+        with Visitors(nodes, pages=0 if flush else 40) as visitors:
+            visitors.wait_for_more()
+            for root, flags in ((check_out("0.3.0", tmp_path_factory), [limit]), (ROOT, [limit, memcached])):
+                for turn, port in enumerate(ports):
+                    nodes[turn].process.terminate()
+                    assert nodes[turn].process.wait(timeout=30) == 0
+                    nodes[turn] = stack.enter_context(start(port, ports, root, *flags))
+                    ready = partial(requests.get, f"{nodes[turn].peer_url}/readyz", timeout=5)
+                    wait_until(lambda: ready().status_code == 200, what="a node that is ready")  # noqa: B023
+                    visitors.wait_for_more()
+                confirmed = visitors.confirmed.copy()
+                wait_until(lambda: all(has_flags(node, confirmed) for node in nodes), what="all confirmed writes")  # noqa: B023
+        assert bool(visitors.refused) is not flush
+
+
+@pytest.mark.parametrize("secrets", ["# secrets of the shop\nat random: 0123456789\n", "\ufeffat random: 0123456789\n"])
+def test_nodes_of_0_3_0_with_the_same_secrets_and_name_sync(
+    secrets: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    (tmp_path / "secrets").write_text(secrets)
+    flags, ports = [f"--peer-secret-file={tmp_path}/secrets", '--cluster-name="shop"'], free_ports(2)
+    with (
+        start(ports[0], ports, check_out("0.3.0", tmp_path_factory), *flags) as old,
+        start(ports[1], ports, ROOT, *flags) as new,
+    ):
+        assert (old.put("a", b"1"), new.put("b", b"2")) == (201, 201)
+        wait_until(lambda: old.get("a", "b") == new.get("a", "b") == b"a=1\nb=2\n")
+        assert authentication_failures([old, new]) == []
+
+
+def test_nodes_of_0_3_0_share_rate_limits_and_counters(tmp_path_factory: pytest.TempPathFactory) -> None:
+    def available(node: RunningNode, cost: int) -> str:
+        target = f"{node.url}/limit?k=user&max=9&per=86400&cost={cost}"
+        return requests.post(target, timeout=5).headers["RateLimit"].split(";")[1]
+
+    ports = free_ports(2)
+    with (
+        start(ports[0], ports, check_out("0.3.0", tmp_path_factory)) as old,
+        start(ports[1], ports, ROOT) as new,
+    ):
+        assert (available(old, 4), add(old, "hits", 4)) == ("a=5", "4\n")
+        wait_until(lambda: available(new, 0) == "a=5" and new.get("hits") == b"hits=4\n")
+        assert (available(new, 3), add(new, "hits", 3)) == ("a=2", "7\n")
+        wait_until(lambda: available(old, 0) == "a=2" and old.get("hits") == b"hits=7\n")
+        assert old.put("hits", b"1") == 204
+        wait_until(lambda: new.get("hits") == b"hits=1\n")
+        assert add(new, "hits", 1) == "2\n"
+        wait_until(lambda: old.get("hits") == b"hits=2\n")
+
+
+class Chain:
+    """Two nodes of this version whose only connection is a node of an earlier release between them."""
+
+    def __init__(self, stack: ExitStack, release: Path, *flags: str) -> None:
+        """Start the nodes. The flags are for those of this version."""
+        left, middle, right = free_ports(3)
+        self.left = stack.enter_context(start(left, [middle], ROOT, *flags))
+        self.old = stack.enter_context(start(middle, [left, right], release))
+        self.right = stack.enter_context(start(right, [middle], ROOT, *flags))
+
+
+@pytest.fixture
+def chain(any_release: Path) -> Iterator[Chain]:
+    with ExitStack() as stack:
+        chain = Chain(stack, any_release)
+        assert chain.left.put("a", b"1") == 201
+        wait_until(lambda: chain.right.get("a") == b"a=1\n")
+        yield chain
+
+
+def test_delete_is_replicated_through_the_old_node(chain: Chain) -> None:
+    assert requests.delete(f"{chain.left.url}/map?k=a", timeout=5).status_code == 204
+    wait_until(lambda: chain.old.get("a") is None and chain.right.get("a") is None)
+
+
+def test_expiring_value_passes_the_old_node_and_expires_on_time(chain: Chain) -> None:
+    put = requests.put(f"{chain.left.url}/map/brief?ttl=3", b"1", headers={"Content-Type": "text/brief"}, timeout=5)
+    assert put.status_code == 201
+    wait_until(lambda: get_path(chain.right, "brief").status_code == 200, seconds=5)
+    left, right = get_path(chain.left, "brief").headers, get_path(chain.right, "brief").headers
+    assert right["Content-Type"] == "text/brief"
+    assert [left[name] for name in ("ETag", "Gossip-Expiry")] == [right[name] for name in ("ETag", "Gossip-Expiry")]
+    wait_until(lambda: get_path(chain.right, "brief").status_code == 404)
+    assert time.time() >= int(right["Gossip-Expiry"]) / 1e6
+    assert get_path(chain.left, "brief").status_code == 404
+    assert chain.old.get("brief") is None
+
+
+def test_counters_are_replicated_through_the_old_node(chain: Chain) -> None:
+    assert add(chain.left, "hits", 5) == "5\n"
+    wait_until(lambda: chain.right.get("hits") == b"hits=5\n")
+    assert add(chain.right, "hits", 7) == "12\n"
+    wait_until(lambda: chain.left.get("hits") == b"hits=12\n")
+    assert chain.old.put("hits", b"100") == 204
+    wait_until(lambda: chain.left.get("hits") == chain.right.get("hits") == b"hits=100\n")
+    assert add(chain.right, "hits", 1) == "101\n"
+    wait_until(lambda: chain.left.get("hits") == b"hits=101\n")
+
+
+def test_old_node_confirms_writes(chain: Chain) -> None:
+    put = requests.put(f"{chain.left.url}/map?k=b&wait=1&timeout=5", b"1", timeout=10)
+    assert (put.status_code, put.headers["Gossip-Confirmed"]) == (201, "1")
+    assert chain.old.get("b") == b"b=1\n"
+
+
+def test_stopping_node_hands_over_to_the_old_node(chain: Chain) -> None:
+    write_newer_features(chain.left)
+    assert chain.left.put("last", b"words") == 201
+    chain.left.process.terminate()
+    assert chain.left.process.wait(timeout=5) == 0
+    assert chain.old.get("last", "a") == b"last=words\na=1\n"
+    assert f'msg="handed over" peer=127.0.0.1:{chain.old.peer_port} ' in chain.left.log

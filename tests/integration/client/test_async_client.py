@@ -1,0 +1,106 @@
+"""What asyncio does differently. `test_connections.py` has the rest, because both clients share it."""
+
+import asyncio
+import os
+import socket
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+import pytest
+
+from gossip.client import AsyncClient, NotReachable, RequestRefused
+from gossip.client.async_client import within
+from tests.support.fakes import TinyServer
+from tests.support.nodes import wait_until
+from tests.support.scripted_node import response, scripted_node
+
+OK = response(200, b"1", 'ETag: "17-ab"')
+
+Call = Callable[[AsyncClient], Coroutine[Any, Any, object]]
+
+
+def run(call: Call, url: str, timeout: float = 5.0) -> None:
+    async def with_client() -> None:
+        async with AsyncClient(url, timeout) as client:
+            await call(client)
+
+    asyncio.run(with_client())
+
+
+def test_requests_reuse_the_connection_until_the_node_closes_it() -> None:
+    async def call(client: AsyncClient) -> None:
+        assert await client.get("a") == b"1"
+        assert await client.add("n", 2) == 1
+        await asyncio.to_thread(wait_until, lambda: node.closed_connections == 1)
+        assert await client.add("n") == 1
+
+    with scripted_node([OK, OK], [OK]) as node:
+        run(call, node.url)
+    assert node.lines == ["GET /map/a", "POST /map?k=n&add=2", "POST /map?k=n&add=1"]
+    assert node.connections == 2
+
+
+@pytest.mark.parametrize(
+    "answer", [b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", b"x" * 100_000 + b"\r\n", b"", b"x"]
+)
+def test_malformed_response_is_reported(answer: bytes) -> None:
+    async def call(client: AsyncClient) -> None:
+        with pytest.raises(NotReachable, match="no node answers at http://127"):
+            await client.get("a")
+
+    with scripted_node([answer]) as node:
+        run(call, node.url)
+
+
+def test_silent_node_times_out() -> None:
+    async def call(client: AsyncClient) -> None:
+        with pytest.raises(NotReachable, match="timed out"):
+            await client.get("a")
+
+    def stay_silent(_: socket.socket) -> None:
+        server.over.wait()
+
+    with TinyServer(stay_silent) as server:
+        run(call, f"http://{server.address}", timeout=0.05)
+
+
+def test_early_refusal_of_a_large_value_is_reported() -> None:
+    def refuse(connection: socket.socket) -> None:
+        connection.recv(1000)
+        connection.sendall(response(413, b"too large\n", "Connection: close"))
+        server.over.wait()
+
+    async def call(client: AsyncClient) -> None:
+        with pytest.raises(RequestRefused, match="too large"):
+            await client.put("a", b"x" * 20_000_000)
+
+    with TinyServer(refuse) as server:
+        run(call, f"http://{server.address}")
+
+
+def test_cancellation_is_not_lost_when_the_response_arrives_at_the_same_moment() -> None:
+    async def main() -> None:
+        arriving: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        waiting = asyncio.create_task(within(5, arriving))
+        await asyncio.sleep(0)
+        arriving.set_result(1)
+        waiting.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await waiting
+
+    asyncio.run(main())
+
+
+def test_timed_out_write_frees_its_connection() -> None:
+    def stay_silent(_: socket.socket) -> None:
+        server.over.wait()
+
+    async def call(client: AsyncClient) -> None:
+        before = len(os.listdir("/proc/self/fd"))
+        with pytest.raises(NotReachable, match="timed out"):
+            await client.put("a", bytes(20_000_000))
+        await asyncio.sleep(0)
+        assert len(os.listdir("/proc/self/fd")) == before + 1  # that of the server
+
+    with TinyServer(stay_silent) as server:
+        run(call, f"http://{server.address}", timeout=0.2)

@@ -1,0 +1,230 @@
+import socket
+import time
+from collections.abc import Callable
+
+import pytest
+
+from gossip.client import Client, NotReachable, RequestRefused, connections
+from gossip.commands.demo.nodes import free_ports
+from tests.support.fakes import TinyServer
+from tests.support.nodes import wait_until
+from tests.support.scripted_node import response, scripted_node
+
+ETAG = 'ETag: "17-ab"'
+OK = response(200, b"1", ETAG)
+STATS = response(200, b"upTimeSecs=5\n")
+ABSENT = response(404, b"none of the keys asked for is in the map\n")
+DISCONNECT = b""
+"""The node reads the request and closes the connection."""
+
+Call = Callable[[Client], object]
+
+
+def test_requests_reuse_the_connection() -> None:
+    with scripted_node([OK, ABSENT, OK]) as node, Client(node.url) as client:
+        client.get("a")
+        client.delete("a")
+        client.add("a")
+        assert node.connections == 1
+
+
+def test_connection_that_the_node_closed_while_idle_is_replaced() -> None:
+    with scripted_node([OK], [OK]) as node, Client(node.url) as client:
+        assert client.add("a") == 1
+        wait_until(lambda: node.closed_connections == 1)
+        assert client.add("a") == 1
+        assert node.connections == 2
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda client: client.get("a"),
+        lambda client: client.put("a", "1", ttl=5),
+        lambda client: client.delete("a"),
+    ],
+    ids=["get", "put", "delete"],
+)
+def test_repeatable_request_is_sent_once_more_when_the_connection_breaks(call: Call) -> None:
+    with scripted_node([OK, DISCONNECT], [DISCONNECT], [OK]) as node, Client(node.url) as client:
+        client.get("first")
+        with pytest.raises(NotReachable):
+            call(client)
+        assert len(node.lines) == 3
+        assert node.lines[1] == node.lines[2]
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda client: client.add("a"),
+        lambda client: client.put_many({"a": "1"}),
+        lambda client: client.put("a", "1", if_none_match=True),
+        lambda client: client.delete("a", if_match='"17-ab"'),
+    ],
+    ids=["add", "put_many", "put if absent", "delete if unchanged"],
+)
+def test_other_requests_are_not_repeated(call: Call) -> None:
+    with scripted_node([OK, DISCONNECT], [OK]) as node, Client(node.url) as client:
+        client.get("first")
+        with pytest.raises(NotReachable):
+            call(client)
+        assert len(node.lines) == 2
+
+
+def test_new_connection_after_connection_close_or_close_of_the_client() -> None:
+    with (
+        scripted_node([response(200, b"1", ETAG, "Connection: close")], [OK], [OK]) as node,
+        Client(node.url) as client,
+    ):
+        assert client.get("a") == client.get("a") == b"1"
+        client.close()
+        assert client.get("a") == b"1"
+        assert node.connections == 3
+
+
+def test_early_refusal_of_a_large_value_is_reported() -> None:
+    def refuse(connection: socket.socket) -> None:
+        connection.recv(1000)
+        connection.sendall(response(413, b"the value is too long (limit 1000 bytes)\n", "Connection: close"))
+        connection.shutdown(socket.SHUT_RDWR)
+
+    with TinyServer(refuse) as server, Client(f"http://{server.address}") as client:
+        with pytest.raises((RequestRefused, NotReachable)) as caught:
+            client.put("a", b"x" * 20_000_000)
+        assert "the value is too long (limit 1000 bytes)" in str(caught.value)
+
+
+@pytest.mark.parametrize("url", ["https://localhost", "ftp://x", "http://", "http://a:b", "http://a/map", "", "99999"])
+def test_malformed_url_is_rejected(url: str) -> None:
+    with pytest.raises(ValueError, match="is not the URL of a node, such as http://localhost:8080"):
+        Client(url)
+
+
+@pytest.mark.parametrize("form", ["{}", ":{}", "localhost:{}", "http://localhost:{}/"])
+def test_url_can_be_shortened_to_the_port(form: str) -> None:
+    with scripted_node([OK]) as node, Client(form.format(node.url.rpartition(":")[2])) as client:
+        assert client.get("a") == b"1"
+
+
+def test_refused_connection_is_reported_with_the_url() -> None:
+    url = f"http://localhost:{free_ports(1)[0]}"
+    with pytest.raises(NotReachable, match=f"no node answers at {url}: Connection refused"):
+        Client(url).get("a")
+
+
+def test_silent_node_times_out() -> None:
+    def stay_silent(_: socket.socket) -> None:
+        server.over.wait()
+
+    with TinyServer(stay_silent) as server, pytest.raises(NotReachable, match="timed out"):
+        Client(f"http://{server.address}", timeout=0.05).get("a")
+
+
+def test_silent_node_costs_a_second_by_default() -> None:
+    def stay_silent(_: socket.socket) -> None:
+        server.over.wait()
+
+    started = time.monotonic()
+    with TinyServer(stay_silent) as server, pytest.raises(NotReachable, match="timed out"):
+        Client(f"http://{server.address}").get("a")
+    assert 0.9 < time.monotonic() - started < 4
+
+
+def test_write_that_waits_for_peers_has_more_time() -> None:
+    def answer_late(connection: socket.socket) -> None:
+        connection.recv(1000)
+        server.over.wait(0.3)
+        connection.sendall(response(201, b"", ETAG))
+
+    with TinyServer(answer_late) as server, Client(f"http://{server.address}", timeout=0.05) as client:
+        assert client.put("a", "1", wait=1, wait_timeout=20).created
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        b"HTTP/1.1 200 OK\r\nETag: x\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nval\r\n2;x=y\r\nue\r\n0\r\nA: b\r\n\r\n",
+        b"HTTP/1.1 200 OK\r\nETag: x\r\nConnection: close\r\n\r\nvalue",
+    ],
+    ids=["chunked", "until the end of the connection"],
+)
+def test_body_without_a_length(answer: bytes) -> None:
+    with scripted_node([answer]) as node, Client(node.url) as client:
+        assert client.get("a") == b"value"
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda client: client.get("a"),
+        lambda client: client.get_many(["a"]),
+        lambda client: client.put("a", "1"),
+        lambda client: client.put_many({"a": "1"}),
+        lambda client: client.add("a"),
+        lambda client: client.renew("a", 1),
+        lambda client: client.limit("a", max=1, per=1),
+        lambda client: list(client.keys()),
+    ],
+)
+def test_another_program_at_the_url_is_not_taken_for_a_node(call: Call) -> None:
+    error = pytest.raises(NotReachable, match="another program answers at this address")
+    with scripted_node([response(200, b"<html>")]) as web, Client(web.url) as client, error:
+        call(client)
+
+
+@pytest.mark.parametrize("call", [lambda client: client.publish("news", "1"), lambda client: client.delete("a")])
+def test_refusal_of_a_proxy_is_no_success(call: Call) -> None:
+    with scripted_node([response(429, b"too many requests\n")]) as node:
+        client = Client(node.url)
+        with pytest.raises(RequestRefused, match="too many requests"):
+            call(client)
+
+
+def test_line_break_in_a_header_is_refused() -> None:
+    with scripted_node() as node, Client(node.url) as client, pytest.raises(ValueError, match="line break"):
+        client.put("a", "1", content_type="a/b\r\nX: y")
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf",
+        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nhalf\r\n",
+        b"HTTP/1.1 200 OK\r\nContent-Le",
+        b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 101 + b"\r\n",
+        b"hello\r\n\r\n",
+        b"",
+    ],
+)
+def test_malformed_response_is_reported(answer: bytes) -> None:
+    with scripted_node([answer]) as node, Client(node.url) as client, pytest.raises(NotReachable):
+        client.get("a")
+
+
+@pytest.mark.parametrize("other", [response(404, b"<html>"), response(200, b"<html>"), b"SSH-2.0\r\n\r\n"])
+def test_without_url_another_program_at_the_first_port_is_skipped(
+    other: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with scripted_node([other]) as web, scripted_node([STATS], [OK, OK]) as node:
+        monkeypatch.setattr(connections, "DEFAULT_URLS", (web.url, node.url))
+        with Client(token="sesame") as client:
+            assert client.get("a") == client.get("a") == b"1"
+        assert web.lines == ["GET /stats"]
+        assert [headers.get("authorization") for headers in (*web.headers, *node.headers)] == [
+            None,
+            None,
+            "Bearer sesame",
+            "Bearer sesame",
+        ]
+        assert node.lines == ["GET /stats", "GET /map/a", "GET /map/a"]
+
+
+def test_without_url_the_client_finds_a_node_that_starts_later(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connections, "DEFAULT_URLS", ("http://[::1]:1", "http://localhost:2"))
+    with Client() as client:
+        with pytest.raises(NotReachable, match=r"^no node answers at http://\[::1\]:1 or http://localhost:2$"):
+            client.get("a")
+        with scripted_node([STATS], [OK]) as node:
+            monkeypatch.setattr(connections, "DEFAULT_URLS", (node.url,))
+            assert client.get("a") == b"1"

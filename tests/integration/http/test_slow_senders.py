@@ -1,0 +1,110 @@
+"""A normal client beside hundreds of slow ones."""
+
+import resource
+import selectors
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+import requests
+
+from tests.support.nodes import RunningNode
+from tests.support.sockets import Resources, connect
+
+SENDERS = 2000
+HEAD = b"GET /map?k=a HTTP/1.1\r\nHost: localhost\r\nX-Slow: " + b"x" * 1000
+
+
+@pytest.fixture(autouse=True)
+def descriptors() -> Iterator[None]:
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, max(soft, 2 * SENDERS)), hard))
+    yield
+    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
+class Senders(threading.Thread):
+    """Sends two bytes a second on each of many connections, until the node closes them."""
+
+    def __init__(self, port: int) -> None:
+        super().__init__(daemon=True)
+        self.stop = threading.Event()
+        self._open = [connect(port) for _ in range(SENDERS)]
+        self.received: list[bytes] = []
+
+    def run(self) -> None:
+        with selectors.DefaultSelector() as selector:
+            for client in self._open:
+                client.setblocking(False)
+                selector.register(client, selectors.EVENT_READ)
+            for at in range(len(HEAD)):
+                self._send_byte(HEAD[at : at + 1], selector)
+                if self.stop.wait(0.5):
+                    break
+        for client in self._open:
+            client.close()
+
+    def _send_byte(self, byte: bytes, selector: selectors.BaseSelector) -> None:
+        for key, _ in selector.select(0):
+            client = key.fileobj
+            assert isinstance(client, socket.socket)
+            try:
+                self.received.append(client.recv(1000))
+            except OSError:
+                pass
+            selector.unregister(client)
+            self._open.remove(client)
+            client.close()
+        for client in self._open:
+            try:
+                client.send(byte)
+            except OSError:
+                pass
+
+
+@contextmanager
+def sending(port: int) -> Iterator[Senders]:
+    senders = Senders(port)
+    senders.start()
+    try:
+        yield senders
+    finally:
+        senders.stop.set()
+        senders.join()
+
+
+@pytest.mark.parametrize(
+    "begun",
+    [HEAD, b"PUT /map?k=b HTTP/1.1\r\nHost: localhost\r\nContent-Length: 60000\r\n\r\n" + bytes(50_000)],
+    ids=["half a head", "half a small body"],
+)
+def test_400_partial_requests_start_no_threads(begun: bytes) -> None:
+    with RunningNode() as node, requests.Session() as session, ExitStack() as stack:
+        node.put("a", b"1")
+        threads = Path(f"/proc/{node.process.pid}/task")
+        before = len([*threads.iterdir()])
+        for _ in range(400):
+            stack.enter_context(connect(node.client_port)).sendall(begun)
+        assert session.get(f"{node.url}/map?k=a", timeout=10).text == "a=1\n"
+        assert len([*threads.iterdir()]) <= before + 2
+
+
+def test_2000_slow_clients_do_not_delay_a_normal_one() -> None:
+    with RunningNode("--request-seconds=5") as node, requests.Session() as session:
+        node.put("a", b"1")
+        session.get(f"{node.url}/map?k=a", timeout=10)  # its connection is one of those that the node accepts
+        resources = Resources(node)
+        with sending(node.client_port) as senders:
+            started = time.monotonic()
+            for _ in range(100):
+                assert session.get(f"{node.url}/map?k=a", timeout=10).status_code == 200
+            assert time.monotonic() - started < 10
+            assert requests.get(f"{node.peer_url}/healthz", timeout=5).status_code == 200
+            assert any(response.startswith(b"HTTP/1.1 503 ") for response in senders.received)
+        resources.wait_until_released()
+        assert node.get("a") == b"a=1\n"
+        assert "Traceback" not in node.log

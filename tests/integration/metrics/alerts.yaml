@@ -1,0 +1,227 @@
+# What `promtool test rules` holds deploy/alerts.yaml to: for each alert a node for which it fires, and one that is well.
+rule_files:
+  - ../../../deploy/alerts.yaml
+evaluation_interval: 1m
+tests:
+  - name: a map that is lost with its pods, one that clients delete, one updated, one half expired, and one flushed
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_store_entries{job="lost", instance="old"}', values: 1000x9 _x20}
+      - {series: 'gossipcar_store_tombstones{job="lost", instance="old"}', values: 0x9 _x20}
+      - {series: 'gossipcar_cache_entries{job="lost", instance="old"}', values: 0x9 _x20}
+      - {series: 'gossipcar_store_entries{job="lost", instance="new"}', values: _x9 3x20}
+      - {series: 'gossipcar_store_tombstones{job="lost", instance="new"}', values: _x9 0x20}
+      - {series: 'gossipcar_cache_entries{job="lost", instance="new"}', values: _x9 0x20}
+      - {series: 'gossipcar_store_entries{job="deleted", namespace="shop", instance="a"}', values: 1000x30}
+      - {series: 'gossipcar_store_tombstones{job="deleted", namespace="shop", instance="a"}', values: 0x9 1000x20}
+      - {series: 'gossipcar_cache_entries{job="deleted", namespace="shop", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_store_entries{job="updated", instance="old"}', values: 1000x12 _x17}
+      - {series: 'gossipcar_store_tombstones{job="updated", instance="old"}', values: 0x12 _x17}
+      - {series: 'gossipcar_cache_entries{job="updated", instance="old"}', values: 0x12 _x17}
+      - {series: 'gossipcar_store_entries{job="updated", instance="new"}', values: _x6 0x5 1000x17}
+      - {series: 'gossipcar_store_tombstones{job="updated", instance="new"}', values: _x6 0x22}
+      - {series: 'gossipcar_cache_entries{job="updated", instance="new"}', values: _x6 0x22}
+      - {series: 'gossipcar_store_entries{job="expired", instance="a"}', values: 1000x9 500x20}
+      - {series: 'gossipcar_store_tombstones{job="expired", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_cache_entries{job="expired", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_store_entries{job="flushed", instance="a"}', values: 1000x9 50x20}
+      - {series: 'gossipcar_store_tombstones{job="flushed", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_cache_entries{job="flushed", instance="a"}', values: 950x9 0x20}
+    alert_rule_test:
+      - {alertname: GossipcarMapEmptied, eval_time: 9m, exp_alerts: []}
+      - alertname: GossipcarMapEmptied
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lost}
+            exp_annotations:
+              summary: "The map of lost has only 3 keys left"
+              description: More than nine tenths of its keys have gone from all nodes within an hour.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarmapemptied
+          - exp_labels: {severity: critical, job: deleted, namespace: shop}
+            exp_annotations:
+              summary: "The map of deleted has only 0 keys left"
+              description: More than nine tenths of its keys have gone from all nodes within an hour.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarmapemptied
+  - name: a node whose exchanges always leave something out, one that agrees, one that is always written to, one alone
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_exchanges_begun_total{instance="stuck", result="agreed"}', values: 7x40}
+      - {series: 'gossipcar_exchanges_begun_total{instance="stuck", result="complete"}', values: 3x40}
+      - {series: 'gossipcar_exchanges_begun_total{instance="stuck", result="partial"}', values: 0+60x40}
+      - {series: 'gossipcar_exchanges_begun_total{instance="well", result="agreed"}', values: 0+30x40}
+      - {series: 'gossipcar_exchanges_begun_total{instance="well", result="complete"}', values: 0x40}
+      - {series: 'gossipcar_exchanges_begun_total{instance="well", result="partial"}', values: 0+30x40}
+      - {series: 'gossipcar_exchanges_begun_total{instance="busy", result="agreed"}', values: 0x40}
+      - {series: 'gossipcar_exchanges_begun_total{instance="busy", result="complete"}', values: 0+30x40}
+      - {series: 'gossipcar_exchanges_begun_total{instance="alone", result="agreed"}', values: 0x40}
+      - {series: 'gossipcar_exchanges_begun_total{instance="alone", result="partial"}', values: 0x40}
+      - {series: 'gossipcar_exchanges_begun_total{instance="alone", result="failed"}', values: 0+60x40}
+      - {series: 'gossipcar_exchanges_begun_total{instance="withholds", result="agreed"}', values: 0+30x40}
+      - {series: 'gossipcar_exchanges_begun_total{instance="withholds", result="partial"}', values: 0+30x40}
+      - {series: 'gossipcar_faults_total{instance="withholds", kind="entry withheld"}', values: 0+30x40}
+      - {series: 'gossipcar_faults_total{instance="well", kind="peer not reachable"}', values: 0+30x40}
+    alert_rule_test:
+      - {alertname: GossipcarNotAgreeing, eval_time: 4m, exp_alerts: []}
+      - alertname: GossipcarNotAgreeing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: stuck}
+            exp_annotations:
+              summary: stuck does not get in sync with its peers
+              description: No sync has succeeded completely for 10 minutes, or a value is too large for a peer.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarnotagreeing
+          - exp_labels: {severity: warning, instance: withholds}
+            exp_annotations:
+              summary: withholds does not get in sync with its peers
+              description: No sync has succeeded completely for 10 minutes, or a value is too large for a peer.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarnotagreeing
+  - name: a node that has met nobody, one that has lost everybody, one that was just started, and one that is well
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_last_exchange_age_seconds{instance="never"}', values: Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf}
+      - {series: 'gossipcar_last_exchange_age_seconds{instance="lost"}', values: 0+60x10}
+      - {series: 'gossipcar_last_exchange_age_seconds{instance="new"}', values: _x8 Inf 1}
+      - {series: 'gossipcar_last_exchange_age_seconds{instance="well"}', values: 1x10}
+    alert_rule_test:
+      - {alertname: GossipcarNoPeers, eval_time: 1m, exp_alerts: []}
+      - alertname: GossipcarNoPeers
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: never}
+            exp_annotations:
+              summary: never syncs with no peer
+              description: Writes to this node don't reach other nodes, and are lost if it stops.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarnopeers
+          - exp_labels: {severity: critical, instance: lost}
+            exp_annotations:
+              summary: lost syncs with no peer
+              description: Writes to this node don't reach other nodes, and are lost if it stops.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarnopeers
+  - name: a node full of bytes, one full of small entries, one with room, and two full of cache entries and deleted keys
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_cache_bytes{instance="bytes"}', values: 0x10}
+      - {series: 'gossipcar_cache_entries{instance="bytes"}', values: 0x10}
+      - {series: 'gossipcar_store_bytes{instance="bytes"}', values: 95x10}
+      - {series: 'gossipcar_store_limit_bytes{instance="bytes"}', values: 100x10}
+      - {series: 'gossipcar_store_entries{instance="bytes"}', values: 1x10}
+      - {series: 'gossipcar_store_limit_entries{instance="bytes"}', values: 1000x10}
+      - {series: 'gossipcar_cache_bytes{instance="entries"}', values: 0x10}
+      - {series: 'gossipcar_cache_entries{instance="entries"}', values: 0x10}
+      - {series: 'gossipcar_store_bytes{instance="entries"}', values: 1x10}
+      - {series: 'gossipcar_store_limit_bytes{instance="entries"}', values: 100x10}
+      - {series: 'gossipcar_store_entries{instance="entries"}', values: 1500x10}
+      - {series: 'gossipcar_store_limit_entries{instance="entries"}', values: 1000x10}
+      - {series: 'gossipcar_store_tombstones{instance="entries"}', values: 0x10}
+      - {series: 'gossipcar_cache_bytes{instance="well"}', values: 0x10}
+      - {series: 'gossipcar_cache_entries{instance="well"}', values: 0x10}
+      - {series: 'gossipcar_store_bytes{instance="well"}', values: 90x10}
+      - {series: 'gossipcar_store_limit_bytes{instance="well"}', values: 100x10}
+      - {series: 'gossipcar_store_entries{instance="well"}', values: 900x10}
+      - {series: 'gossipcar_store_limit_entries{instance="well"}', values: 1000x10}
+      - {series: 'gossipcar_cache_bytes{instance="deleted"}', values: 0x10}
+      - {series: 'gossipcar_cache_entries{instance="deleted"}', values: 0x10}
+      - {series: 'gossipcar_store_bytes{instance="deleted"}', values: 98x10}
+      - {series: 'gossipcar_store_tombstone_bytes{instance="deleted"}', values: 50x10}
+      - {series: 'gossipcar_store_limit_bytes{instance="deleted"}', values: 100x10}
+      - {series: 'gossipcar_store_entries{instance="deleted"}', values: 980x10}
+      - {series: 'gossipcar_store_tombstones{instance="deleted"}', values: 500x10}
+      - {series: 'gossipcar_store_limit_entries{instance="deleted"}', values: 1000x10}
+      - {series: 'gossipcar_store_bytes{instance="cache"}', values: 100x10}
+      - {series: 'gossipcar_cache_bytes{instance="cache"}', values: 60x10}
+      - {series: 'gossipcar_store_limit_bytes{instance="cache"}', values: 100x10}
+    alert_rule_test:
+      - {alertname: GossipcarStoreNearlyFull, eval_time: 4m, exp_alerts: []}
+      - alertname: GossipcarStoreNearlyFull
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bytes}
+            exp_annotations:
+              summary: bytes has reached 95% of its limit
+              description: At 100 percent, the node refuses writes with status 507.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarstorenearlyfull
+          - exp_labels: {severity: warning, instance: entries}
+            exp_annotations:
+              summary: entries has reached 150% of its limit
+              description: At 100 percent, the node refuses writes with status 507.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarstorenearlyfull
+  - name: a cache that is too small, one that evicts but mostly finds values, and one that is still empty
+    interval: 5m
+    input_series:
+      - {series: 'gossipcar_cache_reads_total{instance="small", result="hit"}', values: 0+40x30}
+      - {series: 'gossipcar_cache_reads_total{instance="small", result="miss"}', values: 0+60x30}
+      - {series: 'gossipcar_cache_evictions_total{instance="small"}', values: 0+60x30}
+      - {series: 'gossipcar_cache_reads_total{instance="well", result="hit"}', values: 0+80x30}
+      - {series: 'gossipcar_cache_reads_total{instance="well", result="miss"}', values: 0+20x30}
+      - {series: 'gossipcar_cache_evictions_total{instance="well"}', values: 0+20x30}
+      - {series: 'gossipcar_cache_reads_total{instance="new", result="hit"}', values: 0x30}
+      - {series: 'gossipcar_cache_reads_total{instance="new", result="miss"}', values: 0+100x30}
+      - {series: 'gossipcar_cache_evictions_total{instance="new"}', values: 0x30}
+    alert_rule_test:
+      - {alertname: GossipcarCacheTooSmall, eval_time: 50m, exp_alerts: []}
+      - alertname: GossipcarCacheTooSmall
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: small}
+            exp_annotations:
+              summary: small finds only 40% of what memcached clients read
+              description: It drops values to make room for others. With more room, it would find more.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcachetoosmall
+  - name: nodes that drop most of their sessions within two hours, and within a week
+    interval: 5m
+    input_series:
+      - {series: 'gossipcar_cache_evictions_total{instance="full"}', values: 0+50x30}
+      - {series: 'gossipcar_cache_entries{instance="full"}', values: 1000x30}
+      - {series: 'gossipcar_cache_evictions_total{instance="well"}', values: 0+1x30}
+      - {series: 'gossipcar_cache_entries{instance="well"}', values: 1000x30}
+      - {series: 'gossipcar_cache_evictions_total{instance="empty"}', values: 0x30}
+      - {series: 'gossipcar_cache_entries{instance="empty"}', values: 0x30}
+    alert_rule_test:
+      - alertname: GossipcarSessionsDropped
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: full}
+            exp_annotations:
+              summary: full dropped 600 values within an hour to make room for others
+              description: If clients of Redis or memcached keep sessions in the map, users are logged out.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarsessionsdropped
+  - name: a node that sees a clock that is off, and one whose peers are a little apart
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_clock_offset_seconds{instance="off"}', values: 45x10}
+      - {series: 'gossipcar_clock_offset_limit_seconds{instance="off"}', values: 60x10}
+      - {series: 'gossipcar_clock_offset_seconds{instance="well"}', values: 29x10}
+      - {series: 'gossipcar_clock_offset_limit_seconds{instance="well"}', values: 60x10}
+    alert_rule_test:
+      - {alertname: GossipcarClockOff, eval_time: 4m, exp_alerts: []}
+      - alertname: GossipcarClockOff
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "off"}
+            exp_annotations:
+              summary: The clocks of off and a peer differ by 45s
+              description: Beyond MAX_CLOCK_SKEW, the other nodes refuse the writes of the node that is ahead.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarclockoff
+  - name: a command that two nodes keep refusing, one that is refused once, and one that was refused long ago
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_commands_refused_total{job="shop", instance="a", protocol="redis", command="eval"}', values: 1+5x60}
+      - {series: 'gossipcar_commands_refused_total{job="shop", instance="b", protocol="redis", command="eval"}', values: 1+5x60}
+      - {series: 'gossipcar_commands_refused_total{job="shop", instance="a", protocol="redis", command="hset"}', values: _x30 1x30}
+      - {series: 'gossipcar_commands_refused_total{job="well", instance="c", protocol="redis", command="eval"}', values: 7x60}
+    alert_rule_test:
+      - alertname: GossipcarCommandsRefused
+        eval_time: 35m
+        exp_alerts:
+          - &eval
+            exp_labels: {severity: warning, job: shop, protocol: redis, command: eval}
+            exp_annotations:
+              summary: shop refuses the redis command eval
+              description: Client libraries may swallow the error, so a lock or a rate limit may not work.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcommandsrefused
+          - exp_labels: {severity: warning, job: shop, protocol: redis, command: hset}
+            exp_annotations:
+              summary: shop refuses the redis command hset
+              description: Client libraries may swallow the error, so a lock or a rate limit may not work.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcommandsrefused
+      - {alertname: GossipcarCommandsRefused, eval_time: 55m, exp_alerts: [*eval]}

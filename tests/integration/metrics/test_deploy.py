@@ -1,0 +1,93 @@
+"""The alerts and the Grafana dashboard in `deploy/`."""
+
+import json
+import re
+import subprocess
+from itertools import combinations
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from tests.integration.metrics.conftest import Scrape
+from tests.integration.metrics.promtool import promtool
+from tests.support.nodes import ROOT
+
+ALERTS = ROOT / "deploy" / "alerts.yaml"
+DASHBOARD = json.loads((ROOT / "deploy" / "grafana.json").read_text())
+PANELS = DASHBOARD["panels"]
+TARGETS = [target for panel in PANELS for target in panel["targets"]]
+NAME = re.compile(r"\b(?:gossipcar|process)_\w+")
+
+
+def rules() -> list[dict[str, Any]]:
+    return [rule for group in yaml.safe_load(ALERTS.read_text())["groups"] for rule in group["rules"]]
+
+
+def run(*arguments: str | Path) -> str:
+    done = subprocess.run([promtool(), *arguments], capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_alerts_fire_as_described_in_alerts_yaml() -> None:
+    assert "SUCCESS: 8 rules found" in run("check", "rules", ALERTS)
+    assert "SUCCESS" in run("test", "rules", ROOT / "tests" / "integration" / "metrics" / "alerts.yaml")
+
+
+def test_every_alert_links_to_its_heading_in_the_runbook() -> None:
+    headings = re.findall(r"^### (Gossipcar\w+)$", (ROOT / "docs" / "runbook.md").read_text(), re.MULTILINE)
+    assert headings == [rule["alert"] for rule in rules()]
+    links = [rule["annotations"]["runbook_url"] for rule in rules()]
+    page = "https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md"
+    assert links == [f"{page}#{heading.lower()}" for heading in headings]
+
+
+@pytest.mark.parametrize("expression", [rule["expr"] for rule in rules()] + [target["expr"] for target in TARGETS])
+def test_expressions_use_existing_metrics(scraped: Scrape, expression: str) -> None:
+    names = set(NAME.findall(expression))
+    assert names
+    assert names <= scraped.names
+
+
+def test_promtool_accepts_the_expressions_of_the_dashboard(tmp_path: Path) -> None:
+    expressions = [target["expr"].replace("$__rate_interval", "1m") for target in TARGETS]
+    recording = [{"record": f"panel:{at}", "expr": expression} for at, expression in enumerate(expressions)]
+    path = tmp_path / "dashboard.yaml"
+    path.write_text(yaml.safe_dump({"groups": [{"name": "dashboard", "rules": recording}]}))
+    assert f"SUCCESS: {len(TARGETS)} rules found" in run("check", "rules", path)
+
+
+def test_dashboard_works_with_any_prometheus_data_source() -> None:
+    assert (DASHBOARD["title"], DASHBOARD["schemaVersion"]) == ("Gossipcar", 39)
+    assert "id" not in DASHBOARD
+    variables = {variable["name"]: variable for variable in DASHBOARD["templating"]["list"]}
+    assert [*variables] == ["datasource", "job", "instance"]
+    assert (variables["datasource"]["type"], variables["datasource"]["query"]) == ("datasource", "prometheus")
+    source = {"type": "prometheus", "uid": "${datasource}"}
+    users = [*PANELS, *TARGETS, variables["job"], variables["instance"]]
+    assert all(user["datasource"] == source for user in users)
+    used = {name for user in users for name in re.findall(r"\$\{?(\w+)", json.dumps(user))}
+    assert used == {"datasource", "job", "instance", "__all", "__rate_interval"}
+
+
+def test_panels_do_not_overlap() -> None:
+    assert len({panel["id"] for panel in PANELS}) == len(PANELS)
+    for panel in PANELS:
+        assert panel["gridPos"]["x"] + panel["gridPos"]["w"] <= 24
+        assert len({target["refId"] for target in panel["targets"]}) == len(panel["targets"])
+    assert not any(overlap(a["gridPos"], b["gridPos"]) for a, b in combinations(PANELS, 2))
+
+
+def overlap(a: dict[str, int], b: dict[str, int]) -> bool:
+    horizontally = a["x"] < b["x"] + b["w"] and b["x"] < a["x"] + a["w"]
+    return horizontally and a["y"] < b["y"] + b["h"] and b["y"] < a["y"] + a["h"]
+
+
+def test_overrides_match_lines_of_their_panel() -> None:
+    for panel in PANELS:
+        for override in panel["fieldConfig"]["overrides"]:
+            assert override["matcher"]["id"] == "byRegexp"
+            pattern = re.compile(override["matcher"]["options"])
+            assert any(pattern.fullmatch(target["legendFormat"]) for target in panel["targets"]), panel["title"]

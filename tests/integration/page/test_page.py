@@ -1,0 +1,234 @@
+"""The status page in many states, with a fake node: what it says, accessibility, and speed."""
+
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib.resources import files
+from typing import Any
+
+import pytest
+
+from tests.integration.page.browser import Browser
+from tests.integration.page.fake_node import FakeNode, peer
+
+AXE = files("axe_core_python").joinpath("axe.min.js").read_text(encoding="utf-8")
+AXE_RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "best-practice"]
+
+VERDICTS = {0: "No peers yet", 3: "2 of 3 peers in sync", 50: "48 of 51 peers in sync, 2 without an answer"}
+
+
+def fill(node: FakeNode, peers: int) -> None:
+    """Add 60 keys and this many peers, some of which are out of sync, leaving, incomplete or silent."""
+    for key in range(60):
+        node.store.put(b"key/%02d" % key, b"some value")
+    node.peers = [peer(number + 1) for number in range(peers)]
+    if peers == 3:
+        node.peers[1] |= {"agrees": False, "agreesSinceSecs": 1.3}
+    if peers == 50:
+        node.peers[7] |= {"agrees": False, "agreesSinceSecs": 0.8}
+        node.peers[30] |= {"leaving": True}
+        node.peers[44] |= {"roundTripMs": None, "address": None, "clockOffsetMs": None}
+        node.silent_addresses = ["10.0.0.77:46747", "[fd00:1234:5678:9abc::1]:46747"]
+
+
+def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: FakeNode) -> None:
+    browser.open(node.url)
+    browser.wait_for_text("#verdict", "No peers yet")
+    assert "--peers=host:46747" in browser.text("#alone")
+    assert browser.element("#picture").get_attribute("aria-label") == "This node, with no peers"
+    assert browser.text("#identity") == "cars, version 1.2.3, running for 1 d 2 h"
+    assert browser.texts("#facts dt")[0] == "Entries"
+    assert browser.texts("#facts dd") == [
+        "12",
+        "4.6 KiB",
+        "4 ms",
+        "32 ms",
+        "400 ms ago",
+        "0",
+        "00c0ffee00c0ffee",
+        "000000000000abcd",
+    ]
+
+
+def test_refused_commands_and_unacked_writes_are_shown(browser: Browser, node: FakeNode) -> None:
+    node.stats |= {
+        "nUnackedWrites": 4,
+        "refusedCommands": "redis hset:5,redis eval:2,redis watch:1,memcached unknown:1",
+    }
+    browser.open(node.url)
+    browser.wait_for_text("#verdict", "No peers yet")
+    facts = dict(zip(browser.texts("#facts dt"), browser.texts("#facts dd"), strict=True))
+    assert (facts["Refused commands"], facts["Writes with too few acks"]) == ("9 (hset, eval, watch, …)", "4")
+
+
+def test_peer_out_of_sync_is_marked_until_it_agrees(browser: Browser, node: FakeNode) -> None:
+    fill(node, peers=3)
+    browser.open(node.url)
+    browser.wait_for_text("#verdict", "2 of 3 peers in sync")
+    rows = [row.text for row in browser.driver.find_elements("css selector", "#peer-rows tr")]
+    assert " ".join(rows[1].split()) == "2 10.0.0.2:46747 no, for 1.3 s 5.8 ms 2 s \N{MINUS SIGN}18 ms"
+    assert browser.texts("#marks .other text") == ["2"]
+    assert browser.texts("#legend span") == ["in sync", "different"]
+    assert not browser.element("#alone").is_displayed()
+    node.peers[1] |= {"agrees": True, "agreesSinceSecs": 0.1}
+    browser.wait_for_text("#verdict", "All 3 peers in sync")
+
+
+def test_peer_that_does_not_answer_is_not_in_sync(browser: Browser, node: FakeNode) -> None:
+    node.peers, node.silent_addresses = [peer(1)], ["10.0.0.77:46747"]
+    browser.open(node.url)
+    browser.wait_for_text("#verdict", "1 of 2 peers in sync, 1 without an answer")
+    assert (browser.text("#picture #share"), browser.text("#picture #share-of")) == ("1", "of 2 in sync")
+
+
+def test_fifty_peers_fit_into_the_picture(browser: Browser, node: FakeNode) -> None:
+    fill(node, peers=50)
+    browser.open(node.url)
+    browser.wait_for_text("#verdict", VERDICTS[50])
+    assert browser.element("#picture").get_attribute("aria-label") == (
+        "52 peers around this node: 48 in sync, 1 different, 1 stopping, 2 no answer"
+    )
+    assert len(browser.texts("#marks .mark")) == len(browser.texts("#peer-rows tr")) == 52
+    picture, *marks = browser.run(
+        "return [...document.querySelectorAll('#picture, #marks path')].map((e) => e.getBoundingClientRect().toJSON())"
+    )
+    assert all(picture["left"] <= mark["left"] and mark["right"] <= picture["right"] for mark in marks)
+
+
+@pytest.mark.parametrize("peers", [0, 3, 50])
+@pytest.mark.parametrize(("width", "dark"), [(360, False), (1280, True)])
+def test_page_is_accessible(browser: Browser, node: FakeNode, peers: int, width: int, dark: bool) -> None:
+    """By the rules of axe for contrast, names and roles, and without horizontal scrolling."""
+    fill(node, peers)
+    browser.set_display(width, 740, dark=dark, reduced_motion=True)
+    browser.open(node.url)
+    browser.wait_for_text("#verdict", VERDICTS[peers])
+    browser.wait_for_text("#found", "first 50 keys")
+    browser.element("#key-rows summary").click()
+    node.store.put(b"key/00", b"another value")
+    node.store.delete([b"key/01"])
+    browser.wait(lambda: len(browser.texts("#change-rows li")) == 2, "the changes")
+    assert browser.run("return document.documentElement.scrollWidth") <= width
+    assert browser.run("return [...document.querySelectorAll('.scroll')].every(e => e.scrollWidth <= e.clientWidth)")
+    assert axe_violations(browser) == []
+    assert browser.console() == []
+
+
+def axe_violations(browser: Browser) -> list[tuple[str, Any]]:
+    browser.run(AXE)
+    result = browser.driver.execute_async_script(
+        """const [rules, done] = arguments;
+        axe.run(document, { runOnly: rules }).then(done, (error) => done({ failed: error.message }))""",
+        AXE_RULES,
+    )
+    assert "failed" not in result, result
+    return [(rule["id"], rule["nodes"][0]["html"]) for rule in result["violations"]]
+
+
+def press(browser: Browser, *keys: str) -> None:
+    for key in keys:
+        code, character = {"Tab": ("Tab", "\t"), "Enter": ("Enter", "\r"), " ": ("Space", " ")}[key]
+        event = {"key": key, "code": code, "windowsVirtualKeyCode": ord(character)}
+        text = "" if key == "Tab" else character
+        browser.driver.execute_cdp_cmd("Input.dispatchKeyEvent", {"type": "keyDown", "text": text, **event})
+        browser.driver.execute_cdp_cmd("Input.dispatchKeyEvent", {"type": "keyUp", **event})
+
+
+def test_page_works_with_the_keyboard_alone(browser: Browser, node: FakeNode) -> None:
+    fill(node, peers=0)
+    browser.open(node.url)
+    browser.wait_for_text("#found", "first 50 keys")
+    focus = browser.driver.switch_to
+    press(browser, "Tab", "Enter")  # the skip link
+    assert focus.active_element.get_attribute("id") == "search"
+    press(browser, "Tab", "Enter")
+    assert focus.active_element.tag_name == "summary"
+    browser.wait(lambda: browser.texts("#key-rows pre") == ["key/00", "some value"], "the details")
+    browser.run("document.getElementById('pause').focus()")
+    press(browser, " ")
+    assert browser.element("#pause").get_attribute("aria-pressed") == "true"
+    node.store.put(b"key/00", b"new value")
+    browser.wait(lambda: browser.texts("#key-rows pre") == ["key/00", "new value"], "the new value")
+    assert browser.texts("#change-rows li") == [], "changes are paused"
+
+
+def test_traffic_excludes_the_pages_own_requests(browser: Browser, node: FakeNode) -> None:
+    def rates() -> list[str]:
+        return browser.texts(".spark b")
+
+    browser.open(node.url)
+    browser.wait_for_text("#verdict", "No peers yet")
+    browser.wait(lambda: rates() == ["0"] * 3, "the rates")
+    node.stats |= {"nGoodHttpReqs": 1000, "nEntriesIn": 400}
+    browser.wait(lambda: rates()[0] != "0", "the requests")
+    requests, entries_in, entries_out = map(float, rates())
+    assert 100 < requests < 520, "1,000 requests in an interval of at least 2 s"
+    assert 0.39 < entries_in / requests < 0.42
+    assert entries_out == 0
+    assert "at most" in browser.run("return document.querySelector('.requests svg').getAttribute('aria-label')")
+
+
+def test_page_asks_for_the_token_and_uses_it(browser: Browser, node: FakeNode) -> None:
+    node.token = "sesame"
+    fill(node, peers=3)
+    browser.open(node.url)
+    browser.wait_for_text("#verdict", "This node requires a token")
+    browser.element("#token").send_keys("sesame\n")
+    browser.wait_for_text("#verdict", "2 of 3 peers in sync")
+    assert not browser.element("#token-form").is_displayed()
+    browser.wait_for_text("#found", "first 50 keys")
+    browser.wait_for_text("#changes-state", "no changes yet")
+    node.store.put(b"key/00", b"another value")
+    browser.wait(lambda: browser.texts("#change-rows .value") == ["another value"], "the change")
+    assert browser.texts("#key-rows .value")[0] == "another value"
+    browser.run("sessionStorage.clear()")
+
+
+@contextmanager
+def background_writes(node: FakeNode, per_second: int) -> Iterator[None]:
+    stop = threading.Event()
+
+    def write() -> None:
+        start, count = time.monotonic(), 0
+        while not stop.wait(0.01):
+            while count < (time.monotonic() - start) * per_second:
+                node.store.put(b"busy/%d" % (count % 500), b"value %d" % count)
+                count += 1
+
+    writer = threading.Thread(target=write)
+    writer.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        writer.join()
+
+
+def test_page_stays_responsive_with_a_thousand_changes_per_second(browser: Browser, node: FakeNode) -> None:
+    def change_count() -> int:
+        (state,) = browser.texts("#changes-state")
+        return int(state.split()[0].replace(",", "")) if state[0].isdigit() else 0
+
+    browser.open(node.url)
+    browser.wait_for_text("#changes-state", "no changes yet")
+    browser.run("""
+        let last = performance.now();
+        window.frames = window.longest = 0;
+        requestAnimationFrame(function frame(now) {
+          window.frames += 1;
+          window.longest = Math.max(window.longest, now - last);
+          last = now;
+          requestAnimationFrame(frame);
+        });
+    """)
+    browser.wait(lambda: browser.run("return window.frames") > 100, "a hundred frames without changes")
+    longest_idle = browser.run("const longest = window.longest; window.longest = 0; return longest")
+    longest = []  # three times, because the machine may stall, too
+    with background_writes(node, 1000):
+        for count in (900, 1800, 2700):
+            browser.wait(lambda count=count: change_count() > count, "the changes", 15)
+            longest.append(browser.run("const longest = window.longest; window.longest = 0; return longest"))
+    assert len(browser.texts("#change-rows li")) == 100
+    assert len(browser.texts("#key-rows li")) == 50
+    assert min(longest) < max(1000, 5 * longest_idle), "milliseconds between two frames"

@@ -1,0 +1,143 @@
+"""The status page of real nodes, in a browser."""
+
+import time
+from collections.abc import Iterator
+
+import pytest
+import requests
+
+from gossip import __version__
+from tests.integration.page.browser import Browser
+from tests.support.cluster import cluster
+from tests.support.nodes import RunningNode
+from tests.support.watcher import Watcher
+
+
+@pytest.fixture(scope="module")
+def nodes() -> Iterator[list[RunningNode]]:
+    flags = [[f"--my-pod-name=pod-{number}", "--max-watchers=1", "--gossip-interval=0.2"] for number in range(4)]
+    with cluster(flags) as nodes:
+        yield nodes
+        assert not any("Traceback" in node.log for node in nodes)
+
+
+def put(node: RunningNode, values: dict[str, str]) -> None:
+    items = {key: {"value": value} for key, value in values.items()}
+    assert requests.post(f"{node.url}/map", json=items, timeout=10).status_code == 200
+
+
+def test_page_shows_three_peers_in_sync(browser: Browser, nodes: list[RunningNode]) -> None:
+    browser.open(nodes[0].url)
+    browser.wait(lambda: browser.text("#verdict") == "All 3 peers in sync", "peers in sync", 20)
+    browser.wait_for_text("#found", "no keys")
+    assert browser.text("h1") == "pod-0"
+    assert browser.driver.title == "pod-0: All 3 peers in sync · Gossipcar"
+    assert browser.text("#picture #share") == "3"
+    assert browser.element("#picture").get_attribute("aria-label") == "3 peers around this node: 3 in sync"
+    assert sorted(browser.texts("#peer-rows .address")) == sorted(f"127.0.0.1:{n.peer_port}" for n in nodes[1:])
+    names = sorted(f"pod-{number}, {__version__}" for number in (1, 2, 3))
+    browser.wait(lambda: sorted(browser.texts("#peer-rows .quiet")) == names, "the names of the peers")
+    assert len(browser.texts("#marks .same")) == 3
+    assert browser.console() == []
+    assert browser.requests_elsewhere(nodes[0].url) == []
+
+
+def test_changes_at_another_node_appear_within_a_second(browser: Browser, nodes: list[RunningNode]) -> None:
+    def seconds_until_shown(value: str) -> float:
+        start = time.monotonic()
+        nodes[1].put("colour", value.encode())
+        browser.wait(lambda: browser.texts("#change-rows .value")[:1] == [value], "the change")
+        return time.monotonic() - start
+
+    browser.open(nodes[0].url)
+    browser.wait_for_text("#changes-state", "no changes yet")
+    assert min(map(seconds_until_shown, ("red", "green", "blue"))) < 1
+    assert browser.texts("#change-rows .key") == ["colour"] * 3
+    assert browser.texts("#change-rows .kind") == ["put"] * 3
+    assert browser.texts("#change-rows .value") == ["blue", "green", "red"]
+    assert browser.texts("#key-rows .key") == ["colour"]
+    requests.delete(f"{nodes[2].url}/map?k=colour", timeout=5)
+    browser.wait(lambda: browser.texts("#change-rows .kind") == ["deleted", *["put"] * 3], "the delete")
+    assert browser.texts("#key-rows .key") == []
+    assert browser.text("#found") == "no keys"
+    assert browser.console() == []
+
+
+def test_search_leaves_the_live_changes_alone(browser: Browser, nodes: list[RunningNode]) -> None:
+    browser.open(nodes[0].url)
+    browser.wait_for_text("#changes-state", "no changes yet")
+    browser.element("#search").send_keys("sea")
+    browser.wait_for_text("#found", "no keys")
+    put(nodes[1], {"river": "1", "sea": "2"})
+    browser.wait(lambda: sorted(browser.texts("#change-rows .key")) == ["river", "sea"], "both changes")
+    assert browser.texts("#key-rows .key") == ["sea"]
+    requests.delete(f"{nodes[1].url}/map?k=river&k=sea", timeout=5)
+
+
+def test_hidden_page_stops_watching_and_catches_up_later(browser: Browser, nodes: list[RunningNode]) -> None:
+    node = nodes[3]
+    browser.open(node.url)
+    browser.wait_for_text("#changes-state", "no changes yet")
+    put(node, {"before": "1"})
+    browser.wait(lambda: browser.texts("#change-rows .key") == ["before"], "the first change")
+    assert requests.get(f"{node.url}/watch?timeout=0.1", timeout=5).status_code == 503, "the only watcher is the page"
+    page = browser.driver.current_window_handle
+    browser.driver.switch_to.new_window("tab")
+    browser.wait(lambda: requests.get(f"{node.url}/watch?timeout=0.1", timeout=5).status_code == 200, "its end")
+    put(node, {"hidden": "1"})
+    browser.driver.close()
+    browser.driver.switch_to.window(page)
+    browser.driver.execute_cdp_cmd("Page.bringToFront", {})
+    browser.wait(lambda: browser.texts("#change-rows .key") == ["hidden", "before"], "the change that was missed")
+    assert browser.texts("#key-rows .key") == ["before", "hidden"]
+    assert browser.console() == []
+
+
+def test_keys_are_listed_when_the_watcher_limit_is_reached(browser: Browser, nodes: list[RunningNode]) -> None:
+    node = nodes[2]
+    with Watcher(node.url):
+        put(node, {"crowded/1": "1"})
+        browser.open(node.url)
+        browser.element("#search").send_keys("crowded/")
+        browser.wait(lambda: browser.texts("#key-rows .key") == ["crowded/1"], "the key")
+        assert browser.text("#changes-state") == "not connected; retrying"
+        put(node, {"crowded/2": "2"})
+        browser.wait(lambda: browser.texts("#key-rows .key") == ["crowded/1", "crowded/2"], "the next key")
+    browser.wait_for_text("#changes-state", "no changes yet")
+
+
+def test_page_reconnects_to_a_restarted_node(browser: Browser) -> None:
+    with RunningNode("--my-pod-name=first") as node:
+        browser.open(node.url)
+        put(node, {"before": "1"})
+        browser.wait(lambda: browser.texts("#key-rows .key") == ["before"], "the key")
+    browser.wait_for_text("#verdict", "This node does not answer")
+    assert browser.texts("#announcement") == ["This node does not answer"]
+    with RunningNode("--my-pod-name=second", client_port=node.client_port) as node:
+        browser.wait_for_text("#verdict", "No peers yet")
+        assert browser.texts("#announcement") == ["Connected again"]
+        assert browser.text("h1") == "second"
+        browser.wait(lambda: browser.texts("#key-rows .key") == [], "the empty map", 15)
+        put(node, {"after": "2"})
+        browser.wait(lambda: browser.texts("#key-rows .key") == ["after"], "the new key")
+        assert browser.texts("#change-rows .key")[0] == "after"
+
+
+def test_hundred_thousand_keys_are_paged_and_searched(browser: Browser) -> None:
+    with RunningNode() as node:
+        for first in range(0, 100_000, 1000):
+            put(node, {f"user/{number:05}": f"value {number}" for number in range(first, first + 1000)})
+        browser.open(node.url)
+        browser.wait_for_text("#found", "first 50 keys")
+        browser.wait(lambda: "100,000" in browser.texts("#facts dd"), "the number of entries")
+        browser.element("#more").click()
+        browser.wait_for_text("#found", "first 100 keys")
+        assert browser.texts("#key-rows .key") == [f"user/{number:05}" for number in range(100)]
+        browser.element("#search").send_keys("user/9999")
+        browser.wait_for_text("#found", "10 keys")
+        assert browser.texts("#key-rows .value") == [f"value {number}" for number in range(99990, 100_000)]
+        assert not browser.element("#more").is_displayed()
+        put(node, {"user/1": "no match", "user/99995x": "match"})
+        browser.wait_for_text("#found", "11 keys")
+        assert browser.texts("#change-rows .key") == ["user/99995x", "user/1"]
+        assert browser.console() == []

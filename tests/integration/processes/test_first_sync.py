@@ -1,0 +1,124 @@
+"""A node that starts among others answers reads only once it holds what they hold."""
+
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+
+import pytest
+import requests
+
+from gossip.client import Client, ConditionFailed, RequestRefused
+from gossip.commands.demo.nodes import free_ports
+from tests.support.cluster import peers_flag
+from tests.support.nodes import RunningNode
+
+
+@pytest.fixture
+def peer() -> Iterator[RunningNode]:
+    """A node that holds `key` and `count`, and does not respond until it gets SIGCONT."""
+    with RunningNode() as node:
+        node.put("key", b"value")
+        node.put("count", b"5")
+        node.process.send_signal(signal.SIGSTOP)
+        yield node
+
+
+@pytest.fixture
+def node(peer: RunningNode) -> Iterator[RunningNode]:
+    """A new node with that peer."""
+    with RunningNode(peers_flag([peer.peer_port]), "--gossip-interval=0.1") as node:
+        yield node
+
+
+@pytest.fixture
+def in_background() -> Iterator[Callable[..., Future[requests.Response]]]:
+    """Sends requests from other threads."""
+    with ThreadPoolExecutor() as pool:
+        yield lambda *arguments, **options: pool.submit(requests.request, *arguments, timeout=20, **options)
+
+
+def test_reads_wait_for_the_entries_of_the_cluster(
+    peer: RunningNode, node: RunningNode, in_background: Callable[..., Future[requests.Response]]
+) -> None:
+    requests_sent = [
+        in_background("GET", f"{node.url}/map?k=key"),
+        in_background("HEAD", f"{node.url}/map/key"),
+        in_background("GET", f"{node.url}/keys"),
+        in_background("PUT", f"{node.url}/map/key", data=b"new", headers={"If-None-Match": "*"}),
+        in_background("POST", f"{node.url}/map?k=count&add=1"),
+    ]
+    time.sleep(0.5)
+    assert not any(request.done() for request in requests_sent)
+    assert requests.get(f"{node.url}/stats", timeout=5).status_code == 200
+    peer.process.send_signal(signal.SIGCONT)
+    assert [request.result().status_code for request in requests_sent] == [200, 200, 200, 412, 200]
+    assert requests_sent[0].result().text == "key=value\n"
+    assert requests_sent[4].result().text == "6\n"
+
+
+@pytest.mark.parametrize(
+    ("method", "target", "headers"),
+    [
+        ("GET", "/map?k=key", {}),
+        ("PUT", "/map?k=key", {"If-None-Match": "*"}),
+        ("PUT", "/map/key", {"If-Match": '"1-0000000000000001"'}),
+        ("DELETE", "/map?k=key", {"If-Match": "*"}),
+        ("DELETE", "/map/key", {"If-None-Match": '"1-0000000000000001"'}),
+        ("POST", "/map?k=key&renew=60", {}),
+        ("POST", "/map?k=count&add=1", {}),
+    ],
+)
+def test_requests_that_depend_on_the_map_fail_if_the_peers_do_not_answer_in_time(
+    node: RunningNode, method: str, target: str, headers: dict[str, str]
+) -> None:
+    response = requests.request(method, node.url + target, headers=headers, timeout=20)
+    assert (response.status_code, response.headers["Retry-After"]) == (503, "1")
+    assert requests.get(f"{node.health_url}/readyz", timeout=5).text.strip() in response.text
+    assert node.stats()["entries"] == "0"
+
+
+def test_client_library_writes_no_default_while_the_map_is_unknown(peer: RunningNode, node: RunningNode) -> None:
+    with Client(node.url, timeout=10) as client:
+        with pytest.raises(RequestRefused) as refused:
+            client.put("key", "default", if_none_match=True)
+        assert refused.value.status == 503
+        peer.process.send_signal(signal.SIGCONT)
+        with pytest.raises(ConditionFailed):
+            client.put("key", "default", if_none_match=True)
+        assert client.get("key") == b"value"
+
+
+def test_writes_need_no_peer(peer: RunningNode, node: RunningNode) -> None:
+    assert node.put("other", b"1") == 201
+    assert requests.delete(f"{node.url}/map?k=key", timeout=1).status_code == 204
+    peer.process.send_signal(signal.SIGCONT)
+    assert (node.get("key"), node.get("other")) == (None, b"other=1\n")
+
+
+def test_watchers_are_sent_to_the_map_once_it_is_complete(peer: RunningNode, node: RunningNode) -> None:
+    with Client(node.url, timeout=10).watch(since="0000000000000001-5") as events:
+        threading.Timer(0.5, peer.process.send_signal, (signal.SIGCONT,)).start()
+        assert next(events).kind == "reset"
+        assert node.get("key") == b"key=value\n"
+
+
+def test_node_whose_peers_are_not_running_answers_soon() -> None:
+    with RunningNode(peers_flag(free_ports(5))) as node:
+        started = time.monotonic()
+        assert node.get("key") is None
+        assert time.monotonic() - started < 2
+
+
+def test_nodes_that_start_together_do_not_wait_for_each_other() -> None:
+    ports = free_ports(3)
+    with ThreadPoolExecutor() as pool:
+        nodes = [*pool.map(lambda port: RunningNode(peers_flag(ports), peer_port=port), ports)]
+    try:
+        started = time.monotonic()
+        assert [node.get("key") for node in nodes] == [None, None, None]
+        assert time.monotonic() - started < 2
+    finally:
+        for node in nodes:
+            node.kill()

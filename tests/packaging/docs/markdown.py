@@ -1,0 +1,96 @@
+"""The project's Markdown pages: their links, anchors, and console examples."""
+
+import re
+from collections import Counter
+from collections.abc import Iterator
+from itertools import pairwise
+from pathlib import Path
+from typing import NamedTuple
+
+from markdown_it import MarkdownIt
+from markdown_it.token import Token
+
+from tests.support.nodes import ROOT
+
+DOCS = ROOT / "docs"
+README = ROOT / "README.md"
+API = DOCS / "api.md"
+CONFIGURATION = DOCS / "configuration.md"
+GUIDE = DOCS / "guide.md"
+RUNBOOK = DOCS / "runbook.md"
+SECURITY = DOCS / "security.md"
+PAGES = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.glob("*.md"))]
+
+_PARSER = MarkdownIt("commonmark").enable("table")
+_CONSOLE = re.compile(r"```console\n(.*?)```", re.DOTALL)
+
+
+def _inline_tokens(text: str) -> Iterator[tuple[Token, Token]]:
+    """Yield each token with text, after the token that opens its block."""
+    yield from ((before, token) for before, token in pairwise(_PARSER.parse(text)) if token.type == "inline")
+
+
+def links(text: str) -> list[str]:
+    """Return the targets of a page's links and images."""
+    children = [child for _, token in _inline_tokens(text) for child in token.children or []]
+    targets = [child.attrs.get("href") or child.attrs.get("src") for child in children]
+    return [str(target) for target in targets if target]
+
+
+def anchors(text: str) -> set[str]:
+    """Return the anchors of a page's headings, as GitHub names them."""
+    found: set[str] = set()
+    count: Counter[str] = Counter()
+    for before, token in _inline_tokens(text):
+        if before.type == "heading_open":
+            heading = "".join(child.content for child in token.children or [])
+            name = re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
+            found.add(f"{name}-{count[name]}" if count[name] else name)
+            count[name] += 1
+    return found
+
+
+class Example(NamedTuple):
+    """A command and its output, in which `...` stands for any text on one line."""
+
+    command: str
+    output: str
+
+    @property
+    def program(self) -> str:
+        return self.command.split()[0]
+
+    @property
+    def runs_nodes(self) -> bool:
+        """Whether it runs until it is stopped, in a terminal of its own: a node or a demo."""
+        return re.match(r"python3 gossipcar\.py( -| demo|$)", self.command) is not None
+
+    @property
+    def is_request(self) -> bool:
+        """Whether it needs a running node."""
+        return self.program == "curl" or (self.command.startswith("python3 gossipcar.py ") and not self.runs_nodes)
+
+    @property
+    def is_read(self) -> bool:
+        """Whether it can be repeated until a write has been replicated."""
+        return self.is_request and not re.search(r" -X | (put|add|delete) ", self.command)
+
+    @property
+    def is_watcher(self) -> bool:
+        """Whether it keeps running and prints the effects of the commands after it."""
+        return self.command.startswith("curl -N ")
+
+    def matches(self, printed: str) -> bool:
+        """Compare the output, without the last newline: a page cannot show whether a value ends with one."""
+        pattern = "[^\n]*".join(map(re.escape, self.output.removesuffix("\n").split("...")))
+        return re.fullmatch(pattern, printed.replace("\r\n", "\n").removesuffix("\n")) is not None
+
+
+def examples(page: Path = README) -> list[Example]:
+    """Return the console examples of a page, in order."""
+    found = []
+    for block in _CONSOLE.findall(page.read_text()):
+        for example in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:]:
+            command, _, output = example.partition("\n")
+            found.append(Example(command, output))
+    return found

@@ -1,0 +1,178 @@
+"""The commands in the docs print what the pages show, and the settings tables match the program."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from gossip.settings import SETTINGS, Setting
+from tests.packaging.docs.markdown import (
+    API,
+    CONFIGURATION,
+    GUIDE,
+    PAGES,
+    README,
+    RUNBOOK,
+    SECURITY,
+    Example,
+    examples,
+)
+from tests.support.nodes import ROOT
+
+OUTPUT_SECONDS = 30
+
+SIZES = ((2**30, "Gi"), (2**20, "Mi"), (2**10, "Ki"), (1, ""))
+"""As settings may be written, the largest first."""
+
+
+class Terminal:
+    """A command that runs until it is stopped."""
+
+    def __init__(self, command: list[str], environ: dict[str, str]) -> None:
+        self._process = subprocess.Popen(command, cwd=ROOT, env=environ, stdout=subprocess.PIPE, text=True)
+
+    def lines(self, count: int) -> str:
+        """Return the next lines that it prints; fewer if they take too long."""
+        timer = threading.Timer(OUTPUT_SECONDS, self._process.kill)
+        timer.start()
+        try:
+            assert self._process.stdout
+            return "".join(self._process.stdout.readline() for _ in range(count))
+        finally:
+            timer.cancel()
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.communicate()
+
+
+class Machine:
+    """A network namespace, in which all ports are free, and port 80 needs privileges that processes don't have."""
+
+    def __init__(self) -> None:
+        self._namespace = subprocess.Popen(
+            ["unshare", "--net", "sh", "-c", "ip link set lo up && echo up && exec sleep 600"],
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+        assert self._namespace.stdout
+        assert self._namespace.stdout.readline() == "up\n"
+        self._terminals: list[Terminal] = []
+        path = f"{os.path.dirname(sys.executable)}:{os.environ['PATH']}"
+        self._environ = {"PATH": path, "PYTHONDONTWRITEBYTECODE": "1"}
+
+    def _inside(self, command: str) -> list[str]:
+        enter = ["nsenter", "--net", f"--target={self._namespace.pid}", "setpriv", "--bounding-set=-net_bind_service"]
+        # Without a terminal, curl would print its progress.
+        return [*enter, "bash", "-c", re.sub(r"\bcurl ", "curl -sS ", command, count=1)]
+
+    def run(self, example: Example) -> str:
+        """Return what the example prints. Repeat a read until its output is right, as replication takes time."""
+        deadline = time.monotonic() + 10
+        while True:
+            printed = subprocess.run(
+                self._inside(example.command),
+                cwd=ROOT, env=self._environ, capture_output=True, text=True, timeout=30, check=True,
+            ).stdout  # fmt: skip
+            if example.matches(printed) or not example.is_read or time.monotonic() > deadline:
+                return printed
+            time.sleep(0.1)
+
+    def start(self, example: Example) -> Terminal:
+        self._terminals.append(Terminal(self._inside(f"exec {example.command}"), self._environ))
+        return self._terminals[-1]
+
+    def close(self) -> None:
+        for terminal in self._terminals:
+            terminal.close()
+        self._namespace.kill()
+        self._namespace.communicate()
+
+
+@pytest.fixture
+def machine() -> Iterator[Machine]:
+    if os.geteuid() != 0 or not all(map(shutil.which, ("unshare", "nsenter", "setpriv", "ip", "curl"))):
+        pytest.skip("needs root and util-linux, iproute2 and curl, for a network where every port is free")
+    machine = Machine()
+    yield machine
+    machine.close()
+
+
+def check(example: Example, printed: str) -> None:
+    assert example.matches(printed), f"{example.command}\nprinted\n{printed}\nnot\n{example.output}"
+
+
+def follow(machine: Machine, page: list[Example]) -> None:
+    """Run the examples in order, and compare their output."""
+    watchers: list[tuple[Example, Terminal, str]] = []
+    for example in page:
+        if example.runs_nodes:
+            check(example, machine.start(example).lines(example.output.count("\n")))
+        elif example.is_watcher:
+            terminal = machine.start(example)
+            watchers.append((example, terminal, terminal.lines(1)))
+        elif example.is_request:
+            check(example, machine.run(example))
+    for example, terminal, first_line in watchers:
+        check(example, first_line + terminal.lines(example.output.count("\n") - 1))
+
+
+def test_readme(machine: Machine) -> None:
+    follow(machine, examples())
+
+
+def test_guide(machine: Machine) -> None:
+    follow(machine, examples(GUIDE))
+
+
+def test_api_with_the_three_nodes_of_the_guide(machine: Machine) -> None:
+    nodes = [example for example in examples(GUIDE) if example.runs_nodes]
+    assert len(nodes) == 3
+    follow(machine, nodes + examples(API))
+
+
+def test_every_command_is_tested() -> None:
+    followed = {README, GUIDE, API}
+    run_by_ci = {ROOT / "CONTRIBUTING.md"}
+    run_as_a_whole = {RUNBOOK, SECURITY}  # in test_kubectl.py
+    assert {page for page in PAGES if examples(page)} == followed | run_by_ci | run_as_a_whole
+    others = [e for page in followed for e in examples(page) if not (e.runs_nodes or e.is_request)]
+    elsewhere = {"docker"}  # in tests/packaging/image
+    rest = [example.command for example in others if example.program not in elsewhere]
+    assert [command.endswith("-m pytest") for command in rest] == [True]  # .ci/run runs it
+
+
+def allowed(setting: Setting) -> str:
+    """Return what the page says about the values of a setting: the unit, and for numbers the range."""
+    unit, bounds = setting.type.unit, re.search(r"from (\S+) to (\d+)", setting.type.allowed)
+    if unit == "port" or not bounds:
+        return unit
+    least, most = bounds.groups()
+    if unit == "bytes":
+        least, most = (
+            next(f"{int(n) // size}{name}" for size, name in SIZES if int(n) % size == 0) for n in (least, most)
+        )
+    return f"{least} to {most} {unit}"
+
+
+def _shorten(count: int) -> str:
+    return next(f"{count // size}{name}" for size, name in SIZES if count % size == 0)
+
+
+def test_settings_tables_match_the_program() -> None:
+    page = CONFIGURATION.read_text()
+    cells = r" *([^|]*?) *\|" * 3
+    rows = re.findall(rf"^\| `([A-Z_]+)` \|{cells}$", page, re.MULTILINE)
+    assert [name for name, *_ in rows] == [setting.name for setting in SETTINGS]
+    assert "a flag in lower case with dashes, such as `--client-port`" in " ".join(page.split())
+    assert {setting.flag for setting in SETTINGS} == {f"--{name.lower().replace('_', '-')}" for name, *_ in rows}
+    for setting, (_, default, values, meaning) in zip(SETTINGS, rows, strict=True):
+        assert (values, meaning.replace("`", "").partition(". ")[0]) == (allowed(setting), setting.meaning)
+        if setting.default:
+            assert default == f"`{setting.default}`"

@@ -1,0 +1,189 @@
+"""The `kubectl` commands in the docs work: nodes on this machine are the pods, and a small API server is Kubernetes."""
+
+import base64
+import os
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from gossip.commands.demo.nodes import free_ports
+from tests.packaging.docs.kubernetes_api import KubernetesApi
+from tests.packaging.docs.markdown import RUNBOOK, SECURITY, Example, examples
+from tests.packaging.manifests.manifest import Document, kubectl_or_skip, load, only, parse
+from tests.packaging.manifests.test_kubernetes_docs import render_example, with_components
+from tests.support.nodes import ROOT, RunningNode, wait_until
+
+OLD_SECRET = "the old secret, at random"
+PODS = ("POD", "shop-2", "shop-3")
+"""The docs write `POD` for the name of any pod."""
+
+KUBECTL = """\
+#!/bin/sh
+# There are no containers, so `exec` runs the command here, with the environment of the first pod's node.
+if [ "$1 $2 $3 $4 $5" = "exec POD -c gossipcar --" ]; then
+    shift 5
+    cd {root} && exec env {environ} "$@"
+fi
+# The API server in this test doesn't know all kinds of objects, and can't read the protobuf that `create` would send.
+if [ "$*" = "apply -k ." ]; then
+    exec {kubectl} kustomize .
+elif [ "$1 $2 $#" = "create secret 5" ]; then
+    {kubectl} "$@" --dry-run=client --output=yaml | exec {kubectl} apply -f -
+else
+    exec {kubectl} "$@"
+fi
+"""
+
+
+def objects() -> list[Document]:
+    """The Deployment of `k8s-deploy.yaml` after an update, as `shop`, and the objects around it."""
+    deployment = load().deployment
+    counts = dict.fromkeys(("replicas", "updatedReplicas", "readyReplicas", "availableReplicas"), len(PODS))
+    deployment["metadata"] |= {"name": "shop", "uid": "1", "generation": 1}
+    deployment["status"] = {"observedGeneration": 1, **counts}
+    selector, template = (deployment["spec"][name] for name in ("selector", "template"))
+    owner = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "shop", "uid": "1", "controller": True}
+    found = [deployment]
+    for revision, image in enumerate(("gossipcar:old", "gossipcar:latest"), 1):
+        node = template["spec"]["initContainers"][0] | {"image": image}
+        metadata = {
+            "name": f"shop-{revision}",
+            "labels": template["metadata"]["labels"],
+            "annotations": {"deployment.kubernetes.io/revision": str(revision)},
+            "ownerReferences": [owner],
+        }
+        pod = template | {"spec": template["spec"] | {"initContainers": [node]}}
+        spec = {"replicas": 0, "selector": selector, "template": pod}
+        found.append({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": metadata, "spec": spec})
+    for name in PODS:
+        metadata = {"name": name, "labels": template["metadata"]["labels"]}
+        found.append({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template["spec"]})
+    found.append({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "MACHINE"}, "spec": {}})
+    secret = {"secret": base64.b64encode(OLD_SECRET.encode()).decode()}
+    found.append({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "gossipcar-peers"}, "data": secret})
+    return found
+
+
+class Cluster:
+    """Three nodes, the API server that knows them as pods, and a shell whose `kubectl` uses it."""
+
+    def __init__(self, stack: ExitStack, folder: Path) -> None:
+        self.folder = folder
+        self._mounted = folder / "mounted"
+        self._mounted.write_text(OLD_SECRET)
+        ports = free_ports(len(PODS))
+        settings = {
+            "PEERS": ",".join(f"127.0.0.1:{port}" for port in ports),
+            "PEER_SECRET_FILE": str(self._mounted),
+        }
+        limits = ("1Mi", "1Mi", "1000")  # so one node refuses what the others send
+        self.nodes = [
+            stack.enter_context(RunningNode(peer_port=port, environ={**settings, "MAX_VALUE_BYTES": limit}))
+            for port, limit in zip(ports, limits, strict=True)
+        ]
+        logs = dict(zip(PODS, self.nodes, strict=True))
+        self.api = stack.enter_context(KubernetesApi(objects(), lambda pod: logs[pod].log))
+        node = {
+            "CLIENT_PORT": str(self.nodes[0].client_port),
+            "PEER_PORT": str(self.nodes[0].peer_port),
+            "GOSSIPCAR_URL": self.nodes[0].url,
+        }
+        script = KUBECTL.format(
+            root=shlex.quote(str(ROOT)),
+            environ=shlex.join(f"{name}={value}" for name, value in {**settings, **node}.items()),
+            kubectl=kubectl_or_skip(),
+        )
+        programs = folder / "bin"
+        programs.mkdir()
+        (programs / "kubectl").write_text(script)
+        (programs / "kubectl").chmod(0o755)
+        self.api.write_config(folder / "config")
+        self._environ = {
+            "PATH": f"{programs}:{os.path.dirname(sys.executable)}:{os.environ['PATH']}",
+            "HOME": str(folder),
+            "KUBECONFIG": str(folder / "config"),
+            "PYTHONDONTWRITEBYTECODE": "1",
+        }
+
+    def run(self, example: Example) -> str:
+        """Return what the example prints. Repeat it until it succeeds, because nodes need some time."""
+        deadline = time.monotonic() + 20
+        while True:
+            done = subprocess.run(
+                ["bash", "-c", example.command],
+                cwd=self.folder, env=self._environ, capture_output=True, text=True, timeout=30, check=False,
+            )  # fmt: skip
+            if done.returncode == 0 and (not example.output or example.matches(done.stdout)):
+                self._mount_secret()
+                return done.stdout
+            assert time.monotonic() < deadline, f"{example.command}\nprinted\n{done.stdout}{done.stderr}"
+            time.sleep(0.2)
+
+    def _mount_secret(self) -> None:
+        """Update the file of the nodes, as Kubernetes does."""
+        secret = base64.b64decode(self.api.objects["Secret", "gossipcar-peers"]["data"]["secret"])
+        if self._mounted.read_bytes() != secret:
+            (self.folder / "next").write_bytes(secret)
+            (self.folder / "next").replace(self._mounted)
+
+    @property
+    def container(self) -> Document:
+        """The node's container in the Deployment."""
+        container: Document = self.api.objects["Deployment", "shop"]["spec"]["template"]["spec"]["initContainers"][0]
+        return container
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with ExitStack() as stack:
+        yield Cluster(stack, tmp_path)
+
+
+def test_runbook(cluster: Cluster) -> None:
+    node = cluster.nodes[0]
+    assert node.put("report/1", b"x" * 2000) == 201
+    wait_until(lambda: "entry withheld" in node.log, what="a node that refuses a value")
+    page = examples(RUNBOOK)
+    (upgrade,) = [at for at, example in enumerate(page) if "set image" in example.command]
+    printed = {example.command: cluster.run(example) for example in page[:upgrade]}
+    (keys,) = [output for command, output in printed.items() if "uniq -c" in command]
+    assert keys.split() == ["1", "report"]
+    (reasons,) = [output for command, output in printed.items() if 'msg="entry ' in command]
+    assert 'msg="entry withheld"' in reasons
+    assert node.get("report/1") is None
+    assert cluster.container["resources"]["limits"]["memory"] == "1Gi"
+    assert {"name": "MAX_STORE_BYTES", "value": "128Mi"} in cluster.container["env"]
+    assert ("Pod", "POD") not in cluster.api.objects
+    assert cluster.api.objects["Node", "MACHINE"]["spec"] == {"unschedulable": True}
+
+
+def test_upgrade_and_rollback(cluster: Cluster) -> None:
+    page = examples(RUNBOOK)
+    (upgrade,) = [at for at, example in enumerate(page) if "set image" in example.command]
+    for example in page[upgrade:-1]:
+        cluster.run(example)
+    assert cluster.container["image"] == "IMAGE"
+    cluster.run(page[-1])
+    assert cluster.container["image"] == "gossipcar:old"
+
+
+def test_security(cluster: Cluster) -> None:
+    """Nodes can use the secret and the certificate that the page creates, and pods get the secret."""
+    render_example(cluster.folder, with_components("sidecar", "secured"))
+    printed = {example.command: cluster.run(example) for example in examples(SECURITY)}
+    locked = parse(printed["kubectl apply -k ."])
+    assert only("NetworkPolicy", locked)["metadata"]["name"] == "gossipcar-peers"
+    assert only("Deployment", locked)["spec"]["template"]["spec"]["volumes"][0]["secret"] == {
+        "secretName": "gossipcar-peers"
+    }
+    wait_until(lambda: all("changed files reloaded" in node.log for node in cluster.nodes), what="the new secret")
+    files = {"PEER_TLS_CERT": "tls.crt", "PEER_TLS_KEY": "tls.key", "PEER_TLS_CA": "ca.crt"}
+    environ = {name: str(cluster.folder / file) for name, file in files.items()}
+    with RunningNode("--health-port=0", environ=environ) as node:
+        wait_until(lambda: "node is up" in node.log, what="a node with TLS")

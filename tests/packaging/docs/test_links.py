@@ -1,0 +1,48 @@
+"""Links and file names in the docs exist, and the README links to every page."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.packaging.docs.markdown import PAGES, README, anchors, links
+from tests.support.nodes import ROOT
+
+
+def broken_links(page: Path) -> list[str]:
+    """Return a page's links to files or headings that do not exist. External links are skipped."""
+    found = []
+    for link in links(page.read_text()):
+        path, _, anchor = link.partition("#")
+        target = page.parent / path if path else page
+        if re.match(r"\w+:", link):
+            continue
+        if not target.exists() or (anchor and anchor not in anchors(target.read_text())):
+            found.append(link)
+    return found
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+def test_links_and_named_files_exist(page: Path) -> None:
+    assert broken_links(page) == []
+    names = re.findall(r"`((?:gossip|tests|docs|bench|deploy)/[\w./-]*)`", page.read_text())
+    assert [name for name in names if not (ROOT / name).exists()] == []
+
+
+def test_every_page_can_be_reached_from_the_readme() -> None:
+    reached, queue = set(), [README]
+    while queue:
+        page = queue.pop()
+        reached.add(page)
+        linked = {(page.parent / link.partition("#")[0]).resolve() for link in links(page.read_text())}
+        queue += (linked & set(PAGES)) - reached
+    assert set(PAGES) - reached == set()
+
+
+def test_broken_links_are_found(tmp_path: Path) -> None:
+    (tmp_path / "other.md").write_text("# Well `a/b`, then!\n\n## Twice\n\n## Twice\n\n```\n# no heading\n```\n")
+    (tmp_path / "page.md").write_text(
+        "[a](other.md) [b](other.md#well-ab-then) [c](other.md#twice-1) [d](https://example.org/) ![e](none.png)\n\n"
+        "`[f](none.md)`\n\n| [g](other.md#no-heading) | [h](#here) |\n| --- | --- |\n| [i](other.md#Twice) | |\n"
+    )
+    assert broken_links(tmp_path / "page.md") == ["none.png", "other.md#no-heading", "#here", "other.md#Twice"]

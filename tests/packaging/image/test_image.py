@@ -1,0 +1,166 @@
+"""The image is built and run by a real Docker engine with the commands in the docs, and is minimal and hardened."""
+
+import json
+import shlex
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import gossip
+from tests.packaging.docs.markdown import GUIDE, examples
+from tests.packaging.image.engine import Engine
+from tests.packaging.manifests.manifest import load
+from tests.support.nodes import wait_until
+
+BUILD, RUN, STOP = [e.command for e in examples(GUIDE) if e.program == "docker"][:3]
+REQUESTS = [example for example in examples() if example.program == "curl" and "localhost:8080" in example.command]
+
+HARDENED = RUN.replace(" --rm ", " --rm --read-only --cap-drop ALL --security-opt no-new-privileges ")
+
+
+@pytest.fixture(params=[RUN, HARDENED], ids=["as in the docs", "hardened"])
+def container(engine: Engine, image: str, request: pytest.FixtureRequest) -> Iterator[str]:
+    """The name of a container whose node answers."""
+    try:
+        engine.run(request.param)
+        wait_until(lambda: engine.attempt("curl -sf http://127.0.0.1:8080/stats").returncode == 0, 60)
+        yield "gossipcar"
+    finally:
+        engine.attempt("docker rm -f gossipcar")
+        wait_until(lambda: not engine.run("docker ps -aq"))
+
+
+@pytest.mark.parametrize("buildkit", ["0", "1"])
+def test_both_builders_can_build_the_image(engine: Engine, image: str, buildkit: str) -> None:
+    result = engine.attempt(BUILD, DOCKER_BUILDKIT=buildkit)
+    if "buildx component is missing" in result.stderr:
+        pytest.skip("this client has BuildKit as a plugin (Debian: apt-get install docker-buildx)")
+    assert result.returncode == 0, result.stderr
+
+
+def test_published_port_serves_the_map(engine: Engine, container: str) -> None:
+    assert len(REQUESTS) == 2
+    for example in REQUESTS:
+        printed = engine.run(example.command)
+        assert example.matches(printed), printed
+
+
+def test_process_1_is_python_without_root_or_capabilities(engine: Engine, container: str) -> None:
+    command = engine.run(f"docker exec {container} grep -az . /proc/1/cmdline")
+    assert command.split("\0") == ["python", "/app/gossipcar.py", ""]
+    lines = engine.run(f"docker exec {container} grep . /proc/1/status").splitlines()
+    status = dict(line.split(":\t", 1) for line in lines)
+    assert set(status["Uid"].split()) == set(status["Gid"].split()) == {"65532"}
+    assert int(status["CapEff"], 16) == 0
+
+
+@pytest.mark.parametrize("user", ["", "--user 1000680000:0"], ids=["user of the image", "user chosen by OpenShift"])
+def test_container_becomes_healthy(engine: Engine, image: str, user: str) -> None:
+    try:
+        engine.run(f"docker run --rm -d --name healthy --read-only --health-interval 200ms {user} {image}")
+        health = "docker inspect --format '{{.State.Health.Status}}' healthy"
+        wait_until(lambda: engine.run(health) == "healthy\n", 20)
+    finally:
+        engine.attempt("docker rm -f healthy")
+
+
+def test_docker_stop_ends_the_node_with_status_0(engine: Engine, container: str) -> None:
+    start = time.time()
+    assert engine.run(STOP) == "gossipcar\n"
+    assert time.time() - start < 9, "Docker kills it after 10 s"
+    status = "--filter event=die --format '{{.Actor.Attributes.exitCode}}'"
+    assert engine.run(f"docker events --since {start:.9f} --until {time.time():.9f} {status}") == "0\n"
+    wait_until(lambda: not engine.run("docker ps -aq"), what="removal of the container")
+
+
+def test_example_application_of_the_manifest_runs_in_the_image(engine: Engine, image: str) -> None:
+    _, option, program = load().app["command"]
+    pod = "--network container:node -e HOSTNAME=pod-1 --user 1000680000:0 --read-only --cap-drop ALL"
+    try:
+        engine.run(f"docker run -d --name node {image}")
+        engine.run(f"docker run -d --name app {pod} --entrypoint python {image} {option} {shlex.quote(program)}")
+        wait_until(lambda: "last writer: b'pod-1'" in engine.run("docker logs app"), 30)
+        start = time.time()
+        engine.run("docker stop app")
+        assert time.time() - start < 9, "it ignores SIGTERM"
+    finally:
+        engine.attempt("docker rm -f app node")
+
+
+def run_python(engine: Engine, image: str, program: str, options: str = "--read-only --cap-drop ALL") -> str:
+    """Return the output of a Python program in a container."""
+    return engine.run(f"docker run --rm --network none {options} --entrypoint python {image} -c {shlex.quote(program)}")
+
+
+def test_image_has_only_the_node_and_dnspython(engine: Engine, base: str, image: str) -> None:
+    names = run_python(engine, image, "import os; print(*os.listdir())").split()
+    assert {name.split("-")[0] for name in names} == {"gossipcar.py", "__pycache__", "gossip", "dns", "dnspython"}
+    modules = ["pytest", "requests", "tests", "pip", "setuptools", "wheel", "ensurepip", "pkg_resources"]
+    programs = ["pip", "pip3", "easy_install", "cc", "gcc", "g++", "c++", "ld", "as", "make", "cmake", "git", "curl"]
+    program = f"""
+import importlib.util, shutil
+print([m for m in {modules} if importlib.util.find_spec(m)], [p for p in {programs} if shutil.which(p)])
+"""
+    assert run_python(engine, image, program) == "[] []\n"
+    assert run_python(engine, base, program) == "['pip', 'ensurepip'] ['pip', 'pip3']\n", "the build removed them"
+
+
+def test_image_adds_less_than_3_mib_besides_dnspython_and_compiled_modules(
+    engine: Engine, base: str, image: str
+) -> None:
+    sizes = engine.run(f"docker image inspect --format '{{{{.Size}}}}' {image} {base}").split()
+    program = """
+from pathlib import Path
+files = [*Path("/app").glob("dns*/**/*"), *Path("/usr/local/lib").glob("python3*/**/*.pyc")]
+print(sum(file.lstat().st_size for file in files))
+"""
+    added = int(sizes[0]) - int(sizes[1]) - int(run_python(engine, image, program))
+    assert 500_000 < added < 3 * 2**20
+
+
+def test_start_compiles_no_module(engine: Engine, image: str) -> None:
+    program = """
+import dns.resolver, gossip.cli, os, sys
+files = [module.__cached__ for module in sys.modules.values() if getattr(module, "__cached__", None)]
+print(len(files) > 100, [file for file in files if not os.path.exists(file)])
+"""
+    assert run_python(engine, image, program) == "True []\n"
+
+
+def test_node_can_write_no_file_outside_tmp(engine: Engine, image: str) -> None:
+    program = """
+import os
+tops = [f"/{top}" for top in os.listdir("/") if top not in ("dev", "proc", "sys")]
+walks = [walk for top in tops for walk in os.walk(top)]
+paths = [path for path, _, _ in walks] + [os.path.join(path, name) for path, _, names in walks for name in names]
+print([path for path in paths if os.access(path, os.W_OK)])
+"""
+    assert run_python(engine, image, program) == "[]\n"
+    assert run_python(engine, image, program, options="") == "['/tmp']\n"
+
+
+def test_node_explains_when_port_80_cannot_be_bound(engine: Engine, image: str) -> None:
+    result = engine.attempt(f"docker run --rm --sysctl net.ipv4.ip_unprivileged_port_start=1024 {image}")
+    assert result.returncode == 1
+    (line,) = result.stderr.splitlines()
+    assert line.startswith("gossipcar: ")
+    assert "80" in line
+
+
+def test_archive_can_be_loaded_and_matches_its_sbom(engine: Engine, image: str, tmp_path: Path) -> None:
+    engine.run(f".ci/image {tmp_path}")
+    sbom, archive = sorted(tmp_path.iterdir())
+    architecture = engine.run("docker version --format '{{.Server.Arch}}'").strip()
+    assert archive.name == f"gossipcar-{gossip.__version__}-{architecture}.tar"
+    assert sbom.name == archive.name.replace(".tar", ".cdx.json")
+
+    name = f"gossipcar:{gossip.__version__}"
+    engine.run(f"docker rmi -f {name} {image}")
+    assert engine.run(f"docker load -i {archive}").splitlines()[-1] == f"Loaded image: {name}"
+    engine.run(f"docker tag {name} {image}")
+    assert engine.run(f"docker run --rm {name} --version") == f"gossipcar {gossip.__version__}\n"
+    versions = {component["name"]: component["version"] for component in json.loads(sbom.read_text())["components"]}
+    assert versions["gossipcar"] == gossip.__version__
+    assert versions["dnspython"] == run_python(engine, name, "import dns.version as v; print(v.version)").strip()

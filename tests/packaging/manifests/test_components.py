@@ -1,0 +1,163 @@
+"""The components of `deploy/kustomize` change the workloads with the label, and leave everything else alone."""
+
+import os
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.packaging.manifests.manifest import (
+    KUSTOMIZE,
+    Document,
+    kubectl_or_skip,
+    load,
+    render_documents,
+    schema_errors,
+)
+from tests.packaging.manifests.test_kubernetes_docs import HOST_NETWORK
+from tests.support.nodes import ROOT
+
+COMPONENTS = ["sidecar", "secured", "metrics", "tls"]
+LABEL = {"gossipcar": "sidecar"}
+SELECTOR = {"selector": {"matchLabels": {"app": "shop"}}}
+WORKLOADS: list[tuple[str, str, Document]] = [
+    ("Deployment", "apps/v1", SELECTOR),
+    ("StatefulSet", "apps/v1", {**SELECTOR, "serviceName": "shop"}),
+    ("DaemonSet", "apps/v1", SELECTOR),
+    ("Job", "batch/v1", {}),
+    ("CronJob", "batch/v1", {"schedule": "0 3 * * *"}),
+]
+
+
+def pod_template(labels: dict[str, str]) -> Document:
+    container = {"name": "shop", "image": "shop:1"}
+    volume = {"name": "own", "emptyDir": {}}
+    spec = {
+        "restartPolicy": "Always" if "app" in labels else "Never",
+        "initContainers": [{"name": "migrate", "image": "shop:1"}],
+        "containers": [container],
+        "volumes": [volume],
+    }
+    return {"metadata": {"labels": labels}, "spec": spec}
+
+
+def workload(
+    kind: str = "Deployment", labels: dict[str, str] | None = None, pod_labels: dict[str, str] | None = None
+) -> Document:
+    """Return a workload with these labels, and with these in its pod template."""
+    ((version, more),) = [(version, more) for name, version, more in WORKLOADS if name == kind]
+    template = pod_template({**({"app": "shop"} if "selector" in more else {}), **(pod_labels or {})})
+    place = {"jobTemplate": {"spec": {"template": template}}} if kind == "CronJob" else {"template": template}
+    metadata = {"name": f"shop-{kind.lower()}", **({"labels": labels} if labels else {})}
+    return {"apiVersion": version, "kind": kind, "metadata": metadata, "spec": {**more, **place}}
+
+
+def template_of(document: Document) -> Document:
+    template: Document = document["spec"].get("jobTemplate", document)["spec"]["template"]
+    return template
+
+
+def render_with(folder: Path, components: list[str], workloads: list[Document], more: str = "") -> list[Document]:
+    """Return what Kustomize makes of these workloads with these components, in the same order."""
+    (folder / "workloads.yaml").write_text(yaml.safe_dump_all(workloads))
+    paths = [os.path.relpath(KUSTOMIZE / "components" / name, folder.resolve()) for name in components]
+    (folder / "kustomization.yaml").write_text(f"resources: [workloads.yaml]\ncomponents: {paths}\n{more}")
+    rendered = {(each["kind"], each["metadata"]["name"]): each for each in render_documents(folder)}
+    prefix = "a-" if "namePrefix: a-" in more else ""
+    return [rendered[each["kind"], prefix + each["metadata"]["name"]] for each in workloads]
+
+
+def containers(document: Document) -> list[str]:
+    spec = template_of(document)["spec"]
+    return [container["name"] for container in spec.get("initContainers", []) + spec["containers"]]
+
+
+@pytest.mark.parametrize("kind", [kind for kind, _, _ in WORKLOADS])
+def test_each_kind_of_workload_gets_the_sidecar_and_keeps_its_own_lines(kind: str, tmp_path: Path) -> None:
+    own, deployment = workload(kind, LABEL), workload("Deployment", LABEL)
+    others = [deployment] if kind != "Deployment" else []
+    rendered, *_ = documents = render_with(tmp_path, COMPONENTS, [own, *others], "namePrefix: a-\n")
+    assert schema_errors(documents) == []
+    assert containers(rendered) == ["gossipcar", "migrate", "shop"]
+    assert rendered["spec"].keys() == own["spec"].keys()
+    node = template_of(rendered)["spec"]["initContainers"][0]
+    assert node == template_of(documents[-1])["spec"]["initContainers"][0]
+    assert {"name": "MY_SERVICE_NAME", "value": "a-gossipcar-peers"} in node["env"]
+    assert {"name": "PEER_TLS_CERT", "value": "/run/gossipcar-tls/tls.crt"} in node["env"]
+    assert template_of(rendered)["metadata"]["annotations"]["prometheus.io/port"] == "46748"
+    volumes = [volume["name"] for volume in template_of(rendered)["spec"]["volumes"]]
+    assert volumes == ["gossipcar-tls", "gossipcar-peers", "own"]
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet", "Job"])
+def test_label_in_the_pod_template_is_enough(kind: str, tmp_path: Path) -> None:
+    both, only_pods = (
+        render_with(tmp_path, COMPONENTS, [workload(kind, labels, LABEL)])[0] for labels in (LABEL, None)
+    )
+    assert containers(only_pods) == ["gossipcar", "migrate", "shop"]
+    assert only_pods == both
+
+
+def test_workloads_without_the_label_stay_as_they_are(tmp_path: Path) -> None:
+    volcano = {"apiVersion": "batch.volcano.sh/v1alpha1", "kind": "Job", "metadata": {"name": "other"}, "spec": {}}
+    bare_pods = workload("Job")
+    template_of(bare_pods).pop("metadata")
+    created = workload("Deployment", {"team": "a"})
+    created["metadata"]["creationTimestamp"] = None
+    created["metadata"]["annotations"] = {"note": "yes\n", "number": "010"}
+    created["status"] = {}
+    template_of(created)["metadata"]["creationTimestamp"] = None
+    template_of(created)["spec"]["containers"][0]["resources"] = {}
+    opted_out = workload("DaemonSet", {"gossipcar": "none"}, LABEL)
+    skeleton = workload("Deployment")
+    skeleton["metadata"]["name"] = "completed-by-a-patch"
+    skeleton["spec"].pop("template")
+    own = [volcano, bare_pods, created, skeleton, opted_out, workload("StatefulSet"), workload("CronJob")]
+    assert render_with(tmp_path, COMPONENTS, own) == render_with(tmp_path, [], own)
+
+
+def test_container_that_was_copied_by_hand_keeps_its_settings(tmp_path: Path) -> None:
+    """Until 0.4.0, this was the way to add Gossipcar to a CronJob."""
+    copies = []
+    for kind, labels in (("Deployment", None), ("CronJob", None), ("CronJob", LABEL)):
+        for place in ("initContainers", "containers"):
+            for position in (0, 1):
+                own = workload(kind, labels, LABEL)
+                own["metadata"]["name"] = f"copy-{len(copies)}"
+                template_of(own)["spec"][place].insert(position, load().node)
+                copies.append(own)
+    expected = render_with(tmp_path, [], copies)
+    for cron_job in expected[-4:]:
+        cron_job["metadata"]["labels"] = {"gossipcar": "copied"}
+    assert render_with(tmp_path, COMPONENTS, copies) == expected
+
+
+def test_cpu_limit_meets_a_quota_on_limits(tmp_path: Path) -> None:
+    own = [workload("Deployment", LABEL), workload("CronJob", LABEL)]
+    for rendered in render_with(tmp_path, ["sidecar", "cpu-limit"], own):
+        assert schema_errors([rendered]) == []
+        node = template_of(rendered)["spec"]["initContainers"][0]
+        assert node["resources"]["limits"] == {"cpu": "1", "memory": "512Mi"}
+
+
+def test_daemon_set_in_the_host_network_starts_with_the_patch_of_the_docs(tmp_path: Path) -> None:
+    agent = workload("DaemonSet", LABEL)
+    agent["metadata"]["name"] = "agent"
+    template_of(agent)["spec"]["hostNetwork"] = True
+    rendered, other = render_with(tmp_path, ["sidecar"], [agent, workload("Deployment", LABEL)], HOST_NETWORK)
+    assert schema_errors([rendered]) == []
+    pod = template_of(rendered)["spec"]
+    assert pod.get("securityContext", {}) == {}
+    assert pod["dnsPolicy"] == "ClusterFirstWithHostNet"
+    assert {"name": "CLIENT_PORT", "value": "8080"} in pod["initContainers"][0]["env"]
+    assert {"name": "CLIENT_PORT", "value": "80"} in template_of(other)["spec"]["initContainers"][0]["env"]
+
+
+def test_command_of_the_docs_counts_the_workloads_with_a_sidecar(tmp_path: Path) -> None:
+    (command,) = re.findall(r"^kubectl (kustomize .*)$", (ROOT / "docs/kubernetes.md").read_text(), re.MULTILINE)
+    own = [workload("Deployment", LABEL), workload("CronJob", LABEL), workload("Job")]
+    render_with(tmp_path, COMPONENTS, own, "labels: [{pairs: {gossipcar: sidecar}}]\n")
+    shell = ["sh", "-c", f'"$0" {command}', kubectl_or_skip()]
+    assert subprocess.run(shell, cwd=tmp_path, stdout=subprocess.PIPE, text=True, timeout=30).stdout == "2\n"

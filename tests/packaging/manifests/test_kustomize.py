@@ -1,0 +1,144 @@
+"""The overlays of `deploy/kustomize` are valid, and add what they promise."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from gossip.settings import DEFAULT_HEALTH_PORT, load_settings
+from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, load, only, render
+from tests.packaging.manifests.network_policy import allows_ingress
+from tests.packaging.manifests.rules import violations
+
+OVERLAYS = ["base", "overlays/secured", "overlays/metrics", "overlays/bare", "overlays/tls"]
+
+
+@pytest.fixture(scope="module")
+def secured() -> Manifest:
+    return render(KUSTOMIZE / "overlays/secured")
+
+
+@pytest.fixture(scope="module")
+def tls() -> Manifest:
+    return render(KUSTOMIZE / "overlays/tls")
+
+
+@pytest.fixture(scope="module")
+def bare() -> Manifest:
+    return render(KUSTOMIZE / "overlays/bare")
+
+
+@pytest.mark.parametrize("folder", OVERLAYS)
+def test_overlay_is_valid(folder: str) -> None:
+    manifest = render(KUSTOMIZE / folder)
+    assert manifest.schema_errors() == []
+    assert set(violations(manifest)) == ({"node_is_a_sidecar"} if folder == "overlays/bare" else set())
+
+
+def test_every_overlay_is_tested() -> None:
+    folders = {str(path.parent.relative_to(KUSTOMIZE)) for path in KUSTOMIZE.rglob("kustomization.yaml")}
+    assert {folder for folder in folders if not folder.startswith("components/")} == set(OVERLAYS)
+
+
+def test_base_equals_k8s_deploy_yaml() -> None:
+    def by_kind(documents: list[Document]) -> dict[str, Document]:
+        return {document["kind"]: document for document in documents}
+
+    assert by_kind(render(KUSTOMIZE / "base").documents) == by_kind(load().documents)
+
+
+def test_secured_peer_port_is_open_to_the_deployments_own_pods_only(secured: Manifest) -> None:
+    policy, own = only("NetworkPolicy", secured.documents), secured.template["metadata"]["labels"]
+    assert allows_ingress(policy, own, 46747, client=own)
+    assert not allows_ingress(policy, own, 46747, client={"app": "other"})
+    assert not allows_ingress(policy, own, 46747, client=own, namespace="other")
+    another = {"gossipcar": "sidecar", "app.kubernetes.io/name": "another"}
+    assert not allows_ingress(policy, own, 46747, client=another)
+
+
+def test_secured_application_stays_reachable(secured: Manifest) -> None:
+    policy, own = only("NetworkPolicy", secured.documents), secured.template["metadata"]["labels"]
+    for port in (1, 80, 8080, 46746, 46748, 65535):
+        assert allows_ingress(policy, own, port, client={"app": "other"}, namespace="other")
+        assert allows_ingress(policy, own, port, client={"app": "other"}, protocol="UDP")
+    assert policy["spec"]["policyTypes"] == ["Ingress"], "egress is not restricted"
+
+
+def test_secured_secret_is_mounted_in_the_node_only(secured: Manifest) -> None:
+    assert secured.pod["volumes"] == [{"name": "gossipcar-peers", "secret": {"secretName": "gossipcar-peers"}}]
+    mount = {"name": "gossipcar-peers", "mountPath": "/etc/gossipcar", "readOnly": True}
+    assert secured.node["volumeMounts"] == [mount]
+    assert secured.environ["PEER_SECRET_FILE"] == "/etc/gossipcar/secret"
+    assert "volumeMounts" not in secured.app
+
+
+def test_tls_certificate_is_mounted_in_the_node(tls: Manifest) -> None:
+    mounts = {mount["name"]: mount for mount in tls.node["volumeMounts"]}
+    assert mounts.keys() == {"gossipcar-tls", "gossipcar-peers"}
+    mount = mounts["gossipcar-tls"]
+    assert "subPath" not in mount, "files mounted by subPath are never updated"
+    for name, file in (("CERT", "tls.crt"), ("KEY", "tls.key"), ("CA", "ca.crt")):
+        assert tls.environ[f"PEER_TLS_{name}"] == f"{mount['mountPath']}/{file}"
+    (volume,) = [volume for volume in tls.pod["volumes"] if volume["name"] == "gossipcar-tls"]
+    secrets = [document["spec"]["secretName"] for document in tls.documents if document["kind"] == "Certificate"]
+    assert volume["secret"]["secretName"] in secrets
+
+
+def test_tls_probes_use_the_health_port(tls: Manifest) -> None:
+    assert tls.ports["health"] == DEFAULT_HEALTH_PORT
+    assert {name: (probe["path"], probe["port"]) for name, probe in tls.probes.items()} == {
+        "startupProbe": ("/readyz", "health"),
+        "readinessProbe": ("/readyz", "health"),
+        "livenessProbe": ("/healthz", "health"),
+    }
+
+
+def test_tls_certificates_are_for_both_sides_and_from_an_authority_of_their_own(tls: Manifest) -> None:
+    specs = {(document["kind"], document["metadata"]["name"]): document.get("spec") for document in tls.documents}
+    peers, authority = specs["Certificate", "gossipcar-peers"], specs["Certificate", "gossipcar-authority"]
+    assert peers
+    assert authority
+    assert {"server auth", "client auth"} <= set(peers["usages"])
+    issuer = specs["Issuer", peers["issuerRef"]["name"]]
+    assert issuer == {"ca": {"secretName": authority["secretName"]}}
+    assert authority["isCA"] is True
+
+
+def test_metrics_annotations_name_the_port_with_metrics(tmp_path: Path) -> None:
+    def names(manifest: Manifest, port: int) -> bool:
+        expected = {"prometheus.io/scrape": "true", "prometheus.io/port": str(port), "prometheus.io/path": "/metrics"}
+        return bool(expected.items() <= manifest.template["metadata"]["annotations"].items())
+
+    metrics = render(KUSTOMIZE / "overlays/metrics")
+    assert names(metrics, metrics.ports["peers"])
+    # With TLS they are at the health port. docs/kubernetes.md gives the order of the components.
+    overlay, component = (
+        os.path.relpath(KUSTOMIZE / name, tmp_path) for name in ("overlays/metrics", "components/tls")
+    )
+    (tmp_path / "kustomization.yaml").write_text(f"resources: [{overlay}]\ncomponents: [{component}]\n")
+    both = render(tmp_path)
+    assert names(both, both.ports["health"])
+
+
+def test_bare_pods_run_gossipcar_only(bare: Manifest) -> None:
+    assert [container["name"] for container in bare.containers] == ["gossipcar"]
+    assert "initContainers" not in bare.pod
+    settings = load_settings({}, bare.environ)
+    assert (settings.client_host, settings.client_port, settings.peer_port) == (("::",), 80, 46747)
+
+
+def test_bare_nodes_are_reached_through_a_service(bare: Manifest) -> None:
+    (clients,) = [d for d in bare.documents if d["kind"] == "Service" and d is not bare.service]
+    assert clients["metadata"]["name"] == "gossipcar"
+    assert clients["spec"]["selector"].items() <= bare.template["metadata"]["labels"].items()
+    assert "clusterIP" not in clients["spec"]
+    (port,) = clients["spec"]["ports"]
+    assert (port["port"], bare.ports[port["targetPort"]]) == (80, 80)
+    hosts = bare.environ["CLIENT_HOSTS"].split(",")
+    assert hosts == ["gossipcar", "gossipcar.shop", "gossipcar.shop.svc", "gossipcar.shop.svc.cluster.local"]
+
+
+def test_bare_node_serves_until_its_address_is_withdrawn_and_then_has_the_usual_time_to_stop(bare: Manifest) -> None:
+    program, *arguments = bare.node["lifecycle"]["preStop"]["exec"]["command"]
+    assert (program, arguments) == ("python", ["-c", "import time; time.sleep(5)"])
+    assert bare.pod["terminationGracePeriodSeconds"] == 5 + 30

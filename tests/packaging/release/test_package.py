@@ -1,0 +1,46 @@
+"""The wheel has the package and nothing else, and works once it is installed."""
+
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from tests.packaging.release.checkout import VERSION
+from tests.support.nodes import ROOT
+
+APPLICATION_TEST = """
+def test_application(gossipcar) -> None:
+    gossipcar.client.put("colour", "blue")
+    assert gossipcar.client.get("colour") == b"blue"
+"""
+
+
+@pytest.fixture(scope="module")
+def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("packages")
+    subprocess.run([ROOT / ".ci" / "package", folder], check=True, timeout=300)
+    return folder
+
+
+def test_wheel_has_the_files_of_the_package_only(packages: Path) -> None:
+    assert (packages / f"gossipcar-{VERSION}.tar.gz").exists()
+    with zipfile.ZipFile(packages / f"gossipcar-{VERSION}-py3-none-any.whl") as wheel:
+        names = [name for name in wheel.namelist() if ".dist-info/" not in name]
+    tracked = subprocess.run(["git", "ls-files", "gossip"], cwd=ROOT, capture_output=True, text=True, check=True)
+    assert sorted(names) == sorted(tracked.stdout.split())
+
+
+def test_installed_package_has_the_command_and_the_fixture(packages: Path, tmp_path: Path) -> None:
+    subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
+    python = tmp_path / "venv" / "bin" / "python"
+    wheel = packages / f"gossipcar-{VERSION}-py3-none-any.whl"
+    subprocess.run([python, "-m", "pip", "install", "-q", f"{wheel}[dns]", "pytest"], check=True, timeout=300)
+    command = python.with_name("gossipcar")
+    assert subprocess.check_output([command, "--version"], text=True) == f"gossipcar {VERSION}\n"
+    demo = subprocess.run([command, "demo", "--nodes=2", "--seconds=3"], cwd=tmp_path, capture_output=True, text=True)
+    assert (demo.returncode, demo.stderr) == (0, "")
+    (tmp_path / "test_application.py").write_text(APPLICATION_TEST)
+    tests = subprocess.run([python, "-m", "pytest", "-q"], cwd=tmp_path, capture_output=True, text=True)
+    assert "1 passed" in tests.stdout, tests.stdout

@@ -1,0 +1,335 @@
+"""Deleted keys don't return with a node that was disconnected for longer than tombstones are kept."""
+
+import random
+from collections.abc import Callable
+
+import pytest
+
+from gossip.address import Address
+from gossip.clock import MICROS
+from gossip.store.entry import Entry, encode_attributes
+from gossip.store.store import Store
+from gossip.store.table import StoreLimits
+from gossip.sync.first_sync import FirstSync
+from gossip.sync.messages import Message, OtherCluster, SyncWindow
+from gossip.sync.peers import PeerTable
+from gossip.sync.stale_node import ALONE_SECONDS, LastSync
+from tests.support.fakes import NOON, FakeWallClock, WholeExchanges, items_of, make_anti_entropy, over_the_wire
+
+TTL_SECONDS = 100
+
+
+class Cluster:
+    """Nodes with one clock. They sync when a test says so."""
+
+    def __init__(self, nodes: int, limits: StoreLimits = StoreLimits(tombstone_micros=TTL_SECONDS * MICROS)) -> None:  # noqa: B008
+        self.limits = limits
+        self.wall = FakeWallClock()
+        self.stores: list[Store] = []
+        self.exchanges: list[WholeExchanges] = []
+        for _ in range(nodes):
+            self.add()
+
+    def add(self) -> int:
+        """Add an empty node and return its number."""
+        store = Store(len(self.stores) + 1, limits=self.limits)
+        store.clock.wall = self.wall
+        self.stores.append(store)
+        self.exchanges.append(make_anti_entropy(store, now=lambda: self.wall.now / MICROS))
+        return len(self.stores) - 1
+
+    def pass_seconds(self, seconds: int) -> None:
+        self.wall.now += seconds * MICROS
+        for store in self.stores:
+            store.remove_expired()
+
+    def sync(self, here: int, there: int) -> None:
+        self.exchanges[here].sync_with(over_the_wire(self.exchanges[there]))
+
+    def keep_in_sync(self, *nodes: int, seconds: int = int(ALONE_SECONDS) + 2) -> None:
+        """These nodes sync each second; by default, for long enough that new nodes count as synced."""
+        for _ in range(seconds):
+            self.pass_seconds(1)
+            for here, there in zip(nodes, (*nodes[1:], nodes[0]), strict=True):
+                self.sync(here, there)
+
+    def contents(self, *nodes: int) -> list[dict[bytes, bytes | None]]:
+        return [items_of(self.stores[node]) for node in nodes]
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    """Three nodes stored `deleted` and `kept`. Then node 2 was disconnected, and `deleted` was deleted."""
+    cluster = Cluster(3)
+    cluster.stores[0].put(b"deleted", b"old")
+    cluster.stores[0].put(b"kept", b"old")
+    cluster.keep_in_sync(0, 1, 2)
+    cluster.pass_seconds(1)
+    cluster.stores[0].delete([b"deleted"])
+    cluster.sync(0, 1)
+    return cluster
+
+
+@pytest.fixture
+def stale(cluster: Cluster) -> Cluster:
+    """The same, after the tombstone was dropped."""
+    cluster.keep_in_sync(0, 1, seconds=150)
+    return cluster
+
+
+@pytest.mark.parametrize(("here", "there"), [(0, 2), (2, 0)])
+def test_stale_node_keeps_only_its_later_writes(stale: Cluster, here: int, there: int) -> None:
+    stale.stores[0].put(b"new", b"1")
+    stale.stores[2].put(b"own", b"2")
+    stale.stores[2].put(b"kept", b"own, too")
+    stale.sync(here, there)
+    stale.sync(here, there)
+    assert stale.contents(0, 2) == [{b"kept": b"own, too", b"new": b"1", b"own": b"2"}] * 2
+
+
+@pytest.mark.parametrize(("here", "there"), [(0, 2), (2, 0)])
+def test_node_that_returns_in_time_keeps_everything(cluster: Cluster, here: int, there: int) -> None:
+    cluster.stores[2].put(b"own", b"1")
+    cluster.keep_in_sync(0, 1, seconds=60)
+    cluster.sync(here, there)
+    assert cluster.contents(0, 2) == [{b"deleted": None, b"kept": b"old", b"own": b"1"}] * 2
+
+
+def test_only_later_writes_are_accepted_from_a_stale_node(stale: Cluster) -> None:
+    old = stale.stores[2].get_stored(b"deleted")
+    assert old
+    message = stale.exchanges[2].opening_message()
+    message.entries = [(b"deleted", old), (b"since", Entry(stale.wall.now, 3, b"v"))]
+    answer, merged = stale.exchanges[0].answer(message)
+    assert answer.is_empty
+    assert merged.applied == 1
+    assert stale.contents(0) == [{b"kept": b"old", b"since": b"v"}]
+
+
+def test_message_from_before_a_node_found_out_that_it_is_stale_is_ignored(stale: Cluster) -> None:
+    late = stale.exchanges[2].opening_message()
+    late.entries = [(b"deleted", Entry(NOON, 1, b"old"))]
+    stale.sync(2, 0)
+    stale.exchanges[0].answer(late)
+    assert stale.contents(0) == [{b"kept": b"old"}]
+
+
+def test_old_values_do_not_return_through_a_new_node(stale: Cluster) -> None:
+    new = stale.add()
+    stale.sync(new, 2)
+    assert stale.contents(new) == [{b"deleted": b"old", b"kept": b"old"}]
+    stale.stores[new].put(b"own", b"1")
+    stale.sync(0, new)
+    stale.sync(0, new)
+    assert stale.contents(0, new) == [{b"kept": b"old", b"own": b"1"}] * 2
+
+
+def test_exchange_with_itself_does_not_count_as_a_sync(cluster: Cluster) -> None:
+    for _ in range(150):
+        cluster.keep_in_sync(0, 1, seconds=1)
+        cluster.exchanges[2].answer(cluster.exchanges[2].opening_message())
+    cluster.sync(2, 0)
+    assert cluster.contents(0, 2) == [{b"kept": b"old"}] * 2
+
+
+def test_write_during_the_last_sync_is_kept(cluster: Cluster) -> None:
+    send = over_the_wire(cluster.exchanges[0])
+
+    def send_and_write(message: Message) -> Message:
+        answer = send(message)
+        cluster.stores[2].put(b"during", b"1")
+        return answer
+
+    cluster.exchanges[2].sync_with(send_and_write, more=lambda: False)
+    cluster.keep_in_sync(0, 1, seconds=150)
+    cluster.sync(2, 0)
+    assert cluster.contents(0)[0][b"during"] == b"1"
+
+
+def test_stale_node_drops_nothing_for_another_cluster(stale: Cluster) -> None:
+    answer, _ = stale.exchanges[0].answer(stale.exchanges[2].opening_message())
+    answer.sender = answer.sender._replace(cluster="another")
+    with pytest.raises(OtherCluster):
+        stale.exchanges[2].sync_with(lambda _: answer)
+    assert stale.contents(2) == [{b"deleted": b"old", b"kept": b"old"}]
+
+
+def test_nodes_that_never_synced_keep_everything() -> None:
+    cluster = Cluster(2)
+    cluster.stores[0].put(b"k", b"v")
+    cluster.pass_seconds(1000)
+    cluster.stores[1].put(b"l", b"w")
+    cluster.sync(0, 1)
+    assert cluster.contents(0, 1) == [{b"k": b"v", b"l": b"w"}] * 2
+
+
+@pytest.fixture
+def alone() -> Cluster:
+    """Node 0 synced long ago, and has been alone since."""
+    cluster = Cluster(2)
+    cluster.stores[0].put(b"k", b"v")
+    cluster.keep_in_sync(0, 1)
+    cluster.pass_seconds(1000)
+    return cluster
+
+
+def test_node_that_was_alone_becomes_the_cluster_for_new_nodes(alone: Cluster) -> None:
+    new = alone.add()
+    alone.keep_in_sync(0, new)
+    late = alone.add()
+    alone.sync(late, new)
+    assert alone.contents(0, new, late) == [{b"k": b"v"}] * 3
+    assert alone.exchanges[0].last_sync.window.until >= alone.wall.now - MICROS
+
+
+def test_new_nodes_that_sync_with_each_other_first_do_not_make_it_stale(alone: Cluster) -> None:
+    first, second = alone.add(), alone.add()
+    for here, there in ((first, second), (0, first), (0, second), (second, first), (first, 0)):
+        alone.sync(here, there)
+    assert alone.contents(0, first, second) == [{b"k": b"v"}] * 3
+
+
+def test_cluster_that_began_later_does_not_make_it_stale(alone: Cluster) -> None:
+    first, second = alone.add(), alone.add()
+    alone.stores[first].put(b"young", b"1")
+    alone.keep_in_sync(first, second)
+    for here, there in ((0, first), (first, second), (0, second)):
+        alone.sync(here, there)
+    assert alone.contents(0, first, second) == [{b"k": b"v", b"young": b"1"}] * 3
+
+
+def test_peer_whose_clock_is_years_ahead_does_not_make_a_node_stale() -> None:
+    cluster = Cluster(1)
+    last_sync = cluster.exchanges[0].last_sync
+    assert not last_sync.on_peer_window(SyncWindow(NOON - 5, NOON))
+    cluster.stores[0].put(b"k", b"v")
+    assert not last_sync.on_peer_window(SyncWindow(1, NOON + 10**15))
+    assert cluster.contents(0) == [{b"k": b"v"}]
+
+
+def test_no_peer_is_stale_because_the_clock_here_was_ahead() -> None:
+    cluster = Cluster(1)
+    last_sync = LastSync(cluster.stores[0], FirstSync(PeerTable(list, (), random.Random(1))), lambda: 0.0)
+    cluster.wall.now = NOON + 1000 * MICROS
+    last_sync.on_peer_window(SyncWindow(NOON, cluster.wall.now))
+    cluster.wall.now = NOON
+    assert not last_sync.is_stale(SyncWindow(NOON, NOON))
+
+
+LIMITS_OF_FEW = StoreLimits(
+    store_bytes=60_000, tombstone_micros=24 * 3600 * MICROS, min_tombstone_micros=TTL_SECONDS * MICROS
+)
+"""A store of 1,000 entries. It remembers 62 deletes for a day, and more for 100 seconds."""
+
+
+@pytest.fixture
+def busy() -> Cluster:
+    """Like `stale`, but the tombstone was dropped early, because many keys were deleted."""
+    cluster = Cluster(3, LIMITS_OF_FEW)
+    cluster.stores[0].put_all(dict.fromkeys([b"deleted", b"deleted alone", b"kept"], (b"", b"")))
+    cluster.keep_in_sync(0, 1, 2)
+    cluster.stores[2].delete([b"deleted alone"])
+    cluster.pass_seconds(1)
+    cluster.stores[0].delete([b"deleted"])
+    cluster.stores[0].merge((b"%d" % number, Entry(cluster.wall.now, 9, None)) for number in range(100))
+    cluster.keep_in_sync(0, 1, seconds=150)
+    assert [store.tombstones.count for store in cluster.stores] == [0, 0, 1]
+    return cluster
+
+
+@pytest.mark.parametrize(("here", "there"), [(0, 2), (2, 0)])
+def test_node_that_missed_early_forgotten_deletes_is_stale(busy: Cluster, here: int, there: int) -> None:
+    """Its own writes and deletes since then count."""
+    busy.stores[2].merge([(b"own", Entry(busy.wall.now, 3, b""))])
+    busy.sync(here, there)
+    busy.sync(here, there)
+    assert busy.contents(0, 2) == [{b"deleted alone": None, b"kept": b"", b"own": b""}] * 2
+
+
+def test_two_nodes_that_both_forgot_deletes_do_not_both_drop_their_entries() -> None:
+    cluster = Cluster(2, LIMITS_OF_FEW)
+    cluster.stores[0].merge([(b"kept", Entry(NOON, 9, b""))])
+    cluster.keep_in_sync(0, 1)
+    for number, store in enumerate(cluster.stores):
+        cluster.pass_seconds(1)
+        store.merge((b"%d at %d" % (key, number), Entry(cluster.wall.now, 9, None)) for key in range(100))
+    cluster.pass_seconds(300)
+    assert all(store.tombstones.forgotten_until for store in cluster.stores)
+    cluster.sync(0, 1)
+    cluster.sync(1, 0)
+    assert cluster.contents(0, 1) == [{b"kept": b""}] * 2
+
+
+def test_no_delete_is_forgotten_early_while_a_peer_of_an_earlier_release_is_there() -> None:
+    """Such a peer would send the tombstones again and again, and doesn't know when it is stale."""
+    cluster = Cluster(3, LIMITS_OF_FEW)
+    old, stores = cluster.exchanges[2], cluster.stores
+    cluster.keep_in_sync(0, 1, 2)
+    stores[0].write(b"expired", b"", encode_attributes(cluster.wall.now + 40 * MICROS))
+    stores[0].merge((b"%d" % number, Entry(cluster.wall.now, 9, None)) for number in range(100))
+    for _ in range(150):
+        cluster.keep_in_sync(0, 1, seconds=1)
+        message = old.opening_message()
+        message.sender = message.sender._replace(forgotten=None)
+        cluster.exchanges[0].answer(message)
+    assert [store.tombstones.count for store in stores[:2]] == [101, 101]
+    cluster.pass_seconds(23 * 3600)
+    assert [store.tombstones.count for store in stores[:2]] == [101, 101]
+    cluster.pass_seconds(3600)
+    assert [store.tombstones.count for store in stores[:2]] == [0, 0]
+
+
+def test_counts_from_before_survive_an_increment_at_a_stale_node() -> None:
+    cluster = Cluster(2)
+    cluster.stores[0].add(b"hits", 1000)
+    cluster.keep_in_sync(0, 1)
+    cluster.keep_in_sync(1, cluster.add(), seconds=150)
+    cluster.exchanges[0].last_sync.on_peer_window(cluster.exchanges[1].last_sync.window)
+    assert cluster.stores[0].add(b"hits", 1) == 1
+    cluster.sync(0, 1)
+    cluster.sync(0, 1)
+    totals = [store.get(b"hits") for store in cluster.stores[:2]]
+    assert [total and total.value for total in totals] == [b"1001", b"1001"]
+
+
+def test_peer_that_ignores_a_stale_node_does_not_have_everything(stale: Cluster) -> None:
+    stale.stores[2].put(b"own", b"1")
+    unaware = stale.exchanges[2]
+    unaware.last_sync.on_peer_window = lambda *_: False
+    result = unaware.sync_with(over_the_wire(stale.exchanges[0]))
+    assert stale.stores[0].get(b"own") is None
+    assert not result.peer_has_everything
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        lambda store: store.delete([b"session"]),
+        lambda store: store.write(b"session", b"bob", encode_attributes(store.clock.wall() + MICROS)),
+        lambda store: store.renew(b"session", store.clock.wall() + MICROS),
+    ],
+    ids=["deleted", "overwritten", "shortened"],
+)
+def test_ended_value_does_not_return_with_a_renewal_at_a_disconnected_node(end: Callable[[Store], object]) -> None:
+    cluster = Cluster(3, StoreLimits())
+    cluster.stores[0].write(b"session", b"ann", encode_attributes(NOON + 90 * MICROS))
+    cluster.keep_in_sync(0, 1, 2)
+    cluster.stores[2].renew(b"session", NOON + 3600 * MICROS)
+    end(cluster.stores[0])
+    cluster.keep_in_sync(0, 1, seconds=280)
+    cluster.sync(2, 0)
+    assert cluster.contents(0, 2) == [{b"session": None}] * 2
+
+
+def test_clients_wait_from_before_a_stale_node_drops_its_entries(
+    stale: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store, first_sync = stale.stores[2], FirstSync(PeerTable(lambda: [Address("10.0.0.1", 1)], (), random.Random(1)))
+    first_sync.is_over = True
+    exchange = make_anti_entropy(store, first_sync=first_sync)
+    exchange.last_sync.window = stale.exchanges[2].last_sync.window
+    drop, waited = store.drop_before, []
+    monkeypatch.setattr(store, "drop_before", lambda *times: (waited.append(first_sync.missing()), drop(*times)))
+    exchange.answer(stale.exchanges[0].opening_message())
+    assert waited == ["this node needs a copy of the map, but its peers have not answered yet"]
+    assert items_of(store) == {}

@@ -1,0 +1,76 @@
+"""Runs `gossipcar.py COMMAND`."""
+
+import io
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, redirect_stderr, redirect_stdout
+from typing import NamedTuple
+from unittest.mock import patch
+
+from gossip.commands import main
+from tests.support.nodes import ROOT
+
+COMMAND = [sys.executable, str(ROOT / "gossipcar.py")]
+
+
+def run(arguments: Sequence[str | bytes], environ: Mapping[str, str]) -> tuple[int, bytes, str]:
+    """Runs a command in this process, which takes less time. Returns its exit status, output and errors."""
+    output, errors = io.TextIOWrapper(io.BytesIO()), io.StringIO()
+    with (
+        patch.dict(os.environ, environ, clear=True),
+        patch("sys.argv", ["gossipcar.py", *map(os.fsdecode, arguments)]),
+        redirect_stdout(output),
+        redirect_stderr(errors),
+    ):
+        try:
+            status = main.main()
+        except SystemExit as ended:  # after --help
+            status = int(ended.code or 0)
+    return status, output.buffer.getvalue(), errors.getvalue()
+
+
+def run_command(url: str, *arguments: str | bytes, stdin: bytes = b"") -> tuple[int, bytes, str]:
+    """Runs a command against the node at `url`. Returns its exit status, output and errors."""
+    environ = {"GOSSIPCAR_URL": url}
+    if not stdin:
+        return run(arguments, environ)
+    process = subprocess.run([*COMMAND, *arguments], env=environ, input=stdin, capture_output=True, timeout=20)
+    return process.returncode, process.stdout, process.stderr.decode()
+
+
+@contextmanager
+def started_command(*arguments: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Starts a command, and kills it at the end of the `with` block."""
+    process = subprocess.Popen([*COMMAND, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    try:
+        yield process
+    finally:
+        process.kill()
+        process.communicate()
+
+
+class DoctorReport(NamedTuple):
+    """What the doctor prints, and its exit status."""
+
+    status: int
+    lines: list[str]
+    errors: str
+
+    def about(self, subject: str) -> list[str]:
+        """Returns the findings about a subject, such as "ok names: ..."."""
+        return [re.sub(" +", " ", line) for line in self.lines if line[9:].startswith(f"{subject}: ")]
+
+
+def doctor(*flags: str, **environ: str) -> DoctorReport:
+    """Runs the doctor, by default for a node without peers that takes any free ports."""
+    status, output, errors = run(["doctor", "--client-port=0", "--peer-port=0", *flags], environ)
+    return DoctorReport(status, output.decode().splitlines(), errors)
+
+
+def doctor_process(command: Sequence[str], environ: Mapping[str, str]) -> DoctorReport:
+    """Runs the doctor by this command line."""
+    process = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=30, check=False)
+    return DoctorReport(process.returncode, process.stdout.splitlines(), process.stderr)

@@ -1,0 +1,314 @@
+"""Hosts for tests: network namespaces on one bridge, with a DNS server in the bridge's own namespace."""
+
+import ctypes
+import itertools
+import os
+import re
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+import requests
+
+from tests.support.dns_server import Dnsmasq, dnsmasq_or_skip
+from tests.support.nodes import RunningNode, wait_until
+
+DOMAIN = "cluster.test"
+NAME = f"gossip.{DOMAIN}"
+PEER_PORT = 46747
+
+_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+_CLONE_NEWNET = 0x40000000
+_CONFIG = Path("/etc/netns")
+"""`ip netns exec NAME` mounts the files in this folder's subfolder NAME over those in /etc."""
+
+_DISTANCE = Path(__file__).parent / "distance.py"
+
+_numbers = itertools.count()
+
+
+def namespaces_or_skip() -> str:
+    """Return the path of `ip`. Skip the test if it cannot create network namespaces."""
+    program = shutil.which("ip", path=_PATH)
+    if program is None:
+        pytest.skip("ip is not installed (Debian: apt-get install iproute2)")
+    if os.geteuid() != 0:
+        pytest.skip("network namespaces need root")
+    probe = f"gossip-{os.getpid()}-probe"
+    created = subprocess.run([program, "netns", "add", probe], capture_output=True, text=True)
+    subprocess.run([program, "netns", "del", probe], capture_output=True)
+    if created.returncode:
+        pytest.skip(f"network namespaces cannot be created here: {created.stderr.strip()}")
+    return program
+
+
+def iptables_or_skip(name: str = "iptables-restore") -> str:
+    """Return the path of this program, which replaces a table at once. Skip the test if it is not installed."""
+    program = shutil.which(name, path=_PATH)
+    if program is None:
+        pytest.skip("iptables is not installed (Debian: apt-get install iptables)")
+    return program
+
+
+def ipv6_or_skip() -> None:
+    """Skip the test if new network namespaces have no IPv6."""
+    disabled = Path("/proc/sys/net/ipv6/conf/default/disable_ipv6")
+    if not disabled.exists() or disabled.read_text().strip() != "0":
+        pytest.skip("this machine has no IPv6")
+
+
+class Confirmed(NamedTuple):
+    """What an application learns about a write that waits for other nodes."""
+
+    enough: bool
+    """Whether as many peers have the value as it asked for."""
+    peers: int
+    seconds: float
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether the write waited for the timeout of a peer, which is 1 s. Others take some milliseconds."""
+        return self.seconds > 0.9
+
+
+class HostNode(RunningNode):
+    """A node on a host of the network, on a pod's ports. Its clients are on the same host's loopback."""
+
+    def __init__(self, network: "Network", host: int, environ: dict[str, str]) -> None:
+        self.network = network
+        self.host = host
+        super().__init__(environ=environ, prefix=network.command_prefix(host), client_port=80, peer_port=PEER_PORT)
+
+    def put(self, key: str, value: bytes) -> int:
+        with self.network.at(self.host):
+            return super().put(key, value)
+
+    def put_everywhere(self, key: str, value: bytes) -> int:
+        """Write a value, and wait for all peers for up to 5 s. Return how many have it."""
+        return self.put_confirmed(key, value, timeout=5).peers
+
+    def put_confirmed(self, key: str, value: bytes = b"value", wait: str = "all", timeout: float = 1) -> Confirmed:
+        """Write a value, and wait for other nodes, by default for as long as the API does."""
+        with self.network.at(self.host):
+            url = f"{self.url}/map?k={key}&wait={wait}&timeout={timeout:g}"
+            began = time.monotonic()
+            response = requests.put(url, value, timeout=timeout + 10)
+        assert response.ok, response.text
+        seconds = time.monotonic() - began
+        return Confirmed(response.status_code != 202, int(response.headers["Gossip-Confirmed"]), seconds)
+
+    def get(self, *keys: str) -> bytes | None:
+        with self.network.at(self.host):
+            return super().get(*keys)
+
+    def stats(self) -> dict[str, str]:
+        with self.network.at(self.host):
+            return super().stats()
+
+    def peer_count(self) -> int:
+        return int(self.stats()["peers"])
+
+    def is_ready(self) -> bool:
+        """Return whether Kubernetes would send traffic to the pod."""
+        with self.network.at(self.host):
+            return requests.get(f"{self.peer_url}/readyz", timeout=5).ok
+
+    def last_level(self, host: int) -> str:
+        """Return the level of the last line in the log about another host; empty if there is none."""
+        address = re.escape(self.network.address(host))
+        levels = re.findall(rf"level=(\w+) .*{address}\b", self.log)
+        return levels[-1] if levels else ""
+
+    def stop(self) -> None:
+        """Stop the node with SIGTERM. It must end by itself in time."""
+        self.process.terminate()
+        assert self.process.wait(27) == 0, self.log
+
+
+def wait_for_entries(nodes: Sequence[HostNode], entries: dict[str, bytes], seconds: float = 10.0) -> None:
+    """Wait until all nodes have these values."""
+    deadline = time.monotonic() + seconds
+    lines = b"".join(b"%s=%s\n" % (key.encode(), value) for key, value in entries.items())
+    for node in nodes:
+        what = f"{entries} at host {node.host}"
+        wait_until(lambda: node.get(*entries) == lines, deadline - time.monotonic(), what)  # noqa: B023
+
+
+def are_confirmed(nodes: Sequence[HostNode], wait: str = "all") -> bool:
+    """Return whether ten writes at each node are confirmed without waiting for a timeout."""
+    writes = (node.put_confirmed("probe", wait=wait) for _ in range(10) for node in nodes)
+    return all(write.enough and not write.is_slow for write in writes)
+
+
+class Network:
+    """Up to nine hosts on one network. A context manager: leaving it ends the nodes and removes the namespaces."""
+
+    def __init__(self, folder: Path, hosts: int, ipv6: bool = False) -> None:
+        """Prepare a network with addresses of one family. The DNS server keeps its files in `folder`."""
+        dnsmasq_or_skip()
+        self._ip = namespaces_or_skip()
+        if ipv6:
+            ipv6_or_skip()
+        self._prefix, self._prefix_length = ("fd00:77::", 64) if ipv6 else ("10.77.0.", 24)
+        self._name = f"gossip-{os.getpid()}-{next(_numbers)}"
+        self._hub = f"{self._name}-hub"
+        self._hosts = hosts
+        self._cleanup = ExitStack()
+        self.dns_address = f"{self._prefix}1"
+        self.dns = Dnsmasq(folder, (self._ip, "netns", "exec", self._hub), (self.dns_address,), 53)
+
+    def __enter__(self) -> "Network":
+        with ExitStack() as on_error:
+            on_error.callback(self._cleanup.close)
+            self._add_namespace(self._hub)
+            self._run("-n", self._hub, "link", "add", "bridge", "type", "bridge")
+            self._run("-n", self._hub, "link", "set", "bridge", "up")
+            self._add_address(self._hub, "bridge", self.dns_address, self._prefix_length)
+            for host in range(self._hosts):
+                self._add_host(host)
+            self._cleanup.enter_context(self.dns)
+            on_error.pop_all()
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._cleanup.close()
+
+    def address(self, host: int) -> str:
+        return f"{self._prefix}{host + 11}"
+
+    def records(self, *hosts: int) -> list[str]:
+        """Return the DNS server's host records with which these hosts form a cluster."""
+        return [f"{self.address(host)} {NAME}" for host in hosts]
+
+    def node(self, host: int, environ: dict[str, str] | None = None) -> HostNode:
+        """Start a node on a host. It ends with the network, if not before."""
+        settings = {"SERVICE_DNS_NAME": "gossip", "GOSSIP_INTERVAL": "0.2", **(environ or {})}
+        node = HostNode(self, host, settings)
+        self._cleanup.callback(node.kill)
+        return node
+
+    def command_prefix(self, host: int) -> list[str]:
+        """Return the words that run a command on this host when put before it."""
+        return [self._ip, "netns", "exec", self._namespace_of(host)]
+
+    @contextmanager
+    def at(self, host: int) -> Iterator[None]:
+        """Move this thread to the host until the end of the `with` block. Sockets that it opens stay there."""
+        previous = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+        try:
+            target = os.open(f"/run/netns/{self._namespace_of(host)}", os.O_RDONLY)
+            try:
+                _enter(target)
+            finally:
+                os.close(target)
+            try:
+                yield
+            finally:
+                _enter(previous)
+        finally:
+            os.close(previous)
+
+    def move_away(self, host: int, seconds: float) -> None:
+        """Delay each packet to and from a host by this time. So a round trip takes twice as long."""
+        near, far, bridge = f"near{host}", f"far{host}", f"bridge{host}"
+        command = [self._ip, "netns", "exec", self._hub, sys.executable, str(_DISTANCE), near, far, str(seconds)]
+        process = self._cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
+        self._cleanup.callback(process.kill)
+        assert process.stdout
+        assert process.stdout.readline(), "the tap devices cannot be created"
+        self._run("-n", self._hub, "link", "add", bridge, "type", "bridge")
+        self._run("-n", self._hub, "link", "set", bridge, "up")
+        for link, master in ((near, "bridge"), (far, bridge), (f"host{host}", bridge)):
+            self._run("-n", self._hub, "link", "set", link, "master", master, "up")
+
+    def drop(self, host: int, *packets: str, ipv6: bool = False) -> None:
+        """Drop incoming packets that match these iptables expressions, instead of those of the last call."""
+        program = "ip6tables-restore" if ipv6 else "iptables-restore"
+        self._set_table(host, "filter", "INPUT", [f"{match} -j DROP" for match in packets], program)
+
+    def refuse(self, host: int, packets: str) -> None:
+        """Refuse connections whose packets match this iptables expression, until the next call of `drop`."""
+        self._set_table(host, "filter", "INPUT", [f"-p tcp {packets} -j REJECT"])
+
+    def vanish(self, node: HostNode, end: Callable[[], None]) -> None:
+        """End a node. From then on its address drops all packets, as that of a pod that has gone."""
+        end()
+        self.drop(node.host, "-i eth0")
+
+    def add_address(self, host: int, address: str, prefix_length: int) -> None:
+        """Give a host one more address, of either family."""
+        self._add_address(self._namespace_of(host), "eth0", address, prefix_length)
+
+    def redirect_peer_port(self, host: int, port: int | None) -> None:
+        """Redirect new connections from other hosts to the peer port to another local port. None ends it.
+
+        Meanwhile, nothing arrives on connections that were open before, so that peers give them up.
+        """
+        rules = [f"-p tcp --dport {PEER_PORT} -j REDIRECT --to-ports {port}"] if port else []
+        self._set_table(host, "nat", "PREROUTING", rules)
+        # Redirected packets have the other port by now. The table `filter` is that of `drop`.
+        self._set_table(host, "mangle", "INPUT", [f"! -i lo -p tcp --dport {PEER_PORT} -j DROP"] if port else [])
+
+    def configure_dns(self, host: int, *first_lines: str, search: str = DOMAIN, ndots: int = 5) -> None:
+        """Write the host's /etc/resolv.conf, by default like that of a pod. Only nodes that start later read it."""
+        lines = [*first_lines, f"nameserver {self.dns_address}", f"search {search}", f"options ndots:{ndots}", ""]
+        text = "\n".join(lines)
+        (_CONFIG / self._namespace_of(host) / "resolv.conf").write_text(text)
+
+    def _set_table(
+        self, host: int, table: str, chain: str, rules: list[str], program: str = "iptables-restore"
+    ) -> None:
+        text = f"*{table}\n:{chain} ACCEPT\n" + "".join(f"-A {chain} {rule}\n" for rule in rules) + "COMMIT\n"
+        result = subprocess.run(
+            [*self.command_prefix(host), iptables_or_skip(program)], input=text, capture_output=True, text=True
+        )
+        assert result.returncode == 0, f"{text}{result.stderr}"
+
+    def _namespace_of(self, host: int) -> str:
+        return f"{self._name}-{host}"
+
+    def _run(self, *arguments: str) -> None:
+        result = subprocess.run([self._ip, *arguments], capture_output=True, text=True)
+        assert result.returncode == 0, f"ip {' '.join(arguments)}: {result.stderr}"
+
+    def _add_namespace(self, name: str) -> None:
+        self._run("netns", "add", name)
+        self._cleanup.callback(self._run, "netns", "del", name)
+        self._run("-n", name, "link", "set", "lo", "up")
+
+    def _add_address(self, namespace: str, link: str, address: str, prefix_length: int) -> None:
+        flags: Sequence[str] = ("nodad",) if ":" in address else ()
+        self._run("-n", namespace, "address", "add", f"{address}/{prefix_length}", "dev", link, *flags)
+
+    def _add_host(self, host: int) -> None:
+        name = self._namespace_of(host)
+        self._add_namespace(name)
+        port = f"host{host}"
+        self._run("-n", self._hub, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", name)
+        self._run("-n", self._hub, "link", "set", port, "master", "bridge", "up")
+        self._run("-n", name, "link", "set", "eth0", "up")
+        self._add_address(name, "eth0", self.address(host), self._prefix_length)
+        self._cleanup.callback(_remove_config, name)
+        (_CONFIG / name).mkdir(parents=True)
+        self.configure_dns(host)
+
+
+def _enter(namespace: int) -> None:
+    """Move this thread to a network namespace, given as an open file."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.setns(namespace, _CLONE_NEWNET):
+        raise OSError(ctypes.get_errno(), "the network namespace cannot be entered")
+
+
+def _remove_config(name: str) -> None:
+    shutil.rmtree(_CONFIG / name, ignore_errors=True)
+    try:
+        _CONFIG.rmdir()
+    except OSError:
+        pass  # it does not exist, or other networks use it

@@ -1,0 +1,58 @@
+"""Synchronous gossip rounds with the real code, as theory counts them.
+
+In such rounds, a node passes on only what it stored when the round began. So stores merge entries when the round ends.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from gossip.store.entry import Entry
+from gossip.store.merge import MergeResult
+from gossip.store.store import Store
+from gossip.sync.messages import PeerFault
+from tests.support.simulator.world import World
+
+
+class RoundStore(Store):
+    """A store that merges entries of peers only when the round ends."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._merge_now, self.merge = self.merge, self._keep
+        self._received: tuple[tuple[bytes, Entry], ...] = ()
+
+    def _keep(self, items: Iterable[tuple[bytes, Entry]]) -> MergeResult:
+        self._received += tuple(items)
+        return MergeResult()
+
+    def end_round(self) -> None:
+        self._merge_now(self._received)
+        self._received = ()
+
+
+def rounds(nodes: int, seed: int, loss: float = 0.0, churn: float = 0.0) -> Iterator[int]:
+    """Yields, without end, how many nodes store a write after each round.
+
+    After each round, the fraction `churn` of the nodes is replaced by empty ones, but never the writer.
+    """
+    world = World(nodes, seed, make_store=RoundStore)
+    world.network.loss = loss
+    written = world.nodes[0].put(b"key", b"value")
+    while True:
+        for node in world.nodes:
+            peer = world.rng.randrange(nodes - 1)
+            try:
+                world.sync(node, world.nodes[peer + (peer >= node.number)])
+            except PeerFault:
+                pass
+        for node in world.nodes:
+            assert isinstance(node.store, RoundStore)
+            node.store.end_round()
+        for node in world.rng.sample(world.nodes[1:], round(churn * nodes)):
+            node.start()
+        yield sum(node.store.get_stored(b"key") == written for node in world.nodes)
+
+
+def rounds_to_all(nodes: int, seed: int, loss: float = 0.0) -> int:
+    """Returns after how many rounds all nodes store a write."""
+    return next(number for number, stored in enumerate(rounds(nodes, seed, loss), 1) if stored == nodes)

@@ -1,0 +1,45 @@
+"""Raw bytes to a port and what comes back; and the resources of a node's process."""
+
+import os
+import re
+import socket
+
+from tests.support.fakes import receive_all
+from tests.support.nodes import RunningNode, wait_until
+
+STATUS_LINE = re.compile(rb"HTTP/1\.1 (\d{3}) ")
+
+
+def connect(port: int) -> socket.socket:
+    return socket.create_connection(("127.0.0.1", port), timeout=10)
+
+
+def talk(port: int, raw: bytes) -> bytes:
+    """Send these bytes and return everything until the node closes the connection."""
+    with connect(port) as client:
+        client.sendall(raw)
+        return receive_all(client)
+
+
+def statuses(responses: bytes) -> list[int]:
+    return [int(status) for status in STATUS_LINE.findall(responses)]
+
+
+class Resources:
+    """The threads and file descriptors of an idle node."""
+
+    def __init__(self, node: RunningNode) -> None:
+        wait_until(lambda: "is up" in node.log)
+        self._pid = node.process.pid
+        self._before = self._count()
+
+    def _count(self) -> tuple[int, int]:
+        return len(os.listdir(f"/proc/{self._pid}/task")), len(os.listdir(f"/proc/{self._pid}/fd"))
+
+    def wait_until_released(self) -> None:
+        """Wait until there are no more than before. Idle threads end after a few seconds."""
+        wait_until(
+            lambda: all(now <= before for now, before in zip(self._count(), self._before, strict=True)),
+            seconds=30,
+            what=f"{self._before} threads and descriptors",
+        )

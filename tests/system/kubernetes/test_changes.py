@@ -1,0 +1,107 @@
+"""Everyday changes to a Deployment. The application in it notices nothing."""
+
+import json
+
+from tests.system.kubernetes.application import NAME, SELECTOR, Application, Document, wait_until
+
+
+def test_first_pods_share_their_writes(application: Application) -> None:
+    assert len(application.pod_names()) == 3
+    application.assert_pods_have_confirmed_all_writes()
+    application.assert_nobody_noticed()
+
+
+def test_rollout_and_undo(application: Application) -> None:
+    before = application.pod_names()
+    application.run("set", "env", f"deployment/{NAME}", "-c", "gossipcar", "GOSSIP_INTERVAL=0.5")
+    application.wait()
+    assert not {*before} & {*application.pod_names()}
+    application.assert_nobody_noticed()
+    application.run("rollout", "undo", f"deployment/{NAME}")
+    application.wait()
+    application.assert_nobody_noticed()
+
+
+def test_scaling(application: Application) -> None:
+    for replicas in (5, 2, 3):
+        application.run("scale", f"deployment/{NAME}", f"--replicas={replicas}")
+        application.wait()
+        wait_until(lambda: len(application.pod_names()) == replicas)  # noqa: B023
+        application.assert_nobody_noticed()
+
+
+def test_deleted_pod(application: Application) -> None:
+    application.run("delete", "pod", application.pod_names()[0])
+    application.wait()
+    application.assert_nobody_noticed()
+
+
+def test_drained_machine(application: Application) -> None:
+    machine = application.pods()[0]["spec"]["nodeName"]
+    try:
+        application.run("drain", machine, f"--pod-selector={SELECTOR}", "--ignore-daemonsets")
+        application.wait()
+        application.assert_nobody_noticed()
+    finally:
+        application.run("uncordon", machine)
+
+
+def test_pods_share_their_writes_when_the_deployment_is_applied_again(application: Application) -> None:
+    application.run("delete", f"deployment/{NAME}")
+    application.apply()
+    application.wait()
+    application.expect_empty_map()
+    application.assert_pods_have_confirmed_all_writes()
+    application.write_old_keys()
+    application.assert_nobody_noticed()
+
+
+def test_changed_peer_secret(cluster_script: str) -> None:
+    """`docs/runbook.md` has these steps: nodes sign with the first line, and accept all."""
+
+    def mount_secret(deployment: Document) -> None:
+        pod = deployment["spec"]["template"]["spec"]
+        pod["volumes"] = [{"name": "peers", "secret": {"secretName": "peers"}}]
+        node = pod["initContainers"][0]
+        node["env"].append({"name": "PEER_SECRET_FILE", "value": "/etc/peers/secret"})
+        node["volumeMounts"] = [{"name": "peers", "mountPath": "/etc/peers"}]
+
+    def set_secret(text: str) -> None:
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "peers"}, "stringData": {"secret": text}}
+        application.run("apply", "-f", "-", text=json.dumps(secret))
+
+    old, new = "the old secret, at random", "the new secret, at random"
+    with Application("secret") as application:
+        set_secret(old)
+        application.apply(change=mount_secret)
+        application.wait()
+        application.write_old_keys()
+        for turn, text in enumerate((f"{old}\n{new}", f"{new}\n{old}", new), 1):
+            set_secret(text)
+            for pod in application.pod_names():
+                # Otherwise, Kubernetes takes up to two minutes to update the file
+                application.run("annotate", "pod", pod, f"turn={turn}", "--overwrite")
+                command = ["logs", pod, "-c", "gossipcar"]
+                wait_until(lambda: application.run(*command).count("changed files reloaded") == turn, 150)  # noqa: B023
+                # Its next writes need another pod, which may still have the file from before
+                before = application.writes(pod)
+                wait_until(lambda: application.writes(pod) >= before + 3, 60, f"writes in {pod}")  # noqa: B023
+                application.assert_no_request_suffered()
+        application.assert_nobody_noticed()
+
+
+def test_session_is_at_the_next_pod_during_a_rollout(cluster_script: str) -> None:
+    """Writes wait for all pods. So the next request may go to any pod, also to one that has just started."""
+
+    def wait_for_all(deployment: Document) -> None:
+        environ = [{"name": "WAIT", "value": "all"}, {"name": "PAUSE", "value": "0.05"}]
+        deployment["spec"]["template"]["spec"]["containers"][0]["env"] = environ
+
+    with Application("sessions") as application:
+        application.apply(change=wait_for_all)
+        application.wait()
+        application.write_old_keys()
+        application.run("rollout", "restart", f"deployment/{NAME}")
+        application.wait()
+        wait_until(lambda: application.writes() >= 1000)
+        application.assert_nobody_noticed()
