@@ -3,7 +3,7 @@
 Rule 1: the message of an event is a constant sentence. Details go into fields, by `extra`.
 Rule 2: in logfmt, a value that is not a plain word is written as a JSON string: ASCII, without line breaks.
 Rule 3: of a repeated warning or error only the first is written. The others are counted, and `summarize_repeats` writes
-        one line for them. Warnings about different commands are no repeats; their names come from fixed tables.
+        one line for them. Refusals of different commands, or for different reasons, are no repeats.
         So a permanent failure cannot fill a disk. The ends of problems are counted, too (`log_end`),
         and come after the last line about their problem.
 
@@ -29,6 +29,7 @@ SUMMARY_SECONDS = 60.0
 MAX_CHARACTERS = 4096
 """Longer values are truncated in the middle, because log collectors split lines of more than 16 KiB."""
 
+_MAX_KINDS = 100
 _STANDARD_FIELDS = {*vars(logging.makeLogRecord({})), "message", "asctime", "taskName"}
 _PLAIN_WORD = re.compile(r"[!#-<>-\[\]-~]+")
 
@@ -142,7 +143,7 @@ class LogHandler(logging.Handler):
     def _is_repeat(self, record: logging.LogRecord) -> bool:
         """Returns whether this kind of event was written before; if so, counts the record."""
         error = _exception_of(record)
-        kind = (record.name, str(record.msg), type(error), getattr(record, "command", None))
+        kind = (record.name, str(record.msg), type(error), self._refusal_of(record))
         if kind not in self._repeats:
             self._repeats[kind] = None
             return False
@@ -151,6 +152,15 @@ class LogHandler(logging.Handler):
         record.count = getattr(record, "count", 1) + getattr(self._repeats[kind], "count", 0)
         self._repeats[kind] = record
         return True
+
+    def _refusal_of(self, record: logging.LogRecord) -> tuple[object, ...]:
+        """Returns what tells one refused command from another; nothing for other events."""
+        fields = vars(record)
+        if "command" not in fields:
+            return ()
+        # The reason may quote a client. So its numbers are ignored, and all of it once there are many kinds.
+        reason = re.sub("[0-9]+", "", str(fields.get("error"))) if len(self._repeats) < _MAX_KINDS else ""
+        return fields.get("protocol"), fields["command"], reason
 
 
 def configure(level: str, log_format: str, output: LineWriter) -> LogHandler:

@@ -74,7 +74,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         command, arguments = self._admit(request)
         if self._transaction and command.in_transaction is not InTransaction.RUNS:
             if command.in_transaction is InTransaction.REFUSED:
-                raise Unsupported(f"{command.label.upper()} is not allowed in transactions")
+                raise Unsupported(f"{command.label.upper()} is not allowed in transactions; send it after EXEC")
             self._transaction.add(command, arguments)
             return _QUEUED
         if command.run is None:

@@ -220,3 +220,16 @@ def test_faults_are_counted_by_kind() -> None:
     faults.note("broken", "once")
     faults.note_all([("broken", "twice more", 2), ("slow", "four", 4)])
     assert faults.counts == {"broken": 3, "slow": 4}
+
+
+def test_each_reason_for_refusing_a_command_is_logged_once() -> None:
+    log = Log()
+    for error in ("too long: 5 bytes", "too long: 77 bytes", "no locks"):
+        log.event("command refused", command="set", error=error)
+    assert log.messages() == [
+        '"command refused" command=set error="too long: 5 bytes"',
+        '"command refused" command=set error="no locks"',
+    ]
+    for length in range(1000):
+        log.event("command refused", command="unknown", error="x" * length)
+    assert len(log.messages()) == 98
