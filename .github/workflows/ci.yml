@@ -1,5 +1,5 @@
-# Tests every supported Python, and builds the image for both architectures. For a tag, it also creates a release. The
-# scripts in .ci do the same on any machine.
+# Runs each stage of .ci/run as a job, the quick tests with every supported Python, and builds the image for both
+# architectures. For a tag, it also creates a release. The scripts in .ci do the same on any machine.
 name: ci
 
 on:
@@ -8,8 +8,8 @@ on:
     tags: ["v*"]
   pull_request:
   schedule:
-    # Every Monday, because vulnerabilities may have been found in pinned dependencies.
-    - cron: "17 4 * * 1"
+    # The long form runs every night. It also notices new vulnerabilities in pinned dependencies.
+    - cron: "17 4 * * *"
 
 # Each job declares its own permissions. Actions are pinned by commit, because tags can be moved.
 permissions: {}
@@ -20,26 +20,35 @@ concurrency:
 
 jobs:
   tests:
-    name: Python ${{ matrix.python }}
+    name: ${{ matrix.stage }}, Python ${{ matrix.python }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 30
     permissions:
       contents: read
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.10", "3.11", "3.12", "3.13", "3.14"]
+        stage: [lint, quick, simulation, integration, load, compat, packaging, system, kubernetes]
+        python: ["3.13"] # as in the image
+        include:
+          - { stage: quick, python: "3.10" }
+          - { stage: quick, python: "3.11" }
+          - { stage: quick, python: "3.12" }
+          - { stage: quick, python: "3.14" }
     steps:
       - uses: actions/checkout@8e8c483db84b4bee98b60c0593521ed34d9990e8 # v6.0.1
         with:
-          # The test of rolling upgrades needs the code of the last release.
+          # The tests of rolling upgrades need the code of earlier releases.
           fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
           python-version: ${{ matrix.python }}
       # Needs root for network namespaces and a container engine. PATH selects this Python.
-      - run: sudo -E env "PATH=$PATH" .ci/run
+      - run: sudo -E env "PATH=$PATH" .ci/run ${FORM:+"$FORM"} "$STAGE"
+        env:
+          STAGE: ${{ matrix.stage }}
+          FORM: ${{ (github.event_name == 'schedule' || startsWith(github.ref, 'refs/tags/v')) && '--release' || '' }}
 
   image:
     name: image on ${{ matrix.machine }}

@@ -45,6 +45,12 @@ def test_step_runs_a_script_of_the_project(command: str) -> None:
     assert ROOT / script in SCRIPTS
 
 
+def test_each_stage_has_a_job() -> None:
+    refusal = subprocess.run([ROOT / ".ci/run", "all"], capture_output=True, text=True, check=False)
+    stages = JOBS["tests"]["strategy"]["matrix"]["stage"]
+    assert (refusal.returncode, refusal.stderr) == (2, f"no stage 'all'; choose from: {' '.join(stages)}\n")
+
+
 def test_release_needs_a_tag_and_all_other_jobs() -> None:
     assert JOBS["release"]["if"] == "startsWith(github.ref, 'refs/tags/v')"
     assert JOBS["release"]["needs"] == [job for job in JOBS if job != "release"]

@@ -1,6 +1,6 @@
 """A bulk load through one node: the others get it soon, and stopping the loaded node loses nothing.
 
-`BULK_ENTRIES=600000 python -m pytest -s tests/integration/processes/test_bulk_load.py` prints figures for a larger
+`BULK_ENTRIES=600000 python -m pytest -s tests/integration/load/test_bulk_load.py` prints figures for a larger
 load.
 """
 
