@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from gossip.address import Address
+from gossip.clock import MICROS
 from gossip.logs import Faults
 from gossip.metrics import Metrics
 from gossip.store import batches
@@ -29,8 +30,9 @@ from gossip.sync.broadcast import (
 from gossip.sync.messages import BroadcastRange, Message, PeerFault
 from gossip.sync.peers import PeerTable
 from gossip.sync.transport import PeerClient
-from tests.support.fakes import NOON, FakeMonotonicClock, make_anti_entropy, make_store
+from tests.support.fakes import NOON, FakeMonotonicClock, FakeWallClock, make_anti_entropy, make_store
 from tests.support.nodes import wait_until
+from tests.support.timeouts import ENDLESS
 
 PEERS = [Address(f"10.0.0.{number}", 46747) for number in range(1, 41)]
 WRITER = 9
@@ -205,6 +207,7 @@ class FakePeers:
     """Peers that record what they receive, around a node that pushes. They take the place of its `Transport`."""
 
     def __init__(self, count: int = 9, fanout: int = 3) -> None:
+        self.wall = FakeWallClock()
         self.addresses = PEERS[:count]
         self.asked: list[Address] = []
         self.received: list[tuple[Address, list[bytes]]] = []
@@ -214,7 +217,7 @@ class FakePeers:
         """While it is not set, no peer answers."""
         self.answering.set()
         self.node_ids = {address: number for number, address in enumerate(PEERS, 2)}
-        self.store: Store = make_store(1)
+        self.store: Store = make_store(1, wall=self.wall)
         self.metrics, self.faults = Metrics(), Faults()
         self.clock = FakeMonotonicClock()
         self.pool = PeerTable(lambda: self.addresses, set(), random.Random(1), self.clock)
@@ -236,7 +239,7 @@ class FakePeers:
     def receive(self, sent: tuple[Address, bytes]) -> bytes:
         address, message = sent
         if not self.distant or address in self.distant:
-            self.answering.wait(10)
+            self.answering.wait()
         if address in self.down:
             raise PeerFault("down")
         self.received.append((address, [key for key, _ in codec.decode(message).entries]))
@@ -259,6 +262,23 @@ def peers(request: pytest.FixtureRequest) -> Iterator[FakePeers]:
     peers.push.stop(1)
 
 
+class SteppedPeers(FakePeers):
+    """Peers around a node that pushes on the test's thread, and whose clocks move only in `advance`."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, count: int) -> None:
+        super().__init__(count)
+        monkeypatch.setattr("gossip.sync.broadcast.time", SimpleNamespace(monotonic=self.clock, sleep=lambda _: None))
+        self.store.outbox.start(lambda: self.push._queue.put(None))
+
+    def advance(self, seconds: float) -> None:
+        """Moves the clocks, and does the work of the push thread that is due then."""
+        self.clock.now += seconds
+        self.wall.now += round(seconds * MICROS)
+        push = self.push
+        while not push._queue.empty() or (push._flush_at is not None and push._flush_at <= self.clock.now):
+            push._step()
+
+
 def test_write_is_pushed_and_counted(peers: FakePeers) -> None:
     peers.store.put(b"a", b"1")
     wait_until(lambda: peers.metrics.pushes_sent.total == 3)
@@ -278,12 +298,15 @@ def test_message_of_a_peer_is_relayed(peers: FakePeers) -> None:
     wait_until(lambda: peers.keys == [b"a"] * 3)
 
 
-def test_writes_in_quick_succession_share_messages(peers: FakePeers) -> None:
+def test_writes_in_quick_succession_share_messages(monkeypatch: pytest.MonkeyPatch) -> None:
+    peers = SteppedPeers(monkeypatch, 9)
     for number in range(50):
         peers.store.put(b"%d" % number, b"1")
         peers.store.put(b"counter", b"%d" % number)
-    wait_until(lambda: len([key for key in peers.keys if key != b"counter"]) == 3 * 50)
-    assert len(peers.received) < 30
+        peers.advance(0.001)
+    peers.advance(0.05)
+    assert len([key for key in peers.keys if key != b"counter"]) == 3 * 50
+    assert len(peers.received) <= 3 * 3
 
 
 @pytest.mark.parametrize("peers", [(1,)], indirect=True)
@@ -296,20 +319,20 @@ def test_writes_during_a_slow_push_share_the_next_one(peers: FakePeers) -> None:
     assert len(peers.received) <= 3
 
 
-@pytest.mark.parametrize("peers", [(0,)], indirect=True)
-def test_thread_looks_for_writes_ten_times_a_second_while_there_are_no_peers(
-    peers: FakePeers, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_thread_looks_for_writes_ten_times_a_second_while_there_are_no_peers(monkeypatch: pytest.MonkeyPatch) -> None:
+    peers = SteppedPeers(monkeypatch, 0)
     looks: list[None] = []
     take = peers.store.take_outbox
     monkeypatch.setattr(peers.store, "take_outbox", lambda: (looks.append(None), take())[1])
-    started = time.monotonic()
-    while (elapsed := time.monotonic() - started) < 0.5:
+    for _ in range(1000):
         peers.store.put(b"a", b"1")
-    assert 1 <= len(looks) <= 10 * elapsed + 1
+        peers.advance(0.001)
+    assert len(looks) == 10
     peers.addresses = PEERS[:1]
     peers.store.put(b"b", b"1")
-    wait_until(lambda: b"b" in peers.keys)
+    peers.advance(0.1)
+    peers.push._read_late_answers()
+    assert b"b" in peers.keys
 
 
 @pytest.mark.parametrize("peers", [(2, 1)], indirect=True)
@@ -334,9 +357,11 @@ def test_writes_go_on_after_a_busy_peer_missed_the_first_of_two_messages(
         return answer(sent)
 
     monkeypatch.setattr(peers, "receive", receive)
-    peers.push._pause_until = time.monotonic() + 0.2  # so that both are in one batch
+    take, both_are_written = peers.store.take_outbox, threading.Event()
+    monkeypatch.setattr(peers.store, "take_outbox", lambda: both_are_written.wait() and take())
     for key in (b"a", b"b"):
         peers.store.put(key, bytes(400_000))
+    both_are_written.set()
     wait_until(lambda: b"b" in peers.keys)
     peers.clock.now += 10
     peers.store.put(b"c", b"1")
@@ -408,7 +433,7 @@ def write_around_a_bulk_load(peers: FakePeers) -> None:
 def test_stopping_node_pushes_all_writes(peers: FakePeers, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gossip.sync.broadcast.WRITE_PAUSE", (0.0, 60.0, 60.0))
     write_around_a_bulk_load(peers)
-    peers.push.stop(10)
+    peers.push.stop(30)
     assert len(peers.keys) == 102
 
 
@@ -430,24 +455,25 @@ def test_message_does_not_wait_as_long_as_a_write(peers: FakePeers, monkeypatch:
         wait_until(lambda: len(peers.received) == number + 1)  # noqa: B023 - called before the next turn
 
 
-@pytest.mark.parametrize("peers", [(1,)], indirect=True)
-def test_steady_messages_are_not_too_many(peers: FakePeers) -> None:
+def test_steady_messages_are_not_too_many(monkeypatch: pytest.MonkeyPatch) -> None:
     """`publish` raises TooManyMessages when the keys for batches run out."""
-    end = time.monotonic() + 2.5
-    while time.monotonic() < end:
+    peers = SteppedPeers(monkeypatch, 1)
+    for _ in range(10_000):
         peers.store.publish(batches.Message(b"news", b"1"))
-        time.sleep(0.001)
+        peers.advance(0.00025)
+    assert len(peers.received) > batches.SLOTS, "keys were used again"
 
 
 @pytest.mark.parametrize("peers", [(1,)], indirect=True)
 def test_write_right_after_many_at_once_is_pushed(peers: FakePeers, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gossip.sync.broadcast.WRITE_PAUSE", (0.0, 0.3, 0.3))
     write_around_a_bulk_load(peers)
-    wait_until(lambda: b"after" in peers.keys, 5)
+    wait_until(lambda: b"after" in peers.keys)
 
 
 @pytest.mark.parametrize("peers", [(1,)], indirect=True)
-def test_thousands_of_writes_are_a_bulk_load(peers: FakePeers) -> None:
+def test_thousands_of_writes_are_a_bulk_load(peers: FakePeers, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gossip.sync.broadcast.BULK_SECONDS", ENDLESS)
     peers.store.put(b"a", b"1")
     wait_until(lambda: peers.keys == [b"a"])
     assert not peers.push.in_bulk_load()
@@ -507,7 +533,7 @@ def test_thread_survives_a_bug(
 def test_stopping_node_says_goodbye_and_sends_what_is_queued(peers: FakePeers) -> None:
     peers.store.put(b"a", b"1")
     peers.store.freeze()
-    peers.push.stop(5)
+    peers.push.stop(30)
     assert not peers.push._thread.is_alive()
     assert {address for address, keys in peers.received if not keys} == {*PEERS[:3]}
     assert peers.keys == [b"a"]

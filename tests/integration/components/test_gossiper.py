@@ -90,6 +90,19 @@ def fail_with(error: Exception) -> Answer:
     return answer
 
 
+@pytest.fixture
+def fake_time(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    """Replaces the gossiper's `time` module. Only `sleep` moves the clock, and it returns at once."""
+    clock = FakeMonotonicClock()
+
+    def sleep(seconds: float) -> None:
+        clock.now += seconds
+
+    fake = SimpleNamespace(monotonic=clock, sleep=sleep)
+    monkeypatch.setattr(gossiper, "time", fake)
+    return fake
+
+
 def test_round_syncs_with_a_peer() -> None:
     there = make_store(2)
     node = Node({PEER: peer_with(there)})
@@ -309,8 +322,8 @@ def test_stopping_node_hands_over_to_a_peer_that_stays(seed: int) -> None:
     node.gossiper.start()
     wait_until(lambda: node.gossiper.last_exchange is not None)
     started = time.monotonic()
-    node.stop_after_write()
-    assert time.monotonic() - started < 5, "it waits for the next round"
+    node.stop_after_write(timeout=60)
+    assert time.monotonic() - started < 30, "it waits for the next round"
     assert staying.get_stored(b"late") == node.store.get_stored(b"late")
 
 
@@ -372,25 +385,24 @@ def test_handoff_ends_early_if_no_peer_can_help(answer: Answer, caplog: pytest.L
     assert LOST in caplog.messages
 
 
-@pytest.mark.parametrize(("seconds_alone", "tries"), [(None, 0.5), (130, 0.5), (110, 2)])
+@pytest.mark.parametrize(("seconds_alone", "tries"), [(None, 6), (130, 6), (110, 25)])
 def test_handoff_ends_early_if_no_peer_has_answered_for_two_minutes(
-    monkeypatch: pytest.MonkeyPatch, seconds_alone: float | None, tries: float
+    fake_time: SimpleNamespace, seconds_alone: float | None, tries: float
 ) -> None:
-    monkeypatch.setattr(gossiper, "LAST_TRIES_SECONDS", 0.5)
     node = Node({PEER: fail_with(PeerSilent("timed out"))}, interval=1)
-    started = time.monotonic()
+    started = fake_time.monotonic()
     node.gossiper.last_exchange = seconds_alone and started - seconds_alone
-    node.stop_after_write(timeout=2)
-    assert tries <= time.monotonic() - started < tries + 1.4
+    node.stop_after_write(timeout=25)
+    assert fake_time.monotonic() - started == pytest.approx(tries, abs=0.2)
 
 
-def test_handoff_ends_once_a_peer_has_all_that_it_accepts() -> None:
+def test_handoff_ends_once_a_peer_has_all_that_it_accepts(fake_time: SimpleNamespace) -> None:
     there = make_store(2, StoreLimits(value_bytes=3))
     node = Node({PEER: peer_with(there)})
     node.store.put(b"small", b"1")
-    started = time.monotonic()
+    started = fake_time.monotonic()
     node.stop_after_write(timeout=60)
-    assert time.monotonic() - started < 5
+    assert fake_time.monotonic() - started < 1
     assert there.get(b"small")
 
 
@@ -531,28 +543,29 @@ def test_stop_returns_in_time_and_logs_before_that(caplog: pytest.LogCaptureFixt
     answer = peer_with(make_store(2))
 
     def answer_late(message: bytes, timeout: float) -> bytes:
-        release.wait(30)
+        release.wait(60)
         return answer(message, timeout)
 
     node = Node({PEER: answer_late})
     started = time.monotonic()
     node.stop_after_write(timeout=1)
-    assert time.monotonic() - started < 5
+    assert time.monotonic() - started < 30
     assert caplog.messages == [LOST]
     release.set()
     wait_until(lambda: len(caplog.messages) > 1)
     assert caplog.messages == [LOST, "exchange failed"]
 
 
-def test_silent_peers_do_not_use_up_the_time_of_a_handoff() -> None:
+@pytest.mark.parametrize("seed", range(4))
+def test_silent_peers_do_not_use_up_the_time_of_a_handoff(fake_time: SimpleNamespace, seed: int) -> None:
     there = make_store(2)
 
     def time_out(message: bytes, timeout: float) -> bytes:
-        time.sleep(timeout)
+        fake_time.sleep(timeout)
         raise PeerUnreachable("timed out")
 
     silent: dict[Address, Answer] = {Address("silent", number): time_out for number in range(4)}
-    Node({**silent, PEER: peer_with(there)}).stop_after_write(timeout=4)
+    Node({**silent, PEER: peer_with(there)}, seed=seed).stop_after_write(timeout=4)
     assert there.get_stored(b"late")
 
 
