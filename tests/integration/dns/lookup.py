@@ -1,9 +1,27 @@
 """Discovery against a DNS server, one refresh at a time."""
 
+from typing import Any
+
 import dns.resolver
+import pytest
 
 from gossip.sync.discovery import DnsDiscovery
 from tests.support.fakes import FakeMonotonicClock
+
+
+def record_timeouts(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """Returns a list that gets the timeout, in seconds, of each DNS lookup that times out from now on."""
+    resolve, timeouts = dns.resolver.Resolver.resolve, []
+
+    def record(resolver: dns.resolver.Resolver, *arguments: Any, **options: Any) -> dns.resolver.Answer:
+        try:
+            return resolve(resolver, *arguments, **options)
+        except dns.resolver.LifetimeTimeout:
+            timeouts.append(options.get("lifetime") or resolver.lifetime)
+            raise
+
+    monkeypatch.setattr(dns.resolver.Resolver, "resolve", record)
+    return timeouts
 
 
 class Lookup:

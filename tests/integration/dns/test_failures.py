@@ -5,7 +5,8 @@ import time
 import dns.rcode
 import pytest
 
-from tests.integration.dns.lookup import Lookup
+from gossip.sync import discovery
+from tests.integration.dns.lookup import Lookup, record_timeouts
 from tests.support.dns_server import Dnsmasq, ErrorServer, resolver_at
 
 HOSTS = ["10.0.0.1 gossip.test", "fd00::1 gossip.test"]
@@ -21,20 +22,26 @@ def lookup(server: Dnsmasq) -> Lookup:
     return lookup
 
 
-def test_lookups_of_a_silent_server_take_bounded_time(server: Dnsmasq, lookup: Lookup) -> None:
+def test_lookups_of_a_silent_server_take_bounded_time(
+    server: Dnsmasq, lookup: Lookup, monkeypatch: pytest.MonkeyPatch
+) -> None:
     server.silence()
-    began = time.monotonic()
+    timeouts = record_timeouts(monkeypatch)
     assert lookup.peers() == PEERS
-    assert time.monotonic() - began < 7
+    assert 0 < sum(timeouts) <= 5
 
 
 @pytest.mark.parametrize("rcode", [dns.rcode.SERVFAIL, dns.rcode.REFUSED, dns.rcode.FORMERR])
-def test_errors_keep_the_last_good_answer_without_delay(lookup: Lookup, rcode: dns.rcode.Rcode) -> None:
+def test_errors_keep_the_last_good_answer_without_delay(
+    lookup: Lookup, rcode: dns.rcode.Rcode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(discovery, "LOOKUP_SECONDS", 120.0)  # 30 s for each try
+    monkeypatch.setattr(discovery, "REFRESH_SECONDS", 120.0)
     with ErrorServer(rcode) as server:
         lookup.resolver = resolver_at(server.port)
         began = time.monotonic()
         assert lookup.peers() == PEERS
-        assert time.monotonic() - began < 2
+        assert time.monotonic() - began < 30
         assert server.questions
 
 

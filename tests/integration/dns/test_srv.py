@@ -1,11 +1,10 @@
 """Peers from SRV records, each with a port of its own."""
 
-import time
-
 import dns.name
 import dns.rcode
+import pytest
 
-from tests.integration.dns.lookup import Lookup
+from tests.integration.dns.lookup import Lookup, record_timeouts
 from tests.support.dns_server import Dnsmasq, ErrorServer
 
 NAME = "_gossip._tcp.pods.test"
@@ -43,10 +42,12 @@ def test_peers_are_kept_when_their_addresses_cannot_be_looked_up(server: Dnsmasq
         assert upstream.questions
 
 
-def test_refresh_with_many_silent_lookups_takes_bounded_time(server: Dnsmasq, short_lookups: float) -> None:
+def test_refresh_with_many_silent_lookups_takes_bounded_time(
+    server: Dnsmasq, short_lookups: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with ErrorServer(None) as upstream:
         records = (f"srv-host={NAME},node-{i}.far.test,7000" for i in range(8))
         server.run(*records, f"server=/far.test/127.0.0.1#{upstream.port}")
-        began = time.monotonic()
+        timeouts = record_timeouts(monkeypatch)
         Lookup(server.resolver, NAME).peers()
-        assert time.monotonic() - began < 6 * short_lookups
+        assert 0 < sum(timeouts) < 3 * short_lookups
