@@ -1,7 +1,6 @@
 import logging
 import socket
 import threading
-import time
 import zlib
 from collections.abc import Callable
 from typing import Any
@@ -18,7 +17,7 @@ from gossip.sync import codec
 from gossip.sync.messages import Message, message_limit
 from tests.support.fakes import NOON, make_anti_entropy, make_store, request_of, text_of
 from tests.unit.api.api import Api, outcome
-from tests.unit.http.serving import connect, serving
+from tests.unit.http.serving import connect, serving, talk
 
 LIMITS = StoreLimits(value_bytes=1000)
 
@@ -237,9 +236,10 @@ def answering_thread(api: PeerApi, *pieces: bytes) -> str:
 
     api.services.receiver.answer = note_thread  # type: ignore[method-assign]
     with serving(api.endpoint) as server, connect(server) as client:
-        for piece in pieces:
+        for piece in pieces[:-1]:
             client.sendall(piece)
-            time.sleep(0.05)  # so that the server receives each by itself
+            assert talk(server, b"?\r\n\r\n")  # the event loop has received the piece once it answers a later client
+        client.sendall(pieces[-1])
         assert client.recv(1000).startswith(b"HTTP/1.1 200 ")
     (name,) = names
     return name

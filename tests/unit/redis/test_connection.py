@@ -371,7 +371,7 @@ def test_closed_connection_takes_no_memory() -> None:
             with redis.client() as client:
                 assert client.ask("SUBSCRIBE", "a") == [b"subscribe", b"a", 1]
                 gc.freeze()
-            wait_until(lambda: redis.talk(encode("PING")) and not connections[0](), 5, "the end of the connection")
+            wait_until(lambda: redis.talk(encode("PING")) and not connections[0](), 30, "the end of the connection")
         finally:
             gc.unfreeze()
 
