@@ -2,7 +2,7 @@
 
 import random
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
@@ -17,6 +17,7 @@ from gossip.commands.demo.nodes import free_ports
 from tests.support.cluster import authentication_failures, peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.releases import check_out, releases_to_test
+from tests.support.timeouts import FIRST_SYNC_TIMEOUTS, endless
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -30,8 +31,10 @@ def any_release(tmp_path_factory: pytest.TempPathFactory, version: str) -> Path:
     return check_out(version, tmp_path_factory)
 
 
-def start(port: int, peers: list[int], root: Path, *flags: str) -> RunningNode:
-    return RunningNode(peers_flag(peers), "--gossip-interval=0.1", *flags, root=root, peer_port=port)
+def start(port: int, peers: list[int], root: Path, *flags: str, python_flags: Sequence[str] = ()) -> RunningNode:
+    return RunningNode(
+        peers_flag(peers), "--gossip-interval=0.1", *flags, root=root, peer_port=port, python_flags=python_flags
+    )
 
 
 def get_path(node: RunningNode, key: str) -> requests.Response:
@@ -78,9 +81,11 @@ def test_rolling_upgrade_loses_no_write(any_release: Path) -> None:
             old.process.terminate()
             assert old.process.wait(timeout=10) == 0
             assert "lost with this node" not in old.log
-            nodes[turn] = stack.enter_context(start(ports[turn], ports, ROOT))
+            nodes[turn] = stack.enter_context(
+                start(ports[turn], ports, ROOT, python_flags=endless(*FIRST_SYNC_TIMEOUTS))
+            )
             ready = partial(requests.get, f"{nodes[turn].peer_url}/readyz", timeout=5)
-            wait_until(lambda: ready().status_code == 200, seconds=5, what="readiness of the new node")  # noqa: B023
+            wait_until(lambda: ready().status_code == 200, what="readiness of the new node")  # noqa: B023
             wait_until(all_have_all, what="all writes at the new node")
         wait_until(lambda: len({node.stats()["fingerprint"] for node in nodes}) == 1, what="equal fingerprints")
         assert {node.get("hits", "brief", "gone") for node in nodes} == {b"hits=5\n"}
@@ -240,14 +245,16 @@ def test_delete_is_replicated_through_the_old_node(chain: Chain) -> None:
 
 
 def test_expiring_value_passes_the_old_node_and_expires_on_time(chain: Chain) -> None:
-    put = requests.put(f"{chain.left.url}/map/brief?ttl=3", b"1", headers={"Content-Type": "text/brief"}, timeout=5)
+    put = requests.put(f"{chain.left.url}/map/brief?ttl=3600", b"1", headers={"Content-Type": "text/brief"}, timeout=5)
     assert put.status_code == 201
-    wait_until(lambda: get_path(chain.right, "brief").status_code == 200, seconds=5)
+    wait_until(lambda: get_path(chain.right, "brief").status_code == 200)
     left, right = get_path(chain.left, "brief").headers, get_path(chain.right, "brief").headers
     assert right["Content-Type"] == "text/brief"
     assert [left[name] for name in ("ETag", "Gossip-Expiry")] == [right[name] for name in ("ETag", "Gossip-Expiry")]
+    written = time.time()
+    assert requests.put(f"{chain.left.url}/map/brief?ttl=2", b"2", timeout=5).status_code == 204
     wait_until(lambda: get_path(chain.right, "brief").status_code == 404)
-    assert time.time() >= int(right["Gossip-Expiry"]) / 1e6
+    assert time.time() >= written + 2
     assert get_path(chain.left, "brief").status_code == 404
     assert chain.old.get("brief") is None
 

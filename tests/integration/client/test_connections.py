@@ -5,6 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from gossip.client import Client, NotReachable, RequestRefused, connections
+from gossip.client.connections import HANG_SECONDS
 from gossip.commands.demo.nodes import free_ports
 from tests.support.fakes import TinyServer
 from tests.support.nodes import wait_until
@@ -121,14 +122,17 @@ def test_silent_node_times_out() -> None:
         Client(f"http://{server.address}", timeout=0.05).get("a")
 
 
-def test_silent_node_costs_a_second_by_default() -> None:
+def test_silent_node_costs_a_second_by_default(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert HANG_SECONDS == 1
+    monkeypatch.setattr("gossip.client.connections.PATIENCE_SECONDS", 60.0)
+
     def stay_silent(_: socket.socket) -> None:
         server.over.wait()
 
     started = time.monotonic()
     with TinyServer(stay_silent) as server, pytest.raises(NotReachable, match="timed out"):
         Client(f"http://{server.address}").get("a")
-    assert 0.9 < time.monotonic() - started < 4
+    assert 0.9 < time.monotonic() - started < 30, "it waits as long as for a node that is alive"
 
 
 def test_write_that_waits_for_peers_has_more_time() -> None:

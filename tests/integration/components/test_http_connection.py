@@ -19,6 +19,7 @@ from gossip.http.response import HttpError, Response
 from gossip.http.server import Server
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
+from tests.support.timeouts import ENDLESS
 from tests.unit.http.serving import (
     GET,
     HTTP_1_0_GET,
@@ -210,11 +211,10 @@ def test_response_that_is_not_read_reserves_only_its_own_size() -> None:
 
     put = b"PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\nConnection: close\r\n\r\n" + bytes(100_000)
     endpoint = endpoint_of(answer, max_body=200_000, blocks=True)
-    with serving(endpoint, Limits(large_bytes=10 * 2**20)) as server, connect_with_small_buffer(server, GET):
+    limits = Limits(large_bytes=10 * 2**20, request_seconds=ENDLESS)
+    with serving(endpoint, limits) as server, connect_with_small_buffer(server, GET):
         wait_until(lambda: server.requests.counts)
-        started = time.monotonic()
         assert bodies(talk(server, put)) == [b"100000"]
-        assert time.monotonic() - started < 5, "the client that does not read has not timed out yet"
 
 
 def test_client_cannot_extend_the_time_limit_by_reading_slowly() -> None:
@@ -311,6 +311,6 @@ def test_closed_connection_takes_no_memory(connection_class: type[Connection]) -
                 client.sendall(GET)
                 assert statuses(client.recv(1000)) == [200]
                 gc.freeze()
-            wait_until(lambda: talk(server, LAST_GET) and not connections[0](), 5, "the end of the connection")
+            wait_until(lambda: talk(server, LAST_GET) and not connections[0](), 30, "the end of the connection")
         finally:
             gc.unfreeze()

@@ -59,6 +59,21 @@ def test_rejected_connections_are_limited_too() -> None:
         assert server.alive
 
 
+def test_responses_are_not_delayed_by_nagles_algorithm(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without TCP_NODELAY a response in two segments would take 40 ms."""
+    accept, accepted = socket.socket.accept, []
+
+    def record(listener: socket.socket) -> tuple[socket.socket, object]:
+        accepted.append(accept(listener))
+        return accepted[-1]
+
+    monkeypatch.setattr(socket.socket, "accept", record)
+    with serving() as server, connect(server) as client:
+        client.sendall(GET)
+        assert statuses(client.recv(1000)) == [200]
+        assert accepted[-1][0].getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+
+
 def test_stop_lets_the_current_response_finish() -> None:
     started, go_on = threading.Event(), threading.Event()
 

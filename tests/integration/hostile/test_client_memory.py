@@ -4,7 +4,6 @@ The node may serve, refuse or disconnect these clients. `Attack` checks its memo
 """
 
 import socket
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -27,6 +26,7 @@ from tests.support.hostile.attack import (
 from tests.support.hostile.ports import MIB, REDIS
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.resp import Client, connected, encode
+from tests.support.timeouts import ENDLESS
 
 
 @pytest.fixture
@@ -136,15 +136,16 @@ def test_many_subscriptions(node: RunningNode, attack: Attack) -> None:
 def test_clients_without_the_token_reserve_no_memory(tmp_path: Path) -> None:
     token = tmp_path / "token"
     token.write_text("a-token-that-is-long-enough-for-the-node")
-    with RunningNode("--redis-port=0", f"--client-token-file={token}") as node, ExitStack() as stack:
+    with (
+        RunningNode("--redis-port=0", f"--client-token-file={token}", f"--request-seconds={ENDLESS}") as node,
+        ExitStack() as stack,
+    ):
         before = memory_mib(node, "VmRSS")
         for raw in [b"*250000\r\n"] * 3 + [b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048576\r\n" + b"v" * 100_000] * 100:
             UnreadingClient(stack, node.redis_port, raw)
         client = stack.enter_context(connected(node.redis_port))
         assert client.ask("AUTH", token.read_text()) == "+OK"
-        started = time.monotonic()
         assert [client.ask("SET", "page", b"v" * 100_000) for _ in range(20)] == ["+OK"] * 20
-        assert time.monotonic() - started < 7, "it waited for the 10 s after which slow clients are disconnected"
         assert memory_mib(node, "VmHWM") - before < MAX_MIB
 
 

@@ -2,7 +2,6 @@
 
 import socket
 import struct
-import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
@@ -18,6 +17,7 @@ from tests.support.hostile.attack import PATIENCE, Attack, concurrently, send, s
 from tests.support.hostile.ports import post
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.sockets import statuses
+from tests.support.timeouts import ENDLESS
 
 COMPRESSED = "Content-Encoding: deflate"
 ATTACKERS = 4
@@ -96,16 +96,14 @@ def test_broadcasts_of_long_keys(node: RunningNode, attack: Callable[..., Attack
 
 
 def test_unfinished_messages_of_one_address_do_not_delay_peers() -> None:
-    with RunningNode() as node, ExitStack() as stack:
+    with RunningNode(f"--request-seconds={ENDLESS}") as node, ExitStack() as stack:
         body = messages.opening([(b"k", Entry(messages.now(), 1, bytes(100_000), b""))])
         raw = post(bytes(3 * 2**20 - 1000))
         for _ in range(20):
             address = ("127.0.0.1", node.peer_port)
             attacker = socket.create_connection(address, timeout=PATIENCE, source_address=("127.0.0.2", 0))
             stack.enter_context(attacker).sendall(raw[:200])
-        started = time.monotonic()
         assert status_of(node.peer_port, post(body)) == 200
-        assert time.monotonic() - started < 5, "the attacker has not timed out yet"
 
 
 def test_unauthenticated_messages_of_many_addresses_do_not_delay_peers(tmp_path: Path) -> None:
@@ -116,16 +114,17 @@ def test_unauthenticated_messages_of_many_addresses_do_not_delay_peers(tmp_path:
         proof = Signer(lambda: (secret,), "gossipcar").sign_request("POST", "/exchange", "", body)[1]
         return post(body, f"Gossip-Proof: {proof}")
 
-    with RunningNode(f"--peer-secret-file={tmp_path}/secret") as node, ExitStack() as stack:
+    with (
+        RunningNode(f"--peer-secret-file={tmp_path}/secret", f"--request-seconds={ENDLESS}") as node,
+        ExitStack() as stack,
+    ):
         body = messages.opening([(b"k", Entry(messages.now(), 1, bytes(100_000), b""))])
         large = bytes(3 * 2**20 - 1000)
         for number in range(20):
             source = (f"127.0.0.{2 + number}", 0)
             attacker = socket.create_connection(("127.0.0.1", node.peer_port), timeout=PATIENCE, source_address=source)
             stack.enter_context(attacker).sendall(sign(large, forged)[:600])
-        started = time.monotonic()
         assert status_of(node.peer_port, sign(body, secret)) == 200
-        assert time.monotonic() - started < 5, "the attackers have not timed out yet"
 
 
 @pytest.mark.parametrize(

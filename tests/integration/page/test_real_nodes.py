@@ -1,6 +1,5 @@
 """The status page of real nodes, in a browser."""
 
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -11,6 +10,12 @@ from tests.integration.page.browser import Browser
 from tests.support.cluster import cluster
 from tests.support.nodes import RunningNode
 from tests.support.watcher import Watcher
+
+WITHOUT_LONG_TIMERS = """
+const set = window.setTimeout;
+window.setTimeout = (act, milliseconds, ...more) => (milliseconds >= 1000 ? 0 : set(act, milliseconds, ...more));
+"""
+"""JavaScript after which new timers of a second or more never fire."""
 
 
 @pytest.fixture(scope="module")
@@ -42,16 +47,16 @@ def test_page_shows_three_peers_in_sync(browser: Browser, nodes: list[RunningNod
     assert browser.requests_elsewhere(nodes[0].url) == []
 
 
-def test_changes_at_another_node_appear_within_a_second(browser: Browser, nodes: list[RunningNode]) -> None:
-    def seconds_until_shown(value: str) -> float:
-        start = time.monotonic()
+def test_changes_at_another_node_appear_without_polling(browser: Browser, nodes: list[RunningNode]) -> None:
+    def show(value: str) -> None:
         nodes[1].put("colour", value.encode())
         browser.wait(lambda: browser.texts("#change-rows .value")[:1] == [value], "the change")
-        return time.monotonic() - start
 
     browser.open(nodes[0].url)
     browser.wait_for_text("#changes-state", "no changes yet")
-    assert min(map(seconds_until_shown, ("red", "green", "blue"))) < 1
+    browser.driver.execute_script(WITHOUT_LONG_TIMERS)
+    for value in ("red", "green", "blue"):
+        show(value)
     assert browser.texts("#change-rows .key") == ["colour"] * 3
     assert browser.texts("#change-rows .kind") == ["put"] * 3
     assert browser.texts("#change-rows .value") == ["blue", "green", "red"]

@@ -13,8 +13,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
+import requests
 
-from gossip.client import Client, NotConfirmed, NotReachable, RequestRefused, Watch, connections
+from gossip.client import Client, NotConfirmed, NotReachable, RequestRefused, Watch, background, connections
 from gossip.client.operations import Operations
 from gossip.commands.demo.nodes import free_ports
 from tests.support.cluster import peers_flag
@@ -138,10 +139,19 @@ def test_writes_wait_until_peers_confirm_them() -> None:
         assert caught.value.confirmed == 1
 
 
-def test_kept_key_outlives_its_ttl_and_is_deleted_at_the_end(client: Client) -> None:
-    with client.keep("kept/a", "1", ttl=0.5):
-        started = time.monotonic()
-        wait_until(lambda: time.monotonic() > started + 0.7)
+def test_kept_key_outlives_its_ttl_and_is_deleted_at_the_end(
+    node: RunningNode, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def expiry() -> int:
+        return int(requests.head(f"{node.url}/map/kept/a", timeout=30).headers["Gossip-Expiry"])
+
+    assert background.RENEWALS >= 2, "a renewal must come well before the expiry"
+    monkeypatch.setattr(background, "RENEWALS", 6000)
+    with client.keep("kept/a", "1", ttl=600):
+        first = expiry()
+        wait_until(lambda: expiry() > first, what="a renewal")
+        second = expiry()
+        wait_until(lambda: expiry() > second, what="another renewal")
         assert client.get("kept/a") == b"1"
     assert client.get("kept/a") is None
 
@@ -293,14 +303,15 @@ def test_given_timeout_also_holds_while_a_node_copies_the_map() -> None:
 
 
 @pytest.mark.parametrize("size", [1, 900_000])
-def test_node_that_hangs_costs_a_second(size: int) -> None:
+def test_node_that_hangs_costs_a_second(size: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gossip.client.connections.PATIENCE_SECONDS", 60.0)
     with RunningNode() as node, Client(node.url) as client:
         client.put("key", "value")
         stop(node)
         started = time.monotonic()
         with pytest.raises(NotReachable, match="timed out"):
             client.put("key", bytes(size))
-        assert 0.9 < time.monotonic() - started < 4
+        assert 0.9 < time.monotonic() - started < 30, "it waits as long as for a node that is alive"
 
 
 def test_one_client_computes_a_missing_value_for_all(client: Client) -> None:

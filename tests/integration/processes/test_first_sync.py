@@ -13,6 +13,7 @@ from gossip.client import Client, ConditionFailed, RequestRefused
 from gossip.commands.demo.nodes import free_ports
 from tests.support.cluster import peers_flag
 from tests.support.nodes import RunningNode
+from tests.support.timeouts import ENDLESS, FIRST_SYNC_TIMEOUTS, endless
 
 
 @pytest.fixture
@@ -25,10 +26,26 @@ def peer() -> Iterator[RunningNode]:
         yield node
 
 
+READ_TIMEOUT = "gossip.sync.first_sync.REQUEST_SECONDS"
+DISCOVERY_TIMEOUTS = ["gossip.sync.discovery.UNCONFIRMED_SECONDS", "gossip.sync.discovery.EMPTY_SECONDS"]
+
+
+def new_node(peer: RunningNode, *endless_timeouts: str) -> RunningNode:
+    flags = endless(*FIRST_SYNC_TIMEOUTS, *endless_timeouts)
+    return RunningNode(peers_flag([peer.peer_port]), "--gossip-interval=0.1", python_flags=flags)
+
+
+@pytest.fixture
+def patient_node(peer: RunningNode) -> Iterator[RunningNode]:
+    """A new node whose reads wait until `peer` responds."""
+    with new_node(peer, READ_TIMEOUT) as node:
+        yield node
+
+
 @pytest.fixture
 def node(peer: RunningNode) -> Iterator[RunningNode]:
-    """A new node with that peer."""
-    with RunningNode(peers_flag([peer.peer_port]), "--gossip-interval=0.1") as node:
+    """A new node that waits for `peer`, and whose reads time out as usual."""
+    with new_node(peer) as node:
         yield node
 
 
@@ -40,8 +57,9 @@ def in_background() -> Iterator[Callable[..., Future[requests.Response]]]:
 
 
 def test_reads_wait_for_the_entries_of_the_cluster(
-    peer: RunningNode, node: RunningNode, in_background: Callable[..., Future[requests.Response]]
+    peer: RunningNode, patient_node: RunningNode, in_background: Callable[..., Future[requests.Response]]
 ) -> None:
+    node = patient_node
     requests_sent = [
         in_background("GET", f"{node.url}/map?k=key"),
         in_background("HEAD", f"{node.url}/map/key"),
@@ -90,9 +108,10 @@ def test_client_library_writes_no_default_while_the_map_is_unknown(peer: Running
         assert client.get("key") == b"value"
 
 
-def test_writes_need_no_peer(peer: RunningNode, node: RunningNode) -> None:
+def test_writes_need_no_peer(peer: RunningNode, patient_node: RunningNode) -> None:
+    node = patient_node
     assert node.put("other", b"1") == 201
-    assert requests.delete(f"{node.url}/map?k=key", timeout=1).status_code == 204
+    assert requests.delete(f"{node.url}/map?k=key", timeout=30).status_code == 204
     peer.process.send_signal(signal.SIGCONT)
     assert (node.get("key"), node.get("other")) == (None, b"other=1\n")
 
@@ -105,20 +124,18 @@ def test_watchers_are_sent_to_the_map_once_it_is_complete(peer: RunningNode, nod
 
 
 def test_node_whose_peers_are_not_running_answers_soon() -> None:
-    with RunningNode(peers_flag(free_ports(5))) as node:
-        started = time.monotonic()
-        assert node.get("key") is None
-        assert time.monotonic() - started < 2
+    interval = "gossip.sync.gossiper.FIRST_SYNC_INTERVAL"
+    flags = endless(*FIRST_SYNC_TIMEOUTS, READ_TIMEOUT, *DISCOVERY_TIMEOUTS, interval)
+    with RunningNode(peers_flag(free_ports(5)), f"--gossip-interval={ENDLESS}", python_flags=flags) as node:
+        assert requests.get(f"{node.url}/map?k=key", timeout=30).status_code == 404
 
 
 def test_nodes_that_start_together_do_not_wait_for_each_other() -> None:
-    ports = free_ports(3)
+    ports, flags = free_ports(3), endless(*FIRST_SYNC_TIMEOUTS, READ_TIMEOUT, *DISCOVERY_TIMEOUTS)
     with ThreadPoolExecutor() as pool:
-        nodes = [*pool.map(lambda port: RunningNode(peers_flag(ports), peer_port=port), ports)]
+        nodes = [*pool.map(lambda port: RunningNode(peers_flag(ports), peer_port=port, python_flags=flags), ports)]
     try:
-        started = time.monotonic()
-        assert [node.get("key") for node in nodes] == [None, None, None]
-        assert time.monotonic() - started < 2
+        assert [requests.get(f"{node.url}/map?k=key", timeout=30).status_code for node in nodes] == [404] * 3
     finally:
         for node in nodes:
             node.kill()

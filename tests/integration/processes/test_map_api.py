@@ -24,18 +24,6 @@ def node(nodes: list[RunningNode]) -> RunningNode:
     return nodes[0]
 
 
-def test_responses_are_not_delayed_by_nagles_algorithm(node: RunningNode) -> None:
-    """Without TCP_NODELAY a response in two segments would take 40 ms."""
-    latencies = []
-    with requests.Session() as session:
-        session.put(f"{node.url}/map?k=fast", data=b"v", timeout=TIMEOUT)
-        for _ in range(101):
-            start = time.monotonic()
-            session.get(f"{node.url}/map?k=fast", timeout=TIMEOUT)
-            latencies.append(time.monotonic() - start)
-    assert sorted(latencies)[50] < 0.03
-
-
 def test_delete_reaches_all_nodes(nodes: list[RunningNode]) -> None:
     nodes[0].put("deleted", b"1")
     wait_until(lambda: all(node.get("deleted") for node in nodes), what="the value at all nodes")
@@ -46,21 +34,23 @@ def test_delete_reaches_all_nodes(nodes: list[RunningNode]) -> None:
     assert nodes[2].put("deleted", b"2") == 201
 
 
-def seconds_to_expire(nodes: list[RunningNode], key: str, ttl: int) -> float:
-    """Write a value with this time to live, and return how long it takes until no node has it."""
-    start = time.monotonic()
-    response = requests.put(f"{nodes[0].url}/map?k={key}&ttl={ttl}", data=b"v" * 100_000, timeout=TIMEOUT)
-    assert response.status_code == 201
-    wait_until(lambda: all(node.get(key) for node in nodes), what="the value at all nodes")
-    wait_until(lambda: not any(node.get(key) for node in nodes), what="its expiry at all nodes")
-    seconds = time.monotonic() - start
-    assert seconds >= ttl
-    return seconds
-
-
 def test_value_expires_at_all_nodes_within_a_second_and_frees_its_memory(nodes: list[RunningNode]) -> None:
     before = [int(node.stats()["bytes"]) for node in nodes]
-    assert any(seconds_to_expire(nodes, f"brief{number}", ttl=2) < 3 for number in range(3)), "none within a second"
+    sent = time.monotonic()
+    response = requests.put(f"{nodes[0].url}/map?k=brief&ttl=2&wait=2&timeout=20", data=b"v" * 100_000, timeout=30)
+    acked = time.monotonic()
+    assert (response.status_code, response.headers["Gossip-Confirmed"]) == (201, "2")
+
+    def has_expired(node: RunningNode) -> bool:
+        """A slow read passes: a hit counts from the start of the read, and a miss from its end."""
+        asked = time.monotonic()
+        if node.get("brief"):
+            assert asked < acked + 3, "it expires late"
+            return False
+        assert time.monotonic() >= sent + 2, "it expires early"
+        return True
+
+    wait_until(lambda: [has_expired(node) for node in nodes] == [True] * 3, what="its expiry at all nodes")
     wait_until(
         lambda: all(int(node.stats()["bytes"]) - old < 1000 for node, old in zip(nodes, before, strict=True)),
         what="the memory to be freed",

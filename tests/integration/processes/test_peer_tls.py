@@ -15,6 +15,7 @@ from tests.support.authority import Authority
 from tests.support.cluster import BackgroundWrites, are_in_sync, authentication_failures, cluster, have_equal_stores
 from tests.support.commands import doctor
 from tests.support.nodes import RunningNode, wait_until
+from tests.support.timeouts import ENDLESS, endless
 
 HEALTH = "--health-port=0"
 FAST = "--gossip-interval=0.1"
@@ -31,7 +32,9 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 @pytest.fixture(scope="module")
 def node(authority: Authority) -> Iterator[RunningNode]:
-    with RunningNode(HEALTH, *authority.flags()) as running:
+    """A node whose only timeouts are the short ones for handshakes and for draining."""
+    flags = endless("gossip.http.limits.Limits.tls_seconds")
+    with RunningNode(HEALTH, f"--request-seconds={ENDLESS}", *authority.flags(), python_flags=flags) as running:
         yield running
 
 
@@ -138,19 +141,28 @@ def test_nodes_with_and_without_tls_exchange_nothing(authority: Authority, node:
         assert plain.get("ours") is None
 
 
-def test_slow_handshake_is_disconnected_and_delays_no_one(authority: Authority, node: RunningNode) -> None:
-    with socket.create_connection(("127.0.0.1", node.peer_port), timeout=10) as slow:
-        start = time.monotonic()
+def test_slow_handshake_delays_no_one(authority: Authority) -> None:
+    flags = endless("gossip.http.limits.Limits.handshake_seconds", "gossip.http.limits.Limits.tls_seconds")
+    with (
+        RunningNode(HEALTH, *authority.flags(), python_flags=flags) as node,
+        socket.create_connection(("127.0.0.1", node.peer_port), timeout=30) as slow,
+    ):
         slow.sendall(b"\x16")
         assert is_served(node, client_context(authority))
-        assert time.monotonic() - start < 1.5
+        assert not select.select([slow], [], [], 0)[0], "the slow handshake is still pending"
+
+
+def test_slow_handshake_is_disconnected(node: RunningNode) -> None:
+    start = time.monotonic()
+    with socket.create_connection(("127.0.0.1", node.peer_port), timeout=30) as slow:
+        slow.sendall(b"\x16")
         assert slow.recv(1) == b""
-        assert 1.5 < time.monotonic() - start < 8
+        assert time.monotonic() - start > 1.5
 
 
 def test_client_without_tls_is_disconnected_after_two_seconds(node: RunningNode) -> None:
+    start = time.monotonic()
     with socket.create_connection(("127.0.0.1", node.peer_port), timeout=10) as plain:
-        start = time.monotonic()
         plain.sendall(GET_HEALTH)
 
         def connections() -> str:
@@ -161,7 +173,7 @@ def test_client_without_tls_is_disconnected_after_two_seconds(node: RunningNode)
 
         wait_until(lambda: connections() == "1")
         wait_until(lambda: connections() == "0")
-        assert 1.5 < time.monotonic() - start < 8
+        assert time.monotonic() - start > 1.5
 
 
 def test_unfinished_handshakes_block_peers_for_seconds_and_health_never(

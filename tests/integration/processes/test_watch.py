@@ -3,7 +3,6 @@
 import os
 import signal
 import threading
-import time
 from contextlib import ExitStack
 
 import requests
@@ -11,6 +10,7 @@ import requests
 from tests.support.cluster import cluster
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.sockets import Resources, connect
+from tests.support.timeouts import ENDLESS
 from tests.support.watcher import Watcher
 
 MIB = 2**20
@@ -80,14 +80,13 @@ def test_closed_watchers_leave_no_threads_or_descriptors() -> None:
 
 
 def test_stopping_node_delivers_the_last_write_to_watchers_in_time() -> None:
-    with RunningNode() as node, ExitStack() as stack, connect(node.client_port) as stuck:
+    flags = f"--request-seconds={ENDLESS}", f"--stop-seconds={ENDLESS}"
+    with RunningNode(*flags) as node, ExitStack() as stack, connect(node.client_port) as stuck:
         watchers = [stack.enter_context(Watcher(node.url, "?prefix=small")) for _ in range(50)]
         stuck.sendall(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n")
         for number in range(8):
             node.put(f"large{number}", bytes(MIB))
         node.put("small", b"v")
-        start = time.monotonic()
         os.kill(node.process.pid, signal.SIGTERM)
         assert [watcher.keys_until_end() for watcher in watchers] == [["small"]] * 50
-        assert node.process.wait(10) == 0
-        assert time.monotonic() - start < 5
+        assert node.process.wait(30) == 0, "it does not wait for the stuck watcher"
