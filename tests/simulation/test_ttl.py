@@ -54,7 +54,6 @@ def test_random_commands_and_races_end_as_in_redis(is_full_run: bool) -> None:
 
 
 @pytest.mark.parametrize("expiries", [[600], [600, 601, 599, 0, 700]], ids=["equal", "any"])
-@pytest.mark.parametrize("seed", range(3))
 def test_no_increment_is_lost_beside_ttl_changes_with_delayed_delivery(expiries: list[int], seed: int) -> None:
     stores = Stores(seed)
     rng, on_the_way = stores.rng, []

@@ -29,6 +29,9 @@ class Log:
     def event(self, message: str, level: int = logging.WARNING, error: Any = None, **fields: object) -> None:
         self._logger.log(level, message, extra=fields, exc_info=error)
 
+    def refuse(self, command: str, reason: str) -> None:
+        self._logger.warning("command refused", extra={"command": command, "error": reason})
+
     def read(self) -> str:
         """Returns what was written since the last call."""
         text = self._output.getvalue()
@@ -225,11 +228,11 @@ def test_faults_are_counted_by_kind() -> None:
 def test_each_reason_for_refusing_a_command_is_logged_once() -> None:
     log = Log()
     for error in ("too long: 5 bytes", "too long: 77 bytes", "no locks"):
-        log.event("command refused", command="set", error=error)
+        log.refuse("set", error)
     assert log.messages() == [
         '"command refused" command=set error="too long: 5 bytes"',
         '"command refused" command=set error="no locks"',
     ]
     for length in range(1000):
-        log.event("command refused", command="unknown", error="x" * length)
+        log.refuse("unknown", "x" * length)
     assert len(log.messages()) == 98

@@ -17,7 +17,7 @@ def main(arguments: list[str]) -> None:
     """Fuzz until the process ends."""
     name, *options = arguments
     with atheris.instrument_imports(include=["gossip"]):
-        from tests.integration.fuzz.targets import TARGETS
+        from tests.unit.properties.targets import TARGETS
     if all(option.startswith("-") for option in options):
         options += [tempfile.mkdtemp(), str(CORPUS / name)]
     atheris.Setup([sys.argv[0], *options], TARGETS[name])

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.fuzz.targets import TARGETS
-from tests.nodes import ROOT
+from tests.support.nodes import ROOT
+from tests.unit.properties.targets import TARGETS
 
 CORPUS = Path(__file__).parent / "corpus"
 SECONDS = os.environ.get("FUZZ_SECONDS", "3")
@@ -36,7 +36,7 @@ def test_fuzzer_finds_no_failure(name: str, tmp_path: Path) -> None:
     """A failing input is saved as `crash-*` in the folder that the message names."""
     options = [f"-max_total_time={SECONDS}", "-max_len=4096", f"-artifact_prefix={tmp_path}/"]
     process = subprocess.run(
-        [sys.executable, "-m", "tests.fuzz.run", name, *options],
+        [sys.executable, "-m", "tests.integration.fuzz.run", name, *options],
         cwd=ROOT, capture_output=True, text=True, timeout=60 + 2 * int(SECONDS), check=False,
     )  # fmt: skip
     assert process.returncode == 0, f"{[str(path) for path in tmp_path.iterdir()]}\n{process.stderr[-3000:]}"

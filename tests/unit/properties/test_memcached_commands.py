@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from gossip.http.limits import Limits
 from gossip.store.table import StoreLimits
-from tests.integration.fuzz.targets import run_commands
 from tests.unit.memcached.serving import answers_to
+from tests.unit.properties.targets import run_commands
 
 VALUE_BYTES = 300
 """Values must be shorter."""

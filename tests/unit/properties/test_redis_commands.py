@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.integration.fuzz.targets import run_redis_commands
 from tests.support.resp import encode
+from tests.unit.properties.targets import run_redis_commands
 
 NAMES = b"""
 GET MGET SET SETEX SETNX GETEX GETRANGE MSET APPEND INCR INCRBY DECRBY DEL EXISTS EXPIRE PEXPIREAT PERSIST TTL

@@ -10,7 +10,7 @@ from gossip.api.parameters import parse_query
 from gossip.http.limits import Limits
 from gossip.http.parser import parse_head
 from gossip.http.response import HttpError
-from tests.integration.fuzz.targets import read_requests
+from tests.unit.properties.targets import read_requests
 
 T = TypeVar("T")
 
