@@ -72,3 +72,18 @@ def test_gossip_alone_makes_nodes_converge_and_fills_a_restarted_node() -> None:
         ports = [node.peer_port for node in nodes]
         nodes[2] = RunningNode(peers_flag(ports), peer_port=ports[2])
         wait_until(lambda: nodes[2].get(*keys) == lines, what="the copy of the map")
+
+
+def test_stopping_node_hands_over_what_no_peer_has() -> None:
+    with cluster([["--gossip-fanout=0", "--gossip-interval=3600"]] * 2, in_sync=False) as (staying, stopping):
+        assert staying.get("last") is stopping.get("last") is None  # both have finished their bootstrap
+        stopping.put("last", b"words")
+        stopping.process.terminate()
+        assert stopping.process.wait(60) == 0
+        assert staying.get("last") == b"last=words\n"
+
+
+def test_peer_that_refuses_a_write_does_not_confirm_it() -> None:
+    with cluster([[], ["--max-value-bytes=1000"]]) as (node, _):
+        write = requests.put(f"{node.url}/map?k=large&wait=1&timeout=0.5", bytes(2000), timeout=30)
+        assert (write.status_code, write.headers["Gossip-Confirmed"]) == (202, "0")
