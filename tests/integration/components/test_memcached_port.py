@@ -1,42 +1,11 @@
-"""The port as the settings open it."""
+"""The memcached port: the cases that take real time, such as timeouts."""
 
 import socket
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 import pytest
 
-from gossip.address import Address
-from gossip.api.ports import open_client_port
-from gossip.command_port.memory import ClientMemory
-from gossip.http.server import Server
-from gossip.memcached.connection import open_memcached_port
-from gossip.metrics import Counter
-from gossip.security.credentials import Credentials
-from gossip.settings import load_settings
 from tests.unit.api.api import Api
-
-TRUST = Credentials(None, None, tuple)
-
-
-@contextmanager
-def opened(api: Api, **settings: str) -> Iterator[list[Server]]:
-    given = load_settings({}, {"CLIENT_PORT": "0", "CLIENT_HOST": "127.0.0.1", **settings})
-    clients = open_client_port(given, api.services, TRUST)
-    servers = open_memcached_port(given, api.services, TRUST, ClientMemory(2**20, Counter()), clients)
-    for server in servers:
-        server.start()
-    try:
-        yield servers
-    finally:
-        for server in servers + clients:
-            server.stop()
-
-
-def ask(server: Server, command: bytes) -> bytes:
-    with socket.create_connection(("127.0.0.1", server.port), timeout=10) as client:
-        client.sendall(command)
-        return client.recv(1000)
+from tests.unit.memcached.test_port import opened
 
 
 def test_idle_connections_stay_open() -> None:
@@ -48,37 +17,3 @@ def test_idle_connections_stay_open() -> None:
             client.recv(100)
         client.sendall(b"version\r\n")
         assert client.recv(100) == b"VERSION 1.6.18\r\n"
-
-
-@pytest.mark.parametrize(("settings", "connections"), [({}, 1024), ({"MAX_CONNECTIONS": "512"}, 512)])
-def test_port_takes_as_many_connections_as_memcached(settings: dict[str, str], connections: int) -> None:
-    with opened(Api(), MEMCACHED_PORT="0", **settings) as (server,):
-        assert server.limits.connections == connections
-
-
-def test_port_is_closed_by_default() -> None:
-    with opened(Api()) as servers:
-        assert servers == []
-
-
-def test_writes_wait_for_as_many_peers_as_the_setting_says() -> None:
-    api = Api(confirmed=(2, True), peers=[Address("10.0.0.2", 46747)])
-    with opened(api, MEMCACHED_PORT="0", MEMCACHED_WAIT="majority") as (server,):
-        assert ask(server, b"set a 0 0 1\r\n1\r\n") == b"STORED\r\n"
-    ((keys, wanted, seconds),) = api.waits
-    assert (keys[0], wanted, seconds) == (b"a", "majority", 1.0)
-    assert api.services.faults.counts == {}
-
-
-def test_write_of_a_node_without_peers_waits_for_nobody() -> None:
-    api = Api()
-    with opened(api, MEMCACHED_PORT="0", MEMCACHED_WAIT="all") as (server,):
-        assert ask(server, b"set a 0 0 1\r\n1\r\n") == b"STORED\r\n"
-    assert api.waits == []
-
-
-def test_write_that_too_few_peers_have_is_stored_and_logged() -> None:
-    api = Api(confirmed=(1, False), peers=[Address("10.0.0.2", 46747)])
-    with opened(api, MEMCACHED_PORT="0", MEMCACHED_WAIT="all") as (server,):
-        assert ask(server, b"set a 0 0 1\r\n1\r\n") == b"STORED\r\n"
-    assert api.services.faults.counts == {"write not confirmed in time": 1}

@@ -9,8 +9,8 @@ from gossip.commands.doctor.run import check_agreement, check_memory, check_refu
 from gossip.settings import load_settings
 from gossip.sync.messages import Message, Sender
 from gossip.sync.transport import Reply
-from tests.integration.components.test_node import running
 from tests.support.commands import doctor
+from tests.unit.test_node import running
 
 
 def reply(cluster: str = "mine", offset: float = 0.0, max_value_bytes: int = 2**20, leaving: bool = False) -> Reply:

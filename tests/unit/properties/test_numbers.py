@@ -1,6 +1,6 @@
 """Numbers as nobody expects them, wherever users write one: each has a result, or a sentence that names what is wrong.
 
-The tests for clients are in `tests/integration/client`.
+The tests for clients are in `tests/unit/client`.
 """
 
 import json

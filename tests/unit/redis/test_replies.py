@@ -37,3 +37,31 @@ SCRIPTS = [
 def test_replies_are_those_of_redis(script: dict[str, object]) -> None:
     with serving() as redis, redis.client() as client:
         assert {line: client.ask(*line.split()) for line in script} == script
+
+
+def test_discarded_transaction_does_not_run() -> None:
+    with serving() as redis, redis.client() as client:
+        lines = ["MULTI", "SET a 1", "DISCARD", "GET a", "EXEC", "DISCARD"]
+        assert [client.ask(*line.split()) for line in lines] == [
+            "+OK", "+QUEUED", "+OK", None, "-ERR EXEC without MULTI", "-ERR DISCARD without MULTI",
+        ]  # fmt: skip
+
+
+def test_subscriptions_to_channels_and_patterns_begin_and_end() -> None:
+    with serving() as redis, redis.client() as subscriber, redis.client() as client:
+        assert subscriber.ask("PSUBSCRIBE", "news.*") == [b"psubscribe", b"news.*", 1]
+        assert subscriber.ask("SUBSCRIBE", "news.a") == [b"subscribe", b"news.a", 2]
+        assert (client.ask("PUBLISH", "news.a", "1"), client.ask("PUBSUB", "NUMPAT")) == (2, 1)
+        assert subscriber.read() == [b"message", b"news.a", b"1"]
+        assert subscriber.read() == [b"pmessage", b"news.*", b"news.a", b"1"]
+        assert str(subscriber.ask("GET", "a")).startswith("-ERR GET is not allowed while you are subscribed")
+        assert subscriber.ask("PUNSUBSCRIBE") == [b"punsubscribe", b"news.*", 1]
+        assert subscriber.ask("UNSUBSCRIBE", "news.a") == [b"unsubscribe", b"news.a", 0]
+        assert (client.ask("PUBLISH", "news.a", "2"), subscriber.ask("GET", "a")) == (0, None)
+
+
+def test_resp3_has_its_own_nil_and_pushes_until_a_reset() -> None:
+    with serving() as redis:
+        replies = redis.talk(b"HELLO 3\r\nGET a\r\nSUBSCRIBE c\r\nRESET\r\nGET a\r\n")
+        assert replies.startswith(b"%7\r\n")
+        assert replies.endswith(b"_\r\n>3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n+RESET\r\n$-1\r\n")

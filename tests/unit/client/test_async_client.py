@@ -1,7 +1,6 @@
 """What asyncio does differently. `test_connections.py` has the rest, because both clients share it."""
 
 import asyncio
-import os
 import socket
 from collections.abc import Callable, Coroutine
 from typing import Any
@@ -89,18 +88,3 @@ def test_cancellation_is_not_lost_when_the_response_arrives_at_the_same_moment()
             await waiting
 
     asyncio.run(main())
-
-
-def test_timed_out_write_frees_its_connection() -> None:
-    def stay_silent(_: socket.socket) -> None:
-        server.over.wait()
-
-    async def call(client: AsyncClient) -> None:
-        before = len(os.listdir("/proc/self/fd"))
-        with pytest.raises(NotReachable, match="timed out"):
-            await client.put("a", bytes(20_000_000))
-        await asyncio.sleep(0)
-        assert len(os.listdir("/proc/self/fd")) == before + 1  # that of the server
-
-    with TinyServer(stay_silent) as server:
-        run(call, f"http://{server.address}", timeout=0.2)

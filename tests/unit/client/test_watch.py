@@ -94,10 +94,3 @@ def test_close_ends_a_watch_that_waits_to_reconnect(monkeypatch: pytest.MonkeyPa
         events.close()
         reader.join(5)
         assert not reader.is_alive()
-
-
-def test_watch_reconnects_to_a_silent_node(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(background, "SILENCE_SECONDS", 0.05)
-    with scripted_node([HEAD, HEAD], [HEAD + FIRST]) as node, Client(node.url) as client, client.watch() as events:
-        assert next(events).id == "1"
-        assert node.connections == 2

@@ -4,7 +4,6 @@ from collections.abc import Callable
 import pytest
 
 from gossip.client import Client, ConditionFailed, Entry, ManyWritten, NotConfirmed, RequestRefused, Written
-from tests.support.nodes import wait_until
 from tests.support.scripted_node import response, scripted_node
 
 ABSENT = response(404, b"none of the keys asked for is in the map\n")
@@ -211,18 +210,6 @@ def test_many_texts_are_not_escaped_because_that_makes_them_longer() -> None:
     with scripted_node([response(200, b'{"created": 1, "overwritten": 0}')]) as node, Client(node.url) as client:
         client.put_many({"a": "д"})
         assert node.bodies == ['{"a": {"value": "д"}}'.encode()]
-
-
-def test_kept_key_leaves_another_value_alone_after_a_timeout() -> None:
-    taken = [response(412, b"the value has changed\n")] * 2
-    with (
-        scripted_node([response(201, b"", 'ETag: "17-ab"'), *taken], [], [], taken) as node,
-        Client(node.url).keep("a", "1", ttl=0.3),
-    ):
-        wait_until(lambda: len(node.lines) >= 5)
-    first, *later = [headers for headers, line in zip(node.headers, node.lines, strict=True) if line.startswith("PUT")]
-    assert "if-none-match" not in first
-    assert [headers.get("if-none-match") for headers in later] == ["*"] * len(later)
 
 
 @pytest.mark.parametrize("timeout", [0, -1, float("nan")])

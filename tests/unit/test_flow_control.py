@@ -1,0 +1,157 @@
+"""Pipelines, slow readers, and the memory that all clients share."""
+
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import pytest
+
+from gossip.store.table import StoreLimits
+from tests.support.fakes import receive_all
+from tests.support.nodes import wait_until
+from tests.support.resp import encode
+from tests.unit.memcached.serving import Cache
+from tests.unit.redis.serving import Redis
+
+MIB = 2**20
+VALUE = b"v" * 100_000
+SMALL_LIMIT = {"max_reply_bytes": 2 * MIB}
+"""Leaves room for 5 MiB of queued replies, and for 12 MiB in all."""
+
+
+def set_and_get(port: type, number: int) -> bytes:
+    if port is Redis:
+        return encode("SET", number, VALUE) + encode("GET", number)
+    return b"set %d 0 0 %d\r\n%b\r\nget %d\r\n" % (number, len(VALUE), VALUE, number)
+
+
+def slow_reader(port: Redis, stack: ExitStack) -> socket.socket:
+    client = stack.enter_context(socket.socket())
+    client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    client.settimeout(30)
+    client.connect(("127.0.0.1", port.server.port))
+    return client
+
+
+def test_client_that_reads_is_slowed_down_instead_of_refused() -> None:
+    with Redis(**SMALL_LIMIT) as node, node.connect() as client:
+        node.store.put(b"a", VALUE)
+        client.sendall(encode("GETRANGE", "a", 1, -1) * 500)
+        wait_until(lambda: node.memory.total > 0, what="a backlog")
+        assert node.memory.total < MIB
+        client.shutdown(socket.SHUT_WR)
+        assert receive_all(client) == b"$99999\r\n%b\r\n" % VALUE[1:] * 500
+
+
+def test_value_that_many_clients_wait_for_counts_once() -> None:
+    with Redis(**SMALL_LIMIT) as node, ExitStack() as stack:
+        node.store.put(b"a", bytes(MIB))
+        clients = [slow_reader(node, stack) for _ in range(30)]
+        for client in clients:
+            client.sendall(encode("GET", "a") * 8)
+        wait_until(lambda: sum(account.size > 0 for account in [*node.memory.accounts]) == 30, what="30 backlogs")
+        assert (node.memory.total < 2 * MIB, node.metrics.evicted_clients.total) == (True, 0)
+
+
+def test_largest_client_is_disconnected_when_all_together_hold_too_much(caplog: pytest.LogCaptureFixture) -> None:
+    with Redis(**SMALL_LIMIT) as node, node.client() as large, node.client() as small:
+        for client, count in ((large, 90), (small, 50)):
+            client.ask("MULTI")
+            assert {client.ask("SET", "a", VALUE) for _ in range(count)} == {"+QUEUED"}
+        assert large.stream.read() == b""
+        assert small.ask("EXEC") == ["+OK"] * 50
+        assert node.metrics.evicted_clients.total == 1
+    assert "all clients together held too much memory" in caplog.text
+
+
+def test_reply_that_is_too_large_is_an_error() -> None:
+    error = "-ERR the command has run, but its reply is too large (limit 2097152 bytes); read less at once"
+    with Redis(**SMALL_LIMIT) as node, node.client() as client:
+        node.store.put(b"a", VALUE)
+        assert client.ask("MGET", *["a"] * 21) == error
+        for words in (["MULTI"], *[["GETRANGE", "a", 0, -2]] * 21, ["INCR", "n"]):
+            client.ask(*words)
+        assert client.ask("EXEC") == [*[VALUE[:-1]] * 20, error, 1]
+
+
+def test_many_clients_with_large_values_take_turns() -> None:
+    with Redis(**SMALL_LIMIT) as node, ThreadPoolExecutor(50) as pool:
+        assert {*pool.map(node.talk, [encode("SET", "a", bytes(MIB))] * 50)} == {b"+OK\r\n"}
+
+
+def test_client_without_a_token_reserves_nothing() -> None:
+    with Redis(tokens=lambda: (b"secret",)) as node, ExitStack() as stack:
+        for beginning in (b"*250000\r\n", b"*250000\r\n$1000000\r\n", encode("SET", "a", bytes(MIB))[:-10]) * 20:
+            stack.enter_context(node.connect()).sendall(beginning)
+        assert node.talk(encode("AUTH", "secret"), encode("SET", "a", VALUE)) == b"+OK\r\n+OK\r\n"
+        assert node.memory.total < 2 * MIB
+        assert node.talk(encode("SET", "a", VALUE), encode("AUTH", VALUE), encode("AUTH", "secret")) == (
+            b"-NOAUTH Authentication required.\r\n" * 2 + b"+OK\r\n"
+        )
+
+
+@pytest.mark.parametrize("port", [Redis, Cache])
+def test_value_that_is_too_long_does_not_run_as_commands_while_a_write_waits(port: type) -> None:
+    value = b"x\r\nDEL other\r\ndelete other\r\n" * 10_000
+    if port is Redis:
+        first, long = encode("SET", "small", "1"), encode("SET", "big", value)
+        ok, error = b"+OK\r\n", b"-ERR a key or value is too long: 280000 bytes (limit 1000)\r\n"
+    else:
+        first, long = b"set small 0 0 1\r\n1\r\n", b"set big 0 0 280000\r\n%b\r\n" % value
+        ok, error = b"STORED\r\n", b"SERVER_ERROR object too large for cache\r\n"
+    with port(store_limits=StoreLimits(value_bytes=1000), confirm=lambda _: None) as node, node.connect() as client:
+        node.store.put(b"other", b"1")
+        client.sendall(first + long[:100])
+        replies = client.recv(len(ok))
+        client.sendall(long[100:] + first)
+        client.shutdown(socket.SHUT_WR)
+        assert replies + receive_all(client) == ok + error + ok
+        assert node.api.values() == {b"other": b"1", b"small": b"1"}
+
+
+@pytest.mark.parametrize(("port", "command"), [(Redis, encode("INCR", "n")), (Cache, b"incr n 1\r\n")])
+def test_command_that_fails_after_its_write_runs_once(port: type, command: bytes, monkeypatch) -> None:
+    with port() as node:
+        node.store.put(b"n", b"0")
+        add = node.store.add
+
+        def add_and_fail(*arguments: object, **options: object) -> None:
+            add(*arguments, **options)
+            raise RuntimeError("a bug")
+
+        monkeypatch.setattr(node.store, "add", add_and_fail)
+        assert node.talk(command).endswith(b" the node failed to process the command; see its log\r\n")
+        assert node.store.get(b"n").value == b"1"
+
+
+def test_paused_subscriber_gets_all_messages() -> None:
+    with Redis() as node, node.client() as subscriber, node.client() as publisher:
+        subscriber.ask("SUBSCRIBE", "a")
+        assert {publisher.ask("PUBLISH", "a", VALUE) for _ in range(200)} == {1}
+        assert all(subscriber.read() == [b"message", b"a", VALUE] for _ in range(200))
+        wait_until(lambda: node.memory.total < 1000, what="the release of the messages")
+
+
+def test_stopping_node_sends_the_rest_of_a_reply() -> None:
+    with Redis() as node, node.connect() as client:
+        node.store.put(b"a", VALUE)
+        client.sendall(encode("MGET", *["a"] * 200))
+        wait_until(lambda: node.memory.total > 0, what="a backlog")
+        node.server.stop()
+        assert receive_all(client).count(VALUE) == 200
+
+
+def test_memcached_client_gets_an_answer_of_any_size_as_it_reads() -> None:
+    with Cache(**SMALL_LIMIT) as node:
+        for number in range(200):
+            node.store.put(b"%d" % number, b"%d%b" % (number, VALUE))
+        assert node.talk(b"get %b\r\n" % b" ".join(b"%d" % number for number in range(200))).count(VALUE) == 200
+
+
+def test_missed_majority_ends_an_answer_in_parts_between_two_values() -> None:
+    with Cache(wait="majority") as node:
+        node.api.services.peers.is_alone = lambda: False
+        node.store.put(b"a", VALUE)
+        assert node.talk(b"gat 60 a%b\r\n" % (b" x" * 300)).startswith(
+            b"VALUE a 0 100000\r\n%b\r\nSERVER_ERROR the write is stored" % VALUE
+        )
