@@ -185,3 +185,16 @@ def test_reads_are_not_replicated_while_nothing_is_written() -> None:
         store.cache.renew_used()
         fingerprints.append(store.fingerprint())
     assert fingerprints[1:] == [fingerprints[0]] * 3
+
+
+def test_read_just_before_the_eviction_counts() -> None:
+    store = make_store(limits=StoreLimits(store_bytes=100_000))
+    unread = [b"old%03d" % number for number in range(120)]
+    for key in unread:
+        store.write(key, bytes(1000), encode_attributes(flags=0))
+    for number in range(20):
+        oldest = next(key for key in unread if store.get(key))
+        unread.remove(oldest)
+        store.note_use(oldest)
+        store.write(b"new%03d" % number, bytes(1000), encode_attributes(flags=0))
+        assert store.get(oldest) is not None
