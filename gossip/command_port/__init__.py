@@ -1,1 +1,1 @@
-"""What the Redis port and the memcached port share: connections that answer commands instead of HTTP requests."""
+"""Connection handling that the Redis and memcached ports share: parsing, backpressure, memory limits and acks."""

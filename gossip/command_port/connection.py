@@ -68,7 +68,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     """Runs the requests of a parser. A subclass has the protocol: how to run a request, and how to encode a reply."""
 
     disconnected: str
-    """What the log says if a client's mistake ends the connection."""
+    """The log message for when a client's mistake ends the connection."""
     no_majority_error: bytes
     """The encoded reply with `NO_MAJORITY`."""
     backlog_error: bytes
@@ -93,7 +93,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._call = Call(0.0)
         """The current command."""
         self._blocking_step: Callable[[], None] | None = None
-        """What a worker thread must do first."""
+        """The step that may block, with which a worker thread continues."""
         self._may_block = False
         self._has_input = False
         """Whether the parser may have a whole command."""

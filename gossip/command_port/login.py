@@ -13,7 +13,7 @@ class Login:
     def __init__(self, tokens: Tokens) -> None:
         self._tokens = tokens
         self._token = b""
-        """What the client has sent. It may become invalid later."""
+        """The token that the client has sent. It may become invalid later."""
 
     def is_valid(self) -> bool:
         tokens = self._tokens()

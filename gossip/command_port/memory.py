@@ -25,7 +25,7 @@ _RESERVE_BYTES = 7 * MIB
 """Room that queued pipelines never take, so that clients which read their replies can go on."""
 
 _HOLD_OVERHEAD_BYTES = 80
-"""What a reference to a shared object takes in a client's queue."""
+"""Bytes that a reference to a shared object takes in a client's queue."""
 
 log = logging.getLogger("gossipcar.serving")
 

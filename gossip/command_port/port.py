@@ -18,7 +18,7 @@ log = logging.getLogger("gossipcar.serving")
 
 
 class Port(NamedTuple):
-    """What the connections of one port need of the node."""
+    """The services and settings that all connections of one port use."""
 
     protocol: str
     """`redis` or `memcached`, as in the labels of metrics and the names of settings."""

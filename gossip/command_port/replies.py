@@ -29,7 +29,7 @@ access_log = logging.getLogger("gossipcar.access")
 
 
 class Call:
-    """What the metrics and the access log say about a command. The dispatcher fills it in."""
+    """The description of one command for the metrics and the access log. The dispatcher fills it in."""
 
     __slots__ = ("bytes_sent", "keys", "label", "started", "wants_acks")
 
@@ -51,7 +51,7 @@ class _Held(NamedTuple):
     status: int
     is_write: bool
     shared: Sequence[tuple[bytes, int]]
-    """What the client's account holds for it."""
+    """The pieces that are charged to the client's account while the reply is held."""
 
 
 class Replies:

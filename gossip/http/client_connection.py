@@ -1,4 +1,4 @@
-"""What a server needs of a client's connection, whatever protocol it speaks."""
+"""The interface between a server and a client's connection, whatever protocol it speaks."""
 
 import socket
 import time

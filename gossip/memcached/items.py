@@ -75,13 +75,13 @@ def _check_cas(entry: Entry, cas: int | None) -> None:
 
 
 class Outcomes:
-    """What became of the commands of all clients, for `stats`."""
+    """Hits and misses of the commands of all clients, for `stats`."""
 
     def __init__(self) -> None:
         self.counts = LabelledCounter(*_OUTCOMES, "cas_badval")
         """By memcached's names."""
         self.at_reset: Mapping[str, int] = {}
-        """What `stats` had counted at the last `stats reset`. Metrics go on counting."""
+        """The counts at the last `stats reset`. Metrics go on counting."""
 
 
 class Items:

@@ -24,7 +24,7 @@ _MAX_LINE_BYTES = 2048
 _MAX_READ_BYTES = 32 * 1024 * 1024
 """The longest line of a command that reads many keys: some libraries ask for 100,000 at once."""
 _LONG_LINE_BYTES = 1024 * 1024
-"""What a line over 64 KiB reserves. Nearly all are shorter."""
+"""Bytes of memory that a line over 64 KiB reserves. Nearly all are shorter."""
 _MAX_LOGIN_BYTES = 1024
 
 _GET = re.compile(rb"get ([^\x00\r\n ][^\r\n ]{0,249})\r\n").match

@@ -22,7 +22,7 @@ _NONE, _FIRST, _ALL, _PAIRS = slice(0), slice(1), slice(None), slice(None, None,
 
 
 class InTransaction(Enum):
-    """What becomes of a command after MULTI."""
+    """How a command is treated between MULTI and EXEC."""
 
     QUEUED = auto()
     RUNS = auto()

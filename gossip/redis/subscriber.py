@@ -18,7 +18,7 @@ same limit."""
 
 _MESSAGE_OVERHEAD_BYTES = 200
 _OWN_SUBSCRIPTION_BYTES = 200
-"""What a subscription takes here and in its reply, besides its name and its place in `Channels`."""
+"""Bytes that a subscription takes here and in its reply, besides its name and its place in `Channels`."""
 
 log = logging.getLogger("gossipcar.serving")
 

@@ -40,7 +40,7 @@ SCAN_CURSORS = LEAVES
 
 
 class Item(NamedTuple):
-    """What a client writes under a key."""
+    """A value to write, with its encoded attributes."""
 
     value: bytes
     attributes: bytes

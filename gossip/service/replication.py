@@ -32,7 +32,7 @@ class Acks(NamedTuple):
 
 
 class WriteRecord:
-    """What one client has written. Only one thread uses it at a time."""
+    """The keys that one client has written, until peers have acked them. Only one thread uses it at a time."""
 
     def __init__(self, store: Store, replicate: Replicate, count_peers: Callable[[], int]) -> None:
         self._store = store
