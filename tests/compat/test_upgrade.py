@@ -14,9 +14,10 @@ import requests
 from pymemcache.client.base import Client
 
 from gossip.commands.demo.nodes import free_ports
-from tests.support.cluster import authentication_failures, peers_flag
+from tests.support.cluster import are_in_sync, authentication_failures, peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.releases import check_out, releases_to_test
+from tests.support.resp import connected
 from tests.support.timeouts import FIRST_SYNC_TIMEOUTS, endless
 
 
@@ -283,3 +284,32 @@ def test_stopping_node_hands_over_to_the_old_node(chain: Chain) -> None:
     assert chain.left.process.wait(timeout=5) == 0
     assert chain.old.get("last", "a") == b"last=words\na=1\n"
     assert f'msg="handed over" peer=127.0.0.1:{chain.old.peer_port} ' in chain.left.log
+
+
+def test_sessions_and_counters_of_redis_clients_survive_a_rollback_and_an_update(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    def ask(node: RunningNode, *words: object) -> object:
+        with connected(node.redis_port) as client:
+            return client.ask(*words)
+
+    def state(node: RunningNode) -> tuple[object, ...]:
+        expiries = [ask(node, "EXPIRETIME", key) for key in ("session", "hits")]
+        return ask(node, "MGET", "session", "hits", "gone"), expiries
+
+    ports, expiry, hits = free_ports(3), int(time.time()) + 3600, 0
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(start(port, ports, ROOT, "--redis-port=0")) for port in ports]
+        for words in (("SETEX", "session", 7200, "ann"), ("INCRBY", "hits", 0), ("SET", "gone", 1), ("DEL", "gone")):
+            ask(nodes[0], *words)
+        assert [ask(nodes[0], "EXPIREAT", key, expiry) for key in ("session", "hits")] == [1, 1]
+        for root in (check_out("0.5.0", tmp_path_factory), ROOT):
+            for turn, port in enumerate(ports):
+                nodes[turn].process.terminate()
+                assert nodes[turn].process.wait(timeout=30) == 0
+                nodes[turn] = stack.enter_context(start(port, ports, root, "--redis-port=0"))
+                wait_until(lambda: are_in_sync(nodes), what="a cluster in sync")
+                hits += sum(isinstance(ask(node, "INCR", "hits"), int) for node in nodes)
+                expected = [b"ann", b"%d" % hits, None], [expiry, expiry]
+                wait_until(lambda: all(state(node) == expected for node in nodes), what="the same state")  # noqa: B023
+        assert hits == 18

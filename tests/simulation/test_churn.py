@@ -9,7 +9,7 @@ from gossip.clock import MICROS
 from gossip.store.entry import KEPT, encode_attributes
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.simulation.release_050 import NodeOf050
+from tests.simulation.earlier_release import NodeOf050
 from tests.simulation.test_stale_node import Cluster
 from tests.support.releases import check_out
 from tests.support.simulator.world import World
