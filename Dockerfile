@@ -12,7 +12,8 @@ COPY gossipcar.py ./
 COPY gossip ./gossip
 # Compile now, because the root file system may be read-only at run time. The sources in an image don't change, so Python
 # need not check them. Set file modes, because those of a checkout depend on the umask and the node runs as another user.
-RUN python -m compileall -q --invalidation-mode=unchecked-hash /app && chmod -R u=rwX,go=rX /app
+# Without column numbers for tracebacks, the compiled modules are smaller, on disk and in memory.
+RUN python -X no_debug_ranges -m compileall -q --invalidation-mode=unchecked-hash /app && chmod -R u=rwX,go=rX /app
 
 FROM ${PYTHON}
 WORKDIR /app
