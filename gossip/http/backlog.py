@@ -35,7 +35,7 @@ class _Event:
 
 
 class SendQueue:
-    """What one client has not read yet. Only its `Backlog` changes it."""
+    """The events that wait to be sent to one client. Only `Backlog` modifies a queue, under its lock."""
 
     def __init__(self) -> None:
         self.events: deque[_Event] = deque()
@@ -46,7 +46,7 @@ class SendQueue:
         self.is_evicted = False
         """Whether the client must be disconnected at once, to free the piece that is being sent."""
         self.last_number = 0
-        """The number of the last source that was added."""
+        """The sequence number of the last event added, so that the queue gets no event twice."""
 
 
 class Backlog:
@@ -59,11 +59,11 @@ class Backlog:
         self._queues: set[SendQueue] = set()
         self._size = 0
         self._source: object = None
-        """What the newest events were encoded from."""
+        """The object last passed to `add`. Queues that get the same object share its encoded bytes."""
         self._number = 0
-        """The number of that source."""
+        """The sequence number of `_source`."""
         self._newest: dict[Hashable, _Event] = {}
-        """Its events that are unread, by encoder."""
+        """The unread events encoded from `_source`, by encoding function."""
 
     def open(self, queue: SendQueue) -> None:
         """Lets a queue take events."""

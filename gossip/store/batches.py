@@ -49,7 +49,7 @@ _HEAD = struct.Struct(">Q?")
 _MESSAGE = struct.Struct(">HI")
 """Each message begins with the lengths of its channel and of its data."""
 HEAD_BYTES = _HEAD.size + _MESSAGE.size
-"""What a message takes in a batch of its own, besides its channel and data."""
+"""The size of a batch with one message, without the message's channel and data."""
 
 
 class Message(NamedTuple):
@@ -85,7 +85,7 @@ class Batch(NamedTuple):
 
 
 class Notice(NamedTuple):
-    """What another node says about its subscribers."""
+    """A peer's subscriber counts as they arrived, still encoded (see `gossip.store.notices`)."""
 
     publisher: bytes
     encoded: bytes

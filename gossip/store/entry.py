@@ -198,9 +198,9 @@ def replace_marks(attributes: bytes, marks: int) -> bytes:
 
 
 def _version_and_marks(attributes: bytes) -> tuple[int, int]:
-    """What to mix into stamp and origin to get the version, and the marks.
+    """Returns the XOR mask for `version_of` and the bits for `marks_of`; (0, 0) if the entry has neither.
 
-    Only release 0.5 writes something to mix in, when a TTL change gives a value a new stamp.
+    Only nodes of release 0.5 set a mask. Their TTL changes give a value a new stamp, and the mask keeps its version.
     """
     if len(attributes) < _ATTRIBUTE.size + _VERSION_AND_MARKS.size:  # the common cases
         return 0, 0
@@ -288,8 +288,9 @@ def _is_only_cache(entry: Entry) -> bool:
 
 
 def remains_of(evicted: Entry) -> Entry | None:
-    """What stays of an evicted entry: nothing, or a tombstone if its key had a value that was no cache entry.
+    """Returns the tombstone that replaces an evicted entry, or None if it needs none.
 
+    It needs one if its key once held a value that was not a cache entry. A peer could bring that value back.
     The tombstone of a revision expires at its last use. Its age counts from then, because the stamp may be years old.
     """
     if _decode_time(evicted.attributes, _OLDER_HEAD) != NEVER:

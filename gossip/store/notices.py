@@ -39,7 +39,7 @@ _ITEM = struct.Struct(">H?I")
 """The length of the name, whether the node asks about the channel, and its number of subscribers."""
 
 ITEM_BYTES = _ITEM.size
-"""What a channel takes in a notice, besides its name."""
+"""The size of one channel's item in a notice, without the channel's name."""
 
 
 class _Question(NamedTuple):
@@ -50,7 +50,7 @@ class _Question(NamedTuple):
 
 
 class _PeerNotice(NamedTuple):
-    """What another node says about its subscribers."""
+    """A peer's latest notice, decoded: the channels that it asks about, and its subscriber count per channel."""
 
     asked: frozenset[bytes]
     counts: dict[bytes, int]

@@ -150,7 +150,10 @@ def superseded(part: Entry, plain: Entry) -> Entry:
 
 
 def follow(part: Part, plain: Entry, now: int) -> Part | None:
-    """What a part becomes after a TTL change of the live plain entry (Rules 6 and 7); None if it stays as it is."""
+    """Returns a counter's part updated for a TTL change of its key, or None if the part needs no update.
+
+    `plain` is the key's unexpired entry after the change. See Rules 6 and 7 at the top of this module.
+    """
     if part.base[:2] != plain[:2]:
         return _rebase(part, plain, now)
     if not part.is_bound or not _expires_early(part.expiry, expiry_of(plain.attributes), now):
