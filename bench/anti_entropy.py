@@ -26,9 +26,9 @@ from gossip.node import Node
 from gossip.store.entry import Entry, entry_size
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from gossip.sync import codec, transport
-from gossip.sync.codec import ENTRY_BYTES
-from gossip.sync.messages import Message
+from gossip.sync.wire import codec, transport
+from gossip.sync.wire.codec import ENTRY_BYTES
+from gossip.sync.wire.messages import Message
 from tests.support.fakes import make_anti_entropy
 
 NOISE = random.Random(1).randbytes(2**20)

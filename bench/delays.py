@@ -25,8 +25,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from gossip.api.routes import CLIENT_ROUTES, PEER_ROUTES
 from gossip.memcached.commands import COMMANDS
 from gossip.store.entry import Entry, encode_attributes
-from gossip.sync import codec
-from gossip.sync.messages import Message
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import Message
 from tests.support.hostile.attack import processor_seconds, status_of
 from tests.support.hostile.messages import now, sender
 from tests.support.hostile.ports import post

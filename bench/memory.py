@@ -39,7 +39,7 @@ def write_cached(store: Store, key: bytes, value: bytes, ttl: int = 0) -> None:
     """Write what a memcached client would write, and then read."""
     expiry = store.clock.wall() + ttl * MICROS if ttl else 0
     store.write(key, value, encode_attributes(expiry, flags=0))
-    store.note_use(bytes([*key]))  # each request has its own copy of the key
+    store.touch(bytes([*key]))  # each request has its own copy of the key
     if len(store.cache.reads) > BATCH:
         store.cache.renew_used()
 

@@ -22,7 +22,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from bench import lean, scale_plot, spreading
 from bench.scale_plot import REAL, Points
-from gossip.sync.transport import PUSH_TIMEOUT
+from gossip.sync.wire.transport import PUSH_TIMEOUT
 from tests.support.simulator import synchronous
 
 RUNS = {10: 20, 100: 10, 1_000: 3, 10_000: 1}

@@ -17,12 +17,13 @@ from typing import NoReturn
 
 from gossip import __version__, logs
 from gossip.address import ALL_INTERFACES, Address
-from gossip.api.ports import files_needed
-from gossip.http.limits import raise_open_files_limit
-from gossip.http.server import PortUnavailable, Server
+from gossip.net.limits import raise_open_files_limit
+from gossip.net.listen import PortUnavailable
+from gossip.net.server import Server
 from gossip.node import Node
 from gossip.output import LineWriter
 from gossip.security.credentials import warn_about_open_ports
+from gossip.service.limits import files_needed
 from gossip.settings import (
     DEFAULTS,
     ENVIRONMENT,
@@ -168,7 +169,7 @@ def _announce(node: Node, settings: Settings) -> None:
     client_server = node.servers["clients"][0]
     fallback = settings.client_port not in (0, client_server.port)
     remark = f" (this process may not open port {settings.client_port})" if fallback else ""
-    peer_scheme = "https" if node.trust.certificates else "http"
+    peer_scheme = "https" if node.credentials.certificates else "http"
     schemes = {"clients": "http", "peers": peer_scheme, "health": "http", "memcached": "memcached", "redis": "redis"}
     listening = {port: _urls(node.servers[port], scheme) for port, scheme in schemes.items() if node.servers[port]}
     listening["clients"] += remark
@@ -186,7 +187,7 @@ def _announce(node: Node, settings: Settings) -> None:
         write("settings", extra={"from": source, **values})
     if settings.ignored:
         log.info("environment variables ignored, because Kubernetes made them from Services", extra=settings.ignored)
-    warn_about_open_ports(settings, node.trust)
+    warn_about_open_ports(settings, node.credentials)
 
 
 def _print(lines: str) -> bool:

@@ -3,7 +3,7 @@
 Rule 1: a time is issued once, and is above every time issued or observed before.
 Rule 2: times follow the wall clock unless an observed time is ahead of it, so that people can read them.
 Rule 3: this is the only module that reads the wall clock.
-Rule 4: times go back only if the wall clock was far ahead and is right again (see `gossip.store.clock_error`).
+Rule 4: times go back only if the wall clock was far ahead and is right again (see `gossip.store.clock_repair`).
 
 A clock has no lock of its own. The store calls it with the store's lock held.
 """
@@ -25,17 +25,17 @@ def wall_micros() -> int:
     return time.time_ns() // 1000
 
 
-def steady_micros() -> int:
+def monotonic_micros() -> int:
     """A clock that nobody sets, in microseconds since any moment."""
     return time.monotonic_ns() // 1000
 
 
-class Clock:
+class HybridClock:
     """Issues strictly increasing times, even if the wall clock is set back or a peer's clock runs ahead."""
 
-    def __init__(self, wall: Callable[[], int] = wall_micros, steady: Callable[[], int] = steady_micros) -> None:
+    def __init__(self, wall: Callable[[], int] = wall_micros, steady: Callable[[], int] = monotonic_micros) -> None:
         self.wall = wall
-        self.steady = steady
+        self.monotonic = steady
         self.latest = 0
         """The greatest time issued or observed so far; 0 before the first."""
         self._fitted = steady(), wall()
@@ -56,7 +56,7 @@ class Clock:
         """Notes the wall clock if the latest time is ahead of it by `max_lead` at most. Call this each second."""
         wall = self.wall()
         if self.latest <= wall + max_lead:
-            self._fitted = self.steady(), wall
+            self._fitted = self.monotonic(), wall
 
     def set_back_by(self) -> int:
         """By how much the wall clock was set back since the latest time fitted it; 0 if it may still be set again.
@@ -65,7 +65,7 @@ class Clock:
         that of an earlier write.
         """
         steady, wall = self._fitted
-        passed = self.steady() - steady
+        passed = self.monotonic() - steady
         if passed < SETTLED_MICROS:
             return 0
         expected = max(wall + passed, self.latest)  # a clock that was ahead for less than a second was never noted

@@ -7,7 +7,7 @@ Rule 3: of a repeated warning or error only the first is written. The others are
         So a permanent failure cannot fill a disk. The ends of problems are counted, too (`log_end`),
         and come after the last line about their problem.
 
-`Faults` counts the faults of peers and of the network by kind, and logs them.
+`FaultReporter` counts the faults of peers and of the network by kind, and logs them.
 """
 
 import json
@@ -196,7 +196,7 @@ def _log_uncaught(kind: type[BaseException], error: BaseException | None, trace:
         log.critical("a thread stopped because of an error", exc_info=(kind, error, trace))
 
 
-class Faults:
+class FaultReporter:
     """Counts and logs faults by kind. Safe to use from any thread.
 
     A kind is a short phrase from a fixed set, so that no peer can make the counts grow without bound.

@@ -6,7 +6,7 @@ ETags identify a value exactly. Dates have whole seconds, and count only if ther
 import time
 from collections.abc import Mapping
 
-from gossip.api.json import etag
+from gossip.api.serialization import etag
 from gossip.clock import MICROS
 from gossip.http.response import HttpError
 from gossip.store.entry import Entry

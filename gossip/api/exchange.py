@@ -9,13 +9,13 @@ take longer. All other messages get a thread.
 
 import threading
 
-from gossip.api.services import Services
+from gossip.api.services import ApiServices
 from gossip.http.request import BodyLimit, Request
 from gossip.http.response import Headers, HttpError, Response
 from gossip.security.signing import SIGNATURE_HEADER, Challenge, SignatureError
-from gossip.sync import codec
-from gossip.sync.codec import CODING, DecompressionError, compress, decompress
-from gossip.sync.messages import QUICK_BYTES, OtherCluster, PeerFault, message_limit
+from gossip.sync.wire import codec
+from gossip.sync.wire.codec import CODING, DecompressionError, compress, decompress
+from gossip.sync.wire.messages import SMALL_MESSAGE_BYTES, OtherCluster, PeerFault, message_limit
 
 ACCEPTED_CODING: Headers = (("Accept-Encoding", CODING),)
 """Tells the peer that it may compress its messages (RFC 9110, section 12.5.3)."""
@@ -31,19 +31,19 @@ _answering = threading.Lock()
 not be faster than one."""
 
 
-def exchange_limit(services: Services) -> BodyLimit:
+def exchange_limit(services: ApiServices) -> BodyLimit:
     return BodyLimit(
         message_limit(services.store.limits),
         "the message is too long (limit {} bytes); use the same MAX_VALUE_BYTES on all nodes",
-        early_bytes=QUICK_BYTES,
+        early_bytes=SMALL_MESSAGE_BYTES,
     )
 
 
-def takes_long(services: Services, request: Request) -> bool:
+def takes_long(services: ApiServices, request: Request) -> bool:
     """Whether a message is anything but a small push, or one from a peer that is in sync."""
     length, last = request.head.framing.length, services.gossiper.last_exchange
-    in_touch = last is not None and services.monotonic() - last < _RECENT_SECONDS and services.first_sync.is_over
-    is_small = length and length <= QUICK_BYTES and not _coding(request)
+    in_touch = last is not None and services.monotonic() - last < _RECENT_SECONDS and services.bootstrap.serves_reads
+    is_small = length and length <= SMALL_MESSAGE_BYTES and not _coding(request)
     if not (in_touch and is_small):
         return True
     body, store = request.body, services.store
@@ -52,7 +52,7 @@ def takes_long(services: Services, request: Request) -> bool:
     return store.needs_sweep or codec.sent_fingerprint(body) != store.fingerprint()
 
 
-def answer_peer(services: Services, request: Request) -> Response:
+def answer_peer(services: ApiServices, request: Request) -> Response:
     """Returns the answer to a message.
 
     The status is 400 for malformed messages, 401 for messages without a valid signature, 403 for other clusters and for
@@ -84,7 +84,7 @@ def _status(fault: PeerFault | SignatureError) -> int:
     return 415 if isinstance(fault, codec.UnknownVersion) else 400
 
 
-def _verify_body(services: Services, request: Request, coding: str) -> tuple[Challenge | None, bytes]:
+def _verify_body(services: ApiServices, request: Request, coding: str) -> tuple[Challenge | None, bytes]:
     """Returns the body as it was sent, and the challenge to sign the answer with. Raises SignatureError."""
     signer, challenge, body_hash = services.signer, None, ""
     if signer:
@@ -98,7 +98,7 @@ def _verify_body(services: Services, request: Request, coding: str) -> tuple[Cha
     return challenge, body
 
 
-def _decompress(services: Services, coding: str, body: bytes) -> bytes:
+def _decompress(services: ApiServices, coding: str, body: bytes) -> bytes:
     if not coding:
         return body
     if coding != CODING:
@@ -110,7 +110,7 @@ def _decompress(services: Services, coding: str, body: bytes) -> bytes:
 
 
 def _answer(
-    services: Services, request: Request, challenge: Challenge | None, message: bytes, briefly: bool = False
+    services: ApiServices, request: Request, challenge: Challenge | None, message: bytes, briefly: bool = False
 ) -> Response:
     """Returns the answer to a message, compressed if the peer accepts that and it saves bytes, and signed.
 

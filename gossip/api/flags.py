@@ -11,15 +11,16 @@ from functools import lru_cache
 from typing import Any
 
 from gossip.api.conditions import is_listed
-from gossip.api.json import JSON, max_json_bytes, parse_json
+from gossip.api.events import KeyFilter
 from gossip.api.keys import entries_below
 from gossip.api.parameters import parse_path_key
-from gossip.api.services import Services
+from gossip.api.serialization import JSON, max_json_bytes, parse_json
+from gossip.api.services import ApiServices
 from gossip.api.text import to_utf8
-from gossip.api.watch import STREAM, KeyFilter, Watcher
-from gossip.http.limits import SMALL_BODY_BYTES
+from gossip.api.watch import STREAM, Watcher
 from gossip.http.request import BodyLimit, Request
 from gossip.http.response import Headers, HttpError, Response
+from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.entry import Entry
 
 PREFIX = b"flags/"
@@ -57,18 +58,18 @@ class _Failure(Exception):
         self.fields = {"errorCode": code, "errorDetails": details}
 
 
-def context_limit(_: Services) -> BodyLimit:
+def context_limit(_: ApiServices) -> BodyLimit:
     return BodyLimit(SMALL_BODY_BYTES, "the context is too long (limit {} bytes); send fewer attributes")
 
 
-def is_large_flag(services: Services, request: Request) -> bool:
+def is_large_flag(services: ApiServices, request: Request) -> bool:
     """Whether `evaluate_flag` takes long."""
     entry = services.keyspace.peek(parse_path_key(_encoded_key(request)))
     has_large_context = (request.head.framing.length or 0) > _QUICK_BYTES
     return has_large_context or (entry is not None and len(entry.value or b"") > _QUICK_BYTES)
 
 
-def evaluate_flag(services: Services, request: Request) -> Response:
+def evaluate_flag(services: ApiServices, request: Request) -> Response:
     """Returns the value of one flag, or 404 if there is none."""
     name = request.head.path[len(FLAGS_PATH) + 1 :].decode("latin-1")
     try:
@@ -91,7 +92,7 @@ def evaluate_flag(services: Services, request: Request) -> Response:
         return _respond(400, {"key": name, **failure.fields})
 
 
-def evaluate_flags(services: Services, request: Request) -> Response:
+def evaluate_flags(services: ApiServices, request: Request) -> Response:
     """Returns the values of all flags, or 304 if the client has them already."""
     store, arrival = services.store, services.monotonic()
 
@@ -148,7 +149,7 @@ class _Notifier(Watcher):
         return self.events.encode(self.last or 0, "message", {"type": "refetchEvaluation"})
 
 
-def watch_flags(services: Services, request: Request) -> Response:
+def watch_flags(services: ApiServices, request: Request) -> Response:
     """Hands the connection to the streaming thread, by raising StreamResponse.
 
     A new client gets an event at once, because flags may have changed since it read them.
@@ -156,7 +157,7 @@ def watch_flags(services: Services, request: Request) -> Response:
     head, events = request.head, services.events
     services.store.changes.start(services.streamer.wake)
     last = events.parse_id(head.headers.get(b"last-event-id", b"").decode("latin-1"))
-    notifier = _Notifier(events, KeyFilter(prefixes=(PREFIX,)), last, None, services.first_sync)
+    notifier = _Notifier(events, KeyFilter(prefixes=(PREFIX,)), last, None, services.bootstrap)
     raise services.streamer.open(head, STREAM, notifier)
 
 

@@ -6,9 +6,9 @@ import threading
 import time
 from collections.abc import Iterator, Mapping
 
-from gossip.api.json import entry_to_json, json_response, max_json_bytes
 from gossip.api.parameters import all_values, parse_query
-from gossip.api.services import Services
+from gossip.api.serialization import entry_to_json, json_response, max_json_bytes
+from gossip.api.services import ApiServices
 from gossip.api.writes import Write, write_error
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response
@@ -33,7 +33,7 @@ _building = threading.Lock()
 one."""
 
 
-def list_keys(services: Services, request: Request) -> Response:
+def list_keys(services: ApiServices, request: Request) -> Response:
     """Returns a page of keys, with their entries if requested, and the key after which the next page starts."""
     parameters = parse_query(request.head.query).parameters
     limit = _parse_limit(parameters)
@@ -97,7 +97,7 @@ def _page_response(page: Mapping[bytes, Entry], has_more: bool, with_values: boo
     return response._replace(body=pieces)
 
 
-def delete_prefix(services: Services, request: Request) -> Response:
+def delete_prefix(services: ApiServices, request: Request) -> Response:
     """Deletes the keys that start with a prefix, and returns how many there were.
 
     A request with a limit looks at so many keys. It also returns the key after which the next one goes on.

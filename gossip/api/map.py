@@ -7,7 +7,8 @@ import threading
 from collections.abc import Collection, Mapping
 
 from gossip.api.conditions import is_known, write_condition
-from gossip.api.json import (
+from gossip.api.parameters import parse_path_key, parse_query, parse_seconds
+from gossip.api.serialization import (
     MAX_ITEMS,
     SAME_ORIGIN_HEADER,
     asks_for_json,
@@ -20,16 +21,15 @@ from gossip.api.json import (
     validate_content_type,
     value_response,
 )
-from gossip.api.parameters import parse_path_key, parse_query, parse_seconds
-from gossip.api.services import Services
+from gossip.api.services import ApiServices
 from gossip.api.updates import add, renew
 from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes, write_error
-from gossip.http.client_connection import COPIED_BYTES
 from gossip.http.request import Request
 from gossip.http.response import OCTETS, HttpError, Response
+from gossip.net.connection import COPIED_BYTES
 from gossip.service.keyspace import Keyspace
 from gossip.store.entry import REVISED_SEED_TIME, Entry, entry_size
-from gossip.store.errors import StoreFrozen, WriteRefused
+from gossip.store.errors import StoreDraining, WriteRefused
 
 SMALL_VALUE_BYTES = 1024
 """Smaller values are copied into their line of the response. Larger ones are sent as they are."""
@@ -46,7 +46,7 @@ _parsing = threading.Lock()
 """Held while parsing JSON: 1 MB may take 30 MB of memory, and two threads would not be faster than one."""
 
 
-def read_values(services: Services, request: Request) -> Response:
+def read_values(services: ApiServices, request: Request) -> Response:
     """Returns a line `<key>=<value>` for each key that has a value, or a JSON object if the client accepts JSON."""
     head = request.head
     keys, parameters = parse_query(head.query)
@@ -83,7 +83,7 @@ def _json_bytes(entries: dict[bytes, Entry]) -> int:
     return max_json_bytes(entries=entries.items())
 
 
-def write_key(services: Services, request: Request) -> Response:
+def write_key(services: ApiServices, request: Request) -> Response:
     """Stores the body under one key: 201 if the key had no value, 204 if it was overwritten."""
     keys, parameters = parse_query(request.head.query)
     if len(keys) != 1:
@@ -94,7 +94,7 @@ def write_key(services: Services, request: Request) -> Response:
         return _write(services, request, keys[0], parameters)
     store = services.store
     if store.frozen:
-        raise write_error(store, StoreFrozen())
+        raise write_error(store, StoreDraining())
     try:
         created = services.keyspace.put(keys[0], request.body)[1]
     except WriteRefused as error:
@@ -102,7 +102,7 @@ def write_key(services: Services, request: Request) -> Response:
     return _CREATED if created else _OVERWRITTEN
 
 
-def delete_keys(services: Services, request: Request) -> Response:
+def delete_keys(services: ApiServices, request: Request) -> Response:
     """Deletes the keys: 204 if any of them had a value, 404 otherwise."""
     keys, parameters = parse_query(request.head.query)
     if not keys:
@@ -110,7 +110,7 @@ def delete_keys(services: Services, request: Request) -> Response:
     return _delete(services, request, keys, parameters)
 
 
-def write_many(services: Services, request: Request) -> Response:
+def write_many(services: ApiServices, request: Request) -> Response:
     """Adds to a counter, renews a value, or stores the values of a JSON object: all of them or none."""
     keys, parameters = parse_query(request.head.query)
     if "add" in parameters:
@@ -139,7 +139,7 @@ def write_many(services: Services, request: Request) -> Response:
     return write.respond(json_response({"created": created, "overwritten": len(items) - created}))
 
 
-def read_value(services: Services, request: Request) -> Response:
+def read_value(services: ApiServices, request: Request) -> Response:
     """Returns the bytes of one value, or 304 if the client has them already."""
     key, keyspace = _path_key(request), services.keyspace
     entry = keyspace.get(key)
@@ -153,12 +153,12 @@ def read_value(services: Services, request: Request) -> Response:
     return value_response(entry)
 
 
-def write_value(services: Services, request: Request) -> Response:
+def write_value(services: ApiServices, request: Request) -> Response:
     content_type = validate_content_type(request.head.headers.get(b"content-type", b""))
     return _write(services, request, _path_key(request), parse_query(request.head.query).parameters, content_type)
 
 
-def delete_value(services: Services, request: Request) -> Response:
+def delete_value(services: ApiServices, request: Request) -> Response:
     """Deletes one key: 204 if it had a value, 404 otherwise."""
     return _delete(services, request, [_path_key(request)], parse_query(request.head.query).parameters)
 
@@ -168,12 +168,12 @@ def _path_key(request: Request) -> bytes:
 
 
 def _write(
-    services: Services, request: Request, key: bytes, parameters: Mapping[str, str], content_type: bytes = b""
+    services: ApiServices, request: Request, key: bytes, parameters: Mapping[str, str], content_type: bytes = b""
 ) -> Response:
     """Stores the body, if the request's condition holds, and returns the new ETag."""
     store, write = services.store, Write(services, parameters)
     if store.frozen:
-        raise write_error(store, StoreFrozen())
+        raise write_error(store, StoreDraining())
     value = request.body
     attributes = parse_attributes(store, parameters, content_type)
     try:
@@ -185,7 +185,9 @@ def _write(
     return write.respond(Response(201 if created else 204, headers=(("ETag", etag(entry)),)))
 
 
-def _delete(services: Services, request: Request, keys: Collection[bytes], parameters: Mapping[str, str]) -> Response:
+def _delete(
+    services: ApiServices, request: Request, keys: Collection[bytes], parameters: Mapping[str, str]
+) -> Response:
     write = Write(services, parameters)
     try:
         deleted = write.keyspace.delete(keys, write_condition(request.head.headers))

@@ -16,14 +16,14 @@ from typing import Any
 
 from gossip import __version__
 from gossip.api.flags import EVENTS_PATH, FLAGS_PATH
-from gossip.api.json import JSON, MAX_EXPIRY, MIN_EXPIRY, json_response
 from gossip.api.keys import DEFAULT_LIMIT, MAX_LIMIT
-from gossip.api.services import Services
+from gossip.api.serialization import JSON, MAX_EXPIRY, MIN_EXPIRY, json_response
+from gossip.api.services import ApiServices
 from gossip.api.status import HTML
 from gossip.http.request import Request
 from gossip.http.response import OCTETS, TEXT, Response
+from gossip.pubsub.batches import MAX_CHANNEL_BYTES
 from gossip.settings import FALLBACK_CLIENT_PORT
-from gossip.store.batches import MAX_CHANNEL_BYTES
 from gossip.store.rate_limits import MAX_WINDOW_SECONDS
 
 Spec = dict[str, Any]
@@ -127,7 +127,7 @@ _COMMON_ERRORS = (401, 403, 421, 503)
 _BODY_ERRORS = (411, 413, 415, 507)
 
 
-def openapi_document(services: Services, request: Request) -> Response:
+def openapi_document(services: ApiServices, request: Request) -> Response:
     return json_response(document())
 
 

@@ -10,21 +10,21 @@ from functools import lru_cache, partial
 from typing import Any
 
 from gossip.api.exchange import ACCEPTED_CODING
-from gossip.api.services import Services
+from gossip.api.services import ApiServices
 from gossip.clock import MICROS, wall_micros
 from gossip.http.connection import Connection
 from gossip.http.response import Response, encode_head
-from gossip.http.server import Server
+from gossip.http.server import HttpServer
 from gossip.security.signing import Challenge, SignatureError
-from gossip.sync import codec
-from gossip.sync.heads import EXCHANGE_PATH, add_signature, match_request
-from gossip.sync.messages import QUICK_BYTES, PeerFault
+from gossip.sync.wire import codec
+from gossip.sync.wire.http_heads import EXCHANGE_PATH, add_signature, match_request
+from gossip.sync.wire.messages import SMALL_MESSAGE_BYTES, PeerFault
 
 
 class PushConnection(Connection):
     """A peer's connection."""
 
-    def __init__(self, services: Services, client: socket.socket, address: Any, server: Server) -> None:
+    def __init__(self, services: ApiServices, client: socket.socket, address: Any, server: HttpServer) -> None:
         super().__init__(client, address, server)
         self._receiver = services.receiver
         self._metrics = services.metrics
@@ -32,7 +32,7 @@ class PushConnection(Connection):
 
     def _serve_at_once(self, received: bytes) -> bytes:
         head = match_request(received)
-        if not head or len(received) - head.end() != int(head[1]) or int(head[1]) > QUICK_BYTES:
+        if not head or len(received) - head.end() != int(head[1]) or int(head[1]) > SMALL_MESSAGE_BYTES:
             return super()._serve_at_once(received)
         message, verify = received[head.end() :], None
         if self._signer:

@@ -8,7 +8,7 @@ import re
 from functools import lru_cache
 
 from gossip.api.parameters import parse_query
-from gossip.api.services import Services
+from gossip.api.services import ApiServices
 from gossip.api.writes import write_error
 from gossip.http.request import Request
 from gossip.http.response import TEXT, HttpError, Response
@@ -21,7 +21,7 @@ _NUMBER = re.compile(r"[0-9]{1,15}")
 _REFUSED = (b"the limit is reached; try again after the time in Retry-After\n",)
 
 
-def limit_rate(services: Services, request: Request) -> Response:
+def limit_rate(services: ApiServices, request: Request) -> Response:
     """Counts a request if it is within the limit: 200 if it is, 429 otherwise."""
     keys, parameters = parse_query(request.head.query)
     if len(keys) != 1 or len(keys[0]) > MAX_LIMIT_BYTES:

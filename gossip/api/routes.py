@@ -19,15 +19,15 @@ from gossip.api.flags import (
     is_large_flag,
     watch_flags,
 )
-from gossip.api.json import asks_for_json
 from gossip.api.keys import delete_prefix, list_keys
 from gossip.api.map import delete_keys, delete_value, read_value, read_values, write_key, write_many, write_value
-from gossip.api.messages import message_limit, publish, publisher_must_wait, subscribe
 from gossip.api.metrics import prometheus_metrics
 from gossip.api.openapi import openapi_document
 from gossip.api.parameters import has_parameter
+from gossip.api.pubsub import message_limit, publish, publisher_must_wait, subscribe
 from gossip.api.rate_limit import limit_rate
-from gossip.api.services import Services
+from gossip.api.serialization import asks_for_json
+from gossip.api.services import ApiServices
 from gossip.api.status import alive, peers, ready, stats, status_page
 from gossip.api.updates import add_to_counter, is_bulk, is_update, renew_value, take_value, takes_much
 from gossip.api.watch import watch
@@ -57,13 +57,13 @@ class Route(NamedTuple):
     method: str
     path: str
     """A path that ends with / includes all paths below it, except for / itself."""
-    endpoint: Callable[[Services, Request], Response]
+    endpoint: Callable[[ApiServices, Request], Response]
     blocks: bool | Callable[[RequestHead], bool] = False
     """Whether the endpoint takes more than a millisecond, waits for something or streams its response. It then runs on
     a worker thread, because it would hold up all other requests on the event loop. Requests with `wait=` always do."""
-    blocks_now: Callable[[Services, Request], bool] | None = None
+    blocks_now: Callable[[ApiServices, Request], bool] | None = None
     """Says so if it depends on the body or on what the map contains. Called for each request that has arrived."""
-    body: Callable[[Services], BodyLimit] | None = None
+    body: Callable[[ApiServices], BodyLimit] | None = None
     """Returns the limit for the body. Without this, the endpoint gets none."""
     reads_map: bool | Callable[[RequestHead], bool] = False
     """Whether the response depends on what the map contains. After a start it then waits until the node has synced, so
@@ -131,7 +131,7 @@ _PORTS = {
 class Router:
     """Finds the endpoint for a request by its path and method. HEAD is answered like GET."""
 
-    def __init__(self, routes: Sequence[Route], services: Services) -> None:
+    def __init__(self, routes: Sequence[Route], services: ApiServices) -> None:
         self._routes: dict[bytes, dict[str, tuple[Route, Endpoint]]] = {}
         for route in routes:
             endpoint = Endpoint(
@@ -164,7 +164,7 @@ class Router:
             return failing_endpoint(412, _NO_ETAG)
         if route.body and not route.decodes and (refusal := _refuse_body(head)):
             return refusal
-        if not self._services.first_sync.is_over and (_holds(route.reads_map, head) or has_condition(head.headers)):
+        if not self._services.bootstrap.serves_reads and (_holds(route.reads_map, head) or has_condition(head.headers)):
             return _after_first_sync(self._services, endpoint)
         if _holds(route.blocks, head) or has_parameter(head.query, "wait"):
             return endpoint._replace(blocks=True)
@@ -192,7 +192,7 @@ def _is_whole(content_range: bytes, body_length: int | None) -> bool:
     return covered == int(match[2]) and body_length in (covered, None)
 
 
-def _blocks_now(route: Route, services: Services) -> Callable[[Request], bool] | None:
+def _blocks_now(route: Route, services: ApiServices) -> Callable[[Request], bool] | None:
     """Returns the test for whether a request that has arrived needs a worker thread; None if its head tells."""
     rule, long_transactions = route.blocks_now, services.keyspace.long_transactions
     uses_keys = route.has_etags or route.reads_map
@@ -214,11 +214,11 @@ def _holds(rule: bool | Callable[[RequestHead], bool], head: RequestHead) -> boo
     return rule if isinstance(rule, bool) else rule(head)
 
 
-def _after_first_sync(services: Services, endpoint: Endpoint) -> Endpoint:
+def _after_first_sync(services: ApiServices, endpoint: Endpoint) -> Endpoint:
     """Holds requests back until the end of the first sync. Correct after it, too, because the server may cache it."""
 
     def answer(request: Request) -> Response:
-        if missing := services.first_sync.wait():
+        if missing := services.bootstrap.wait():
             raise HttpError(503, f"{missing}; try again later", (("Retry-After", "1"),))
         return endpoint.answer(request)
 

@@ -6,17 +6,17 @@
 import re
 
 from gossip.api.conditions import write_condition
-from gossip.api.json import JSON, etag, value_response
 from gossip.api.parameters import has_parameter, parse_query, parse_seconds
-from gossip.api.services import Services
+from gossip.api.serialization import JSON, etag, value_response
+from gossip.api.services import ApiServices
 from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes, write_error
-from gossip.http.limits import SMALL_BODY_BYTES
 from gossip.http.parser import RequestHead
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response, text_response
+from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.entry import Entry
 from gossip.store.errors import WriteRefused
-from gossip.store.parts import MAX_NAME_BYTES
+from gossip.store.pn_counter import MAX_NAME_BYTES
 
 _AMOUNT = re.compile(r"-?[0-9]{1,18}")
 
@@ -29,13 +29,13 @@ def is_bulk(head: RequestHead) -> bool:
     return not is_update(head)
 
 
-def add_to_counter(services: Services, request: Request) -> Response:
+def add_to_counter(services: ApiServices, request: Request) -> Response:
     """Adds `n` to a counter, 1 by default, and returns its total at this node as JSON."""
     _refuse_body(request)
     return add(services, request, "n")._replace(content_type=JSON)
 
 
-def add(services: Services, request: Request, parameter: str) -> Response:
+def add(services: ApiServices, request: Request, parameter: str) -> Response:
     """Adds the number in this parameter to a counter, and returns its total at this node."""
     store = services.store
     keys, parameters = parse_query(request.head.query)
@@ -59,13 +59,13 @@ def add(services: Services, request: Request, parameter: str) -> Response:
     return response._replace(body=(latest.value or b"", b"\n")) if latest else response
 
 
-def renew_value(services: Services, request: Request) -> Response:
+def renew_value(services: ApiServices, request: Request) -> Response:
     """Makes a value expire in `ttl` seconds from now: 204, or 404 if there is no value."""
     _refuse_body(request)
     return renew(services, request, "ttl")
 
 
-def renew(services: Services, request: Request, parameter: str) -> Response:
+def renew(services: ApiServices, request: Request, parameter: str) -> Response:
     """Makes a value expire after the seconds in this parameter: 204, or 404 if there is no value."""
     store = services.store
     keys, parameters = parse_query(request.head.query)
@@ -80,13 +80,13 @@ def renew(services: Services, request: Request, parameter: str) -> Response:
     return write.respond(Response(204, headers=(("ETag", etag(entry)),))) if entry else ABSENT
 
 
-def takes_much(services: Services, request: Request) -> bool:
+def takes_much(services: ApiServices, request: Request) -> bool:
     """Whether the response of `take_value` needs memory budget, because once a value is taken, nobody else holds it."""
     entries = map(services.keyspace.peek, parse_query(request.head.query).keys)
     return any(entry and len(entry.value or b"") > SMALL_BODY_BYTES for entry in entries)
 
 
-def take_value(services: Services, request: Request) -> Response:
+def take_value(services: ApiServices, request: Request) -> Response:
     """Deletes one key and returns its value, or 404 if there is none. Of several clients of this node, one gets it."""
     _refuse_body(request)
     store = services.store

@@ -5,25 +5,13 @@ Rule 2: within a turn of the streaming thread all watchers are served up to the 
 Rule 3: only the streaming thread uses `Events`, except for `parse_id`.
 """
 
-import json
-import re
-from typing import NamedTuple
-
-from gossip.api.json import entry_to_json
+from gossip.api.events import Events, KeyFilter
 from gossip.api.parameters import all_values, parse_query, parse_seconds
-from gossip.api.services import Services
-from gossip.bounded import BoundedDict
+from gossip.api.services import ApiServices
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response
 from gossip.http.streaming import Messages
-from gossip.store.changes import MAX_CHANGE_BYTES, Change
-from gossip.store.entry import Entry, write_of
-from gossip.store.parts import client_key
-from gossip.store.store import Store
-from gossip.sync.first_sync import FirstSync
-
-PAGE_BYTES = 64 * 1024
-"""How much to send at a time to a watcher that is behind. A single event may be larger."""
+from gossip.sync.bootstrap import Bootstrap
 
 KEEPALIVE_SECONDS = 15.0
 """After so long without events a watcher gets a comment, which keeps proxies from closing the connection."""
@@ -34,13 +22,6 @@ _FIRST_SYNC_CHECK_SECONDS = 0.1
 
 _FILTER_BYTES = 120
 """Memory for a watched key or prefix, besides its content."""
-
-_PAGE_CHANGES = 500
-_CACHED_PAGES = 128
-_CACHED_EVENT_BYTES = 2 * MAX_CHANGE_BYTES
-"""Enough for all changes in the log, unless their JSON takes more than twice their size."""
-
-_EVENT_ID = re.compile(r"([0-9a-f]{16})-([0-9]{1,18})")
 
 STREAM = Response(200, (), "text/event-stream", (("Cache-Control", "no-store"), ("X-Accel-Buffering", "no")))
 """X-Accel-Buffering tells nginx, and proxies that follow it, to forward events at once."""
@@ -57,128 +38,11 @@ STREAM_MESSAGES = Messages(
 )
 
 
-class KeyFilter(NamedTuple):
-    """Which keys a client watches. An empty filter includes all."""
-
-    keys: frozenset[bytes] = frozenset()
-    prefixes: tuple[bytes, ...] = ()
-
-    def includes(self, key: bytes) -> bool:
-        return key in self.keys or key.startswith(self.prefixes) or self == _ALL_KEYS
-
-
-_ALL_KEYS = KeyFilter()
-
-
-class Events:
-    """Encodes the changes in a store as events."""
-
-    def __init__(self, store: Store) -> None:
-        self._store = store
-        self._changes = store.changes
-        self._until = 0
-        """The last change of this turn."""
-        self._pages: BoundedDict[tuple[int, KeyFilter], tuple[bytes, int] | None] = BoundedDict(_CACHED_PAGES)
-        """Encoded events, and the number that they reach. By the number of the change before them, and the filter."""
-        self._encoded: dict[int, bytes] = {}
-        """Events by number."""
-        self._encoded_bytes = 0
-
-    def gather(self) -> None:
-        """Starts a turn, in which the changes so far can be sent."""
-        self._store.write_parts()
-        self._until = self._changes.wake_after_latest()
-        self._clear_cache()
-
-    def parse_id(self, id: str) -> int | None:
-        """Returns the number of the event with this ID, or None if it isn't from this process."""
-        match = _EVENT_ID.fullmatch(id)
-        return int(match[2]) if match and match[1] == f"{self._store.node_id:016x}" else None
-
-    def since(self, number: int | None, filter: KeyFilter) -> tuple[bytes, int]:
-        """Returns the next encoded events after this number, and the number that they reach.
-
-        Returns no bytes if nothing has changed, and a `reset` event if the changes since then are unknown.
-        """
-        while number is not None:
-            if (number, filter) not in self._pages:
-                self._pages[number, filter] = self._encode_page(number, filter)
-            page = self._pages[number, filter]
-            if page is None:
-                break
-            encoded, reached = page
-            if encoded or reached == number:
-                return page
-            number = reached
-        return self.encode(self._until, "reset", {}), self._until
-
-    def keepalive(self, number: int | None) -> bytes:
-        """Returns a comment, and the ID to continue from if there is one."""
-        return b": connected\n" + (b"" if number is None else b"id: %b\n" % self._id(number)) + b"\n"
-
-    def _encode_page(self, number: int, filter: KeyFilter) -> tuple[bytes, int] | None:
-        """Returns as many events as fit, or None if the change log no longer reaches back so far.
-
-        Only the last change of each key becomes an event.
-        """
-        changes = self._changes.since(number, self._until, _PAGE_CHANGES)
-        if changes is None:
-            return None
-        last = {client_key(change.key): change.number for change in changes}
-        events: list[bytes] = []
-        size = 0
-        for change in changes:
-            key = client_key(change.key)
-            if last[key] == change.number and filter.includes(key):
-                event = self._encode_event(key, change)
-                size += len(event)
-                if events and size > PAGE_BYTES:
-                    break
-                events.append(event)
-            number = change.number
-        return b"".join(events), number  # a large event has a page of its own, which is not copied
-
-    def _visible(self, key: bytes, change: Change) -> Entry:
-        """Returns what a read of the key returned after the change. The total of a counter is the current one."""
-        if key == change.key and key not in self._store.combined_keys:
-            return change.entry
-        return self._store.get(key) or change.entry._replace(value=None)
-
-    def _encode_event(self, key: bytes, change: Change) -> bytes:
-        number = change.number
-        if number not in self._encoded:
-            if self._encoded_bytes >= _CACHED_EVENT_BYTES:
-                self._clear_cache()
-            entry = self._visible(key, change)
-            data: dict[str, object] = {"key": key.decode(errors="replace")}
-            if entry.value is None:
-                stamp, origin = write_of(entry)
-                data |= {"stamp": stamp, "origin": f"{origin:016x}"}
-                encoded = self.encode(number, "delete", data)
-            else:
-                encoded = self.encode(number, "put", data | entry_to_json(entry))
-            self._encoded[number] = encoded
-            self._encoded_bytes += len(encoded)
-        return self._encoded[number]
-
-    def encode(self, number: int, event: str, data: dict[str, object]) -> bytes:
-        """Returns an event whose ID continues after the change with this number."""
-        return b"id: %b\nevent: %b\ndata: %b\n\n" % (self._id(number), event.encode(), json.dumps(data).encode())
-
-    def _id(self, number: int) -> bytes:
-        return b"%016x-%d" % (self._store.node_id, number)
-
-    def _clear_cache(self) -> None:
-        self._pages.clear()
-        self._encoded.clear()
-        self._encoded_bytes = 0
-
-
 class Watcher:
     """The feed of one client's stream."""
 
     def __init__(
-        self, events: Events, filter: KeyFilter, last: int | None, poll_until: float | None, first_sync: FirstSync
+        self, events: Events, filter: KeyFilter, last: int | None, poll_until: float | None, bootstrap: Bootstrap
     ) -> None:
         """`last` is the number of the last event that the client knows, or None if it is from another process.
         `poll_until` is when a long poll ends without events, or None for a stream."""
@@ -189,7 +53,7 @@ class Watcher:
         self._polls = poll_until is not None
         self._comment_at = poll_until or 0.0
         """When to send a comment if there are no events until then."""
-        self._first_sync = first_sync
+        self._bootstrap = bootstrap
         self.deadline = self._comment_at
         self.ended = False
 
@@ -198,7 +62,7 @@ class Watcher:
 
         There are no events before the end of the first sync, because a `reset` makes clients read the whole map.
         """
-        encoded, waits = b"", self._first_sync.missing() is not None
+        encoded, waits = b"", self._bootstrap.read_delay_reason() is not None
         if not waits:
             encoded, self.last = self.events.since(self.last, self._filter)
         if not encoded and now >= self._comment_at:
@@ -213,7 +77,7 @@ class Watcher:
         """Watchers leave nothing behind."""
 
 
-def watch(services: Services, request: Request) -> Response:
+def watch(services: ApiServices, request: Request) -> Response:
     """Hands the connection to the streaming thread, by raising StreamResponse."""
     head, events = request.head, services.events
     keys, parameters = parse_query(head.query)
@@ -222,7 +86,7 @@ def watch(services: Services, request: Request) -> Response:
     poll_until = services.monotonic() + _poll_seconds(parameters["timeout"]) if "timeout" in parameters else None
     services.store.changes.start(services.streamer.wake)
     last = events.parse_id(last_id) if last_id else services.store.changes.latest
-    watcher = Watcher(events, KeyFilter(frozenset(keys), prefixes), last, poll_until, services.first_sync)
+    watcher = Watcher(events, KeyFilter(frozenset(keys), prefixes), last, poll_until, services.bootstrap)
     filter_bytes = sum(_FILTER_BYTES + len(name) for name in (*keys, *prefixes))
     raise services.streamer.open(head, STREAM, watcher, filter_bytes)
 

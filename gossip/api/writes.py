@@ -5,25 +5,25 @@ from collections.abc import Mapping
 
 from gossip.api.conditions import condition_failed
 from gossip.api.parameters import parse_seconds
-from gossip.api.services import Services
+from gossip.api.services import ApiServices
 from gossip.clock import MICROS
 from gossip.http.request import BodyLimit
 from gossip.http.response import HttpError, Response, text_response
-from gossip.service.replication import MAX_WAIT_SECONDS, WAIT_SECONDS
+from gossip.service.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.settings import PEER_COUNT
 from gossip.store.entry import MAX_TTL_SECONDS, encode_attributes
-from gossip.store.errors import ConditionFailed, HasParts, NotANumber, StoreFull, WriteRefused
+from gossip.store.errors import ConditionFailed, IsCounter, NotANumber, StoreFull, WriteRefused
 from gossip.store.store import Store
 
 ABSENT = text_response(404, "none of the keys asked for is in the map")
 
 
-def value_limit(services: Services) -> BodyLimit:
+def value_limit(services: ApiServices) -> BodyLimit:
     sentence = "the value is too long (limit {} bytes); write a shorter one, or raise MAX_VALUE_BYTES on all nodes"
     return BodyLimit(services.store.limits.value_bytes, sentence)
 
 
-def json_limit(services: Services) -> BodyLimit:
+def json_limit(services: ApiServices) -> BodyLimit:
     limit = 2 * services.store.limits.value_bytes + 65_536
     return BodyLimit(limit, "the body is too long (limit {} bytes); write fewer values at once")
 
@@ -36,7 +36,7 @@ def write_error(store: Store, error: WriteRefused) -> HttpError:
         return HttpError(507, f"the map is full: {limits}; delete some, or raise MAX_STORE_BYTES at all nodes")
     if isinstance(error, NotANumber):
         return HttpError(409, "you can't add to the value: it is not a whole number, or it has spaces or line breaks")
-    if isinstance(error, HasParts):
+    if isinstance(error, IsCounter):
         return HttpError(409, "you can't renew a counter; add 0 to it with a ttl instead: POST /add?k=<key>&n=0&ttl=30")
     if isinstance(error, ConditionFailed):
         return condition_failed()
@@ -62,7 +62,7 @@ def expiry_after(store: Store, ttl: float | None, parameter: str = "ttl") -> int
 class Write:
     """A request that writes: the keyspace for it, and its wait for peers."""
 
-    def __init__(self, services: Services, parameters: Mapping[str, str]) -> None:
+    def __init__(self, services: ApiServices, parameters: Mapping[str, str]) -> None:
         """Parses `wait` and `timeout`. Raises HttpError 422."""
         self._services = services
         self._wanted = parameters.get("wait", "")

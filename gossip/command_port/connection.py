@@ -29,11 +29,9 @@ from gossip.command_port.output import Output
 from gossip.command_port.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Request
 from gossip.command_port.port import Port
 from gossip.command_port.replies import MAX_HELD_BYTES, Call, Replies
-from gossip.http.client_connection import COPIED_BYTES, TURN_SECONDS, ClientConnection
-from gossip.http.limits import SMALL_BODY_BYTES
-from gossip.http.reader import RECEIVE_BYTES
-from gossip.http.response import ClientGone, HttpError, NeedsThread, Response
-from gossip.http.server import Server
+from gossip.net.connection import COPIED_BYTES, RECEIVE_BYTES, TURN_SECONDS, ClientConnection, Host
+from gossip.net.errors import ClientGone, NeedsThread, Overloaded
+from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.errors import WriteRefused
 
 Reply = TypeVar("Reply")
@@ -75,13 +73,13 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     """The encoded reply with `BACKLOG`."""
 
     def __init__(
-        self, port: Port, parser: Parser[Request], login: Login, client: socket.socket, address: Any, server: Server
+        self, port: Port, parser: Parser[Request], login: Login, client: socket.socket, address: Any, server: Host
     ) -> None:
         super().__init__(client, address, server)
         self._port = port
         self._parser = parser
         self._login = login
-        self._first_sync = port.services.first_sync
+        self._bootstrap = port.services.bootstrap
         self._account = Account(port.memory, self._disconnect)
         self._output = Output(client, self._account)
         self._loop_tally = server.requests.of_this_thread
@@ -214,9 +212,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         # Breaks reference cycles, which would never be collected once the store has called `gc.freeze`.
         self._blocking_step, self._account.disconnect = None, lambda: None
 
-    def _send_last(self, response: Response) -> None:
+    def _send_overloaded(self, message: str) -> None:
         self._is_closing = True
-        self._output.add(self._encode(self._error(response.status, b"".join(response.body).decode().rstrip()))[0])
+        self._output.add(self._encode(self._error(503, message))[0])
 
     def _disconnect(self) -> None:
         """Ends the connection of a client that takes too much memory. Any thread may call this."""
@@ -255,8 +253,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Waits for memory for a large command, so that many clients which send large values take turns. Blocks."""
         try:
             self._budget.acquire(size, self.server.limits.request_seconds)
-        except HttpError as error:
-            self._fail(ProtocolError(str(error), error.response.status))
+        except Overloaded as error:
+            self._fail(ProtocolError(str(error), 503))
         else:
             self._reserved, self._command_deadline = size, 0.0
 
@@ -362,10 +360,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _wait_for_map(self) -> str | None:
         """Waits until the node has copied the map. Returns what is still missing, as a sentence. Blocks."""
-        if self._first_sync.is_over:
+        if self._bootstrap.serves_reads:
             return None
         self._await_acks()
-        return self._first_sync.wait()
+        return self._bootstrap.wait()
 
     def _fail(self, error: ProtocolError | ForeignProtocol) -> None:
         """Ends the connection after a last reply."""

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 
 from gossip.command_port.memory import Account
-from gossip.http.client_connection import COPIED_BYTES
+from gossip.net.connection import COPIED_BYTES
 
 SHARED_BYTES = 1024
 """A piece of this size is queued without a copy, because it may be a value that many clients wait for."""

@@ -1,17 +1,17 @@
 """A port for Redis or memcached clients: what its connections share, and how it is opened."""
 
 import logging
+from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
-from gossip.api.ports import idle_limits
-from gossip.api.services import Services
 from gossip.command_port.login import Tokens
 from gossip.command_port.memory import ClientMemory
-from gossip.http.parser import RequestHead
-from gossip.http.request import Endpoint
-from gossip.http.server import ConnectionClass, Server, open_servers
 from gossip.metrics import OTHER_METHOD, RequestMetrics
+from gossip.net.listen import open_servers
+from gossip.net.server import ConnectionClass, Server
+from gossip.service.limits import idle_limits
+from gossip.service.services import Services
 from gossip.settings import Settings
 
 log = logging.getLogger("gossipcar.serving")
@@ -51,24 +51,18 @@ def open_command_port(
     port: int | None,
     requests: RequestMetrics,
     connection_class: ConnectionClass,
-    client_servers: list[Server],
+    client_servers: Sequence[Server],
 ) -> list[Server]:
     """Opens a port, if there is one. It shares the budget for large requests with `client_servers`."""
     if port is None:
         return []
     make = partial(
         Server,
-        route=_no_route,
         limits=idle_limits(settings),
         requests=requests,
         connection_class=connection_class,
-        heads_repeat=False,
     )
     servers = open_servers(settings.client_host, port, make, "client_host" not in settings.explicit, name=name)
     for server in servers:
         server.memory_budgets = client_servers[0].memory_budgets
     return servers
-
-
-def _no_route(_: RequestHead) -> Endpoint:
-    raise AssertionError("its connections don't speak HTTP")

@@ -16,7 +16,7 @@ from gossip.command_port.memory import Account
 from gossip.command_port.output import SHARED_BYTES, Output, with_sizes
 from gossip.command_port.port import Port
 from gossip.metrics import OTHER_METHOD, Tally
-from gossip.service.replication import WAIT_SECONDS
+from gossip.service.write_record import WAIT_SECONDS
 
 MAX_HELD_BYTES = 1024 * 1024
 """A pipeline waits for its acks when its held replies take this much memory, after about 5,000 small ones."""

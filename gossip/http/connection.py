@@ -9,31 +9,18 @@ An endpoint starts once for each request. So whether it needs a thread is known 
 
 import logging
 import socket
-import ssl
 import time
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, Protocol
 
 from gossip.address import Address
-from gossip.http.client_connection import COPIED_BYTES, ClientConnection
-from gossip.http.limits import Limits
 from gossip.http.parser import RequestHead, parse_head
 from gossip.http.pipelining import PipelinedConnection
-from gossip.http.reader import RECEIVE_BYTES, Incomplete, too_slow
-from gossip.http.request import CachedRequest, Endpoint, Request
-from gossip.http.response import (
-    ClientGone,
-    HttpError,
-    NeedsThread,
-    Response,
-    StreamResponse,
-    encode_head,
-    text_response,
-)
+from gossip.http.reader import Incomplete, too_slow
+from gossip.http.request import CachedRequest, Endpoint, Request, RequestCache, Router
+from gossip.http.response import HttpError, Response, StreamResponse, encode_head, text_response
 from gossip.metrics import OTHER_METHOD
-
-if TYPE_CHECKING:
-    from gossip.http.server import Server
+from gossip.net.connection import COPIED_BYTES, Host
+from gossip.net.errors import ClientGone, NeedsThread
 
 _MAX_LOGGED_CHARACTERS = 200
 """Path and query are truncated in the access log. Most fit."""
@@ -42,10 +29,19 @@ log = logging.getLogger("gossipcar.serving")
 access_log = logging.getLogger("gossipcar.access")
 
 
+class HttpHost(Host, Protocol):
+    """The part of an HTTP server that its connections use."""
+
+    route: Router
+    request_cache: RequestCache
+
+
 class Connection(PipelinedConnection):
     """Reads HTTP requests and answers them in order."""
 
-    def __init__(self, client: socket.socket, address: Any, server: "Server") -> None:
+    server: HttpHost
+
+    def __init__(self, client: socket.socket, address: Any, server: HttpHost) -> None:
         super().__init__(client, address, server)
         self._find_cached = server.request_cache.get
         self._count = server.requests.of_this_thread.count
@@ -141,6 +137,7 @@ class Connection(PipelinedConnection):
             response = response._replace(headers=(*response.headers, ("Transfer-Encoding", "chunked")))
         stream.head = encode_head(response, None, "close" if self.lingering else "")
         if head.method != "HEAD":
+            stream.connection = self
             raise stream
         self._respond((stream.head,))
 
@@ -159,8 +156,8 @@ class Connection(PipelinedConnection):
         if self.reader.may_block:
             self.flush()
 
-    def _send_last(self, response: Response) -> None:
-        self._send(response, "close")
+    def _send_overloaded(self, message: str) -> None:
+        self._send(text_response(503, message, (("Retry-After", "1"),)), "close")
 
     def _send_continue(self) -> None:
         if self.partial and self.partial.what == "body":
@@ -180,7 +177,7 @@ def _internal_error() -> Response:
 class LoggedConnection(Connection):
     """A connection that logs one line for each response. A subclass, so that other connections pay nothing for it."""
 
-    def __init__(self, client: socket.socket, address: Any, server: "Server") -> None:
+    def __init__(self, client: socket.socket, address: Any, server: HttpHost) -> None:
         super().__init__(client, address, server)
         del self._find_cached  # so that the method below is used
         self._head: RequestHead | None = None
@@ -224,55 +221,3 @@ class LoggedConnection(Connection):
 
 def _truncate(target: bytes) -> str:
     return target[:_MAX_LOGGED_CHARACTERS].decode(errors="replace")
-
-
-class ServerTls(NamedTuple):
-    """What a server needs for TLS.
-
-    Each TLS connection keeps a worker thread from its handshake to its end, because the TLS layer may hold received
-    bytes that no poller sees. That suits a few connections that are rarely idle.
-
-    A certificate is only checked in the handshake, so each connection ends after `Limits.tls_seconds`.
-    """
-
-    context: Callable[[], ssl.SSLContext]
-    """Returns the context for the next connection. Certificates may change while the node runs."""
-    failed: Callable[[str], None]
-    """Called with a sentence about each handshake that failed."""
-
-    def serve(self, connection: ClientConnection, limits: Limits) -> None:
-        """Serve a connection to its end. Raises OSError."""
-        client = connection.socket
-        assert isinstance(client, ssl.SSLSocket)
-        assert isinstance(connection, PipelinedConnection), "only HTTP ports have TLS"
-        client_ip = connection.reader.client_ip
-        ends_at = connection.reader.ends_at = time.monotonic() + limits.tls_seconds
-        client.settimeout(limits.handshake_seconds)
-        try:
-            client.do_handshake()
-        except OSError as error:
-            self.failed(f"TLS handshake with {client_ip} failed: {error}")
-            if isinstance(error, ssl.SSLError):  # the client was sent an alert, which it should be able to read
-                _linger(connection, limits.drain_seconds)
-            raise
-        while not connection.lingering:
-            left = ends_at - time.monotonic()
-            if left <= 0:
-                return
-            client.settimeout(min(limits.idle_seconds, left))
-            received = client.recv(RECEIVE_BYTES)
-            if not received:
-                raise ClientGone
-            connection.reader.feed(received)
-            connection.serve_blocking()
-        _linger(connection, limits.drain_seconds)
-
-
-def _linger(connection: ClientConnection, seconds: float) -> None:
-    """Do a whole lingering close, which the event loop does for other connections. Input is no longer decrypted."""
-    connection.linger()
-    deadline = time.monotonic() + seconds
-    while (left := deadline - time.monotonic()) > 0:
-        connection.socket.settimeout(left)
-        if not connection.discard_input():
-            return

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import NamedTuple, NoReturn
 
-from gossip.http.limits import Limits
 from gossip.http.response import HttpError
+from gossip.net.limits import Limits
 
 _REQUEST_LINE = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([\x21\x22\x24-\x7e\x80-\xff]+) HTTP/([0-9])\.([0-9])")
 _PARTIAL_LINE = re.compile(rb"\r|[!#$%&'*+\-.^_`|~0-9A-Za-z]+( ([\x21\x22\x24-\x7e\x80-\xff]+( [HTP/0-9.]*\r?)?)?)?")
@@ -20,15 +20,6 @@ _HOST = re.compile(  # uri-host [ ":" port ] (RFC 3986, section 3.2), and IPv6 z
     rb"(\[[0-9A-Fa-f:.]+(%[0-9A-Za-z\-._~%]+)?\]|([0-9A-Za-z\-._~!$&'()*+;=]|%[0-9A-Fa-f]{2})*)(:[0-9]*)?"
 )
 _AUTHORITY = re.compile(rb"https?://([^/?#]*)", re.IGNORECASE)
-_ANY_REQUEST_LINE = re.compile(rb"[A-Z]+ .*HTTP/[0-9.]+", re.DOTALL)
-
-
-def is_request_line(line: bytes | bytearray) -> bool:
-    """Whether a line that reached a port for another protocol is that of an HTTP request.
-
-    A browser lets any web page send requests to local ports, and commands of other protocols in their bodies.
-    """
-    return _ANY_REQUEST_LINE.fullmatch(line) is not None
 
 
 class Framing(NamedTuple):

@@ -6,15 +6,13 @@ from abc import abstractmethod
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from gossip.http.client_connection import COPIED_BYTES, TURN_SECONDS, ClientConnection
-from gossip.http.limits import SMALL_BODY_BYTES
-from gossip.http.reader import RECEIVE_BYTES, Incomplete, PartialRequest, Reader
-from gossip.http.response import ClientGone, NeedsThread
-
-if TYPE_CHECKING:
-    from gossip.http.server import Server
+from gossip.http.reader import Incomplete, PartialRequest, Reader
+from gossip.net.connection import COPIED_BYTES, RECEIVE_BYTES, TURN_SECONDS, Host
+from gossip.net.errors import ClientGone, NeedsThread
+from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.net.tls import TlsConnection
 
 
 def _join_small(pieces: Sequence[bytes | memoryview]) -> Iterator[tuple[bytes | memoryview, int]]:
@@ -27,10 +25,10 @@ def _join_small(pieces: Sequence[bytes | memoryview]) -> Iterator[tuple[bytes | 
         start = end
 
 
-class PipelinedConnection(ClientConnection):
+class PipelinedConnection(TlsConnection):
     """Reads HTTP requests one after the other, and sends their responses. `Connection` makes the responses."""
 
-    def __init__(self, client: socket.socket, address: Any, server: "Server") -> None:
+    def __init__(self, client: socket.socket, address: Any, server: Host) -> None:
         super().__init__(client, address, server)
         self.work_started = time.monotonic()
         """When the current request of a worker thread began, on the monotonic clock."""
@@ -44,6 +42,10 @@ class PipelinedConnection(ClientConnection):
         """The responses to send. The event loop answers all connections before it sends anything."""
         self._unsent_bytes = 0
         """About how many bytes they have."""
+
+    @property
+    def client_ip(self) -> str:
+        return self.reader.client_ip
 
     @property
     def is_busy(self) -> bool:
@@ -133,6 +135,11 @@ class PipelinedConnection(ClientConnection):
         finally:
             self.reader.may_block = False
             self.socket.setblocking(False)
+
+    def serve_decrypted(self, received: bytes, ends_at: float) -> None:
+        self.reader.ends_at = ends_at
+        self.reader.feed(received)
+        self.serve_blocking()
 
     @abstractmethod
     def _serve_at_once(self, received: bytes) -> bytes:

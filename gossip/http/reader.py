@@ -14,17 +14,18 @@ from collections.abc import Callable
 from functools import cached_property, partial
 from typing import NoReturn, TypeVar
 
-from gossip.http.limits import SMALL_BODY_BYTES, Limits, MemoryBudget
 from gossip.http.parser import BARE_LF, FIELD_LINE, check_partial_head, target_too_long
-from gossip.http.response import ClientGone, HttpError, NeedsThread
-
-RECEIVE_BYTES = 16 * 1024
-"""Buffer size while waiting for a request. Most fit, and idle TLS connections keep one each."""
-_MAX_TRAILER_BYTES = 8 * 1024
+from gossip.http.response import HttpError
+from gossip.net.connection import RECEIVE_BYTES
+from gossip.net.errors import ClientGone, NeedsThread, Overloaded
+from gossip.net.limits import SMALL_BODY_BYTES, Limits, MemoryBudget
 
 _CHUNK_SIZE = re.compile(rb"([0-9A-Fa-f]+)[ \t]*(?:;[\t\x20-\x7e\x80-\xff]*)?")
 
 _Received = TypeVar("_Received", bytes, int)
+
+
+_MAX_TRAILER_BYTES = 8 * 1024
 
 
 class Incomplete(Exception):
@@ -226,7 +227,10 @@ class Reader:
         if count > SMALL_BODY_BYTES:
             if not self.may_block:
                 self.restart_in_thread()
-            self.budget.acquire(count, self._limits.request_seconds)
+            try:
+                self.budget.acquire(count, self._limits.request_seconds)
+            except Overloaded as error:
+                raise HttpError(503, str(error), (("Retry-After", "1"),), close=True) from None
             self._reserved = count
 
     def release_memory(self, keep: int = 0) -> None:

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
 from gossip.bounded import BoundedDict
-from gossip.http.limits import SMALL_BODY_BYTES
 from gossip.http.parser import Framing, RequestHead
 from gossip.http.reader import Reader
 from gossip.http.response import HttpError, Response, StreamResponse
 from gossip.metrics import method_label
+from gossip.net.limits import SMALL_BODY_BYTES
 
 T = TypeVar("T")
 

@@ -8,12 +8,11 @@ from email.utils import formatdate
 from functools import lru_cache
 from http import HTTPStatus
 from time import monotonic
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from gossip.clock import MICROS, wall_micros
-
-if TYPE_CHECKING:
-    from gossip.http.client_connection import ClientConnection
+from gossip.net.connection import ClientConnection
+from gossip.net.errors import Takeover
 
 OCTETS = "application/octet-stream"
 TEXT = "text/plain; charset=UTF-8"
@@ -47,14 +46,6 @@ class HttpError(Exception):
         self.close = close
 
 
-class ClientGone(ConnectionError):
-    """The client closed the connection, so there is nobody to answer."""
-
-
-class NeedsThread(Exception):
-    """The event loop must not block, so a worker thread serves the connection."""
-
-
 class Feed(Protocol):
     """The source of one client's streamed body. Only the streaming thread uses it."""
 
@@ -72,11 +63,11 @@ class Feed(Protocol):
         """The stream has ended."""
 
 
-class StreamResponse(Exception):
+class StreamResponse(Takeover):
     """A response whose body is sent piece by piece. Endpoints raise it; `Streamer.open` makes it."""
 
     def __init__(
-        self, response: Response, feed: Feed, start: Callable[["ClientConnection", "StreamResponse"], None]
+        self, response: Response, feed: Feed, start: Callable[[ClientConnection, "StreamResponse"], None]
     ) -> None:
         """`response` gives the status and headers. `start` takes over the connection from a worker thread."""
         super().__init__()
@@ -86,6 +77,13 @@ class StreamResponse(Exception):
         self.head = b""
         self.chunked = True
         """Whether the body is sent in chunks. For HTTP/1.0 clients it ends with the connection instead."""
+        self.connection: ClientConnection | None = None
+        """The connection that has raised the response."""
+
+    def take_over(self) -> None:
+        connection, self.connection = self.connection, None  # so that no reference cycle remains
+        assert connection is not None
+        self.start(connection, self)
 
 
 def encode_head(response: Response, length: int | None, connection: str = "") -> bytes:

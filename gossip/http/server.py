@@ -1,53 +1,22 @@
-"""The HTTP server: a `ThreadingHTTPServer` whose threads do only what may block.
+"""The `ThreadingHTTPServer` that serves the map API and the peer port.
 
-One thread runs the event loop. It accepts connections, waits for requests on all of them, and answers small requests
-itself, also if they arrive in pieces. Requests that may block move to a worker thread, which hands the connection back
-afterwards. So idle connections and slow senders need no threads, and small requests no switch between threads, which in
-Python takes longer than the request.
+It runs the event loop of `gossip.net.server` instead of a thread per connection, and `gossip.http.connection` instead
+of a `BaseHTTPRequestHandler`: in Python, a thread switch or the standard parser takes longer than a whole GET.
 """
 
-import errno
-import logging
-import math
-import queue
-import socket
-import socketserver
-import sys
-import threading
-import time
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable
 from http.server import ThreadingHTTPServer
-from typing import Any
 
-from gossip.address import ALL_INTERFACES
-from gossip.http.client_connection import ClientConnection
-from gossip.http.connection import Connection, ServerTls
-from gossip.http.event_loop import Poller
-from gossip.http.limits import Limits, MemoryBudgets, open_files_limit
+from gossip.http.connection import Connection
 from gossip.http.request import RequestCache, Router
-from gossip.http.response import NeedsThread, StreamResponse, text_response
-from gossip.metrics import OTHER_METHOD, RequestMetrics
-
-_SWEEP_SECONDS = 0.5
-"""How often the event loop closes connections that timed out."""
-
-_MAX_IDLE_THREADS = 32
-_IDLE_THREAD_SECONDS = 5.0
-
-_BUSY = text_response(503, "too many connections; try again later", (("Retry-After", "1"),))
-
-log = logging.getLogger("gossipcar.serving")
+from gossip.metrics import RequestMetrics
+from gossip.net.limits import Limits
+from gossip.net.server import ConnectionClass, Server
+from gossip.net.tls import ServerTls
 
 
-class Server(ThreadingHTTPServer):
-    """One listening socket, its connections, and the threads that serve them."""
-
-    daemon_threads = True
-    block_on_close = False
-    allow_reuse_address = sys.platform not in ("win32", "cygwin")  # there, it allows binding a port that is in use
-    allow_reuse_port = False  # two nodes on one port would each get half of the requests
-    request_queue_size = 1024
+class HttpServer(Server, ThreadingHTTPServer):
+    """A listening socket for HTTP, with its router and its cache of parsed requests."""
 
     def __init__(
         self,
@@ -56,336 +25,20 @@ class Server(ThreadingHTTPServer):
         route: Router,
         limits: Limits,
         requests: RequestMetrics | None = None,
-        connection_class: "ConnectionClass" = Connection,
+        connection_class: ConnectionClass = Connection,
         tls: ServerTls | None = None,
         heads_repeat: bool = True,
         route_version: Callable[[], object] = lambda: None,
     ) -> None:
-        """Bind and listen. Raises OSError.
+        """Binds and listens. Raises OSError.
 
         `heads_repeat` says that clients send the same request heads again, so that it pays to cache them.
-        `route_version` returns what `route` depends on besides the request head. Cached routes are dropped when it
-        changes. `requests` counts the responses.
+        `route_version` returns the state that `route` depends on besides the request head. Cached routes are dropped
+        when it changes. `requests` counts the responses.
         """
         self.route = route
-        self.limits = limits
-        self.requests = requests or RequestMetrics()
         self.request_cache = RequestCache(route_version) if heads_repeat else RequestCache(max_head_bytes=0)
-        self.memory_budgets = MemoryBudgets(limits.large_bytes, limits.client_bytes)
-        self.stopping = False
-        self.before_serving: Callable[[], object] = lambda: None
-        """Called by the event loop after each wait, before it serves anything. It must be quick."""
-        files = open_files_limit()
-        self._first_reserved = max(files / 2, files - limits.reserved_files)
-        """The lowest descriptor that connections leave for others."""
-        self._connection_class = connection_class
-        self._tls = tls
-        self._connections: dict[socket.socket, ClientConnection] = {}
-        self._lock = threading.Lock()
-        self._idle_threads = _IdleThreads()
-        self._thread = threading.Thread(target=self.serve_forever, name="serve", daemon=True)
-        self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        super().__init__((host, port), socketserver.BaseRequestHandler)  # which is not used; see `ClientConnection`
-        self._poller = Poller(self.socket, limits)
-        self.notify, self.update_events = self._poller.notify, self._poller.update
+        super().__init__(host, port, limits, connection_class, requests, tls)
 
-    def server_bind(self) -> None:
-        if self.address_family == socket.AF_INET6:
-            dual_stack = self.server_address[0] == ALL_INTERFACES
-            self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, not dual_stack)
-        socketserver.TCPServer.server_bind(self)  # HTTPServer's waits for a reverse DNS lookup
-        self.socket.setblocking(False)
-
-    def get_request(self) -> tuple[socket.socket, object]:
-        client, address = super().get_request()
-        if self._tls:
-            client = self._tls.context().wrap_socket(client, server_side=True, do_handshake_on_connect=False)
-        return client, address
-
-    @property
-    def port(self) -> int:
-        return int(self.server_address[1])
-
-    @property
-    def connections(self) -> int:
-        """The number of open connections, without rejected ones."""
-        return len(self._connections)
-
-    @property
-    def alive(self) -> bool:
-        """Whether the event loop runs."""
-        return self._thread.is_alive()
-
-    def start(self) -> None:
-        self._thread.start()
-
-    def stop(self) -> None:
-        """Stop listening, and close each connection after its current response."""
-        self.stopping = True
-        self._poller.wake()
-        if self.alive:
-            self._thread.join(_SWEEP_SECONDS)
-        self.server_close()
-        with self._lock:
-            clients = list(self._connections)
-        for client in clients:
-            with suppress(OSError):  # the client may have disconnected
-                socket.socket.shutdown(client, socket.SHUT_RD)  # the SSL socket's method would end encryption as well
-
-    def serve_forever(self, poll_interval: float = _SWEEP_SECONDS) -> None:
-        """Run the event loop until `stop`."""
-        next_sweep = 0.0
-        tally = self.requests.of_this_thread
-        while not self.stopping:
-            ready = self._poller.wait(poll_interval)
-            self.before_serving()
-            started = time.monotonic()
-            is_sweep_due = started >= next_sweep
-            if is_sweep_due:
-                next_sweep = started + poll_interval
-                self.request_cache.refresh()  # before serving, because the wait may have been long
-            self._serve_ready(ready)
-            if is_sweep_due:
-                self._serve_ready(self._poller.late())
-            tally.time(started)  # one time for all, because they are answered together
-            if is_sweep_due:
-                for connection in self._poller.sweep():
-                    self._close(connection)
-        for connection in self._poller.close():
-            if connection.waits_to_write:  # a worker thread sends the rest of its replies
-                self.serve_in_thread(connection)
-            else:
-                self.close_connection(connection)
-
-    def _serve_ready(self, ready: Sequence[ClientConnection | None]) -> None:
-        """Answer all requests first, then send all responses: clients that wake up one by one are slow to ask again."""
-        served = []
-        for connection in ready:
-            try:
-                if connection is None:
-                    self._poller.add_returned()
-                    self._accept()
-                elif not connection.lingering:
-                    connection.serve_ready()
-                    served.append(connection)
-                elif not connection.discard_input():
-                    self._close(connection)
-            except Exception as error:
-                self._handle_failure(connection, error)
-        for connection in served:
-            try:
-                if not connection.flush():
-                    connection.linger()
-            except Exception as error:
-                self._handle_failure(connection, error)
-
-    def _handle_failure(self, connection: ClientConnection | None, error: Exception) -> None:
-        """Move a connection to a worker thread if it needs one, or else close it."""
-        if not isinstance(error, (NeedsThread, OSError)):
-            log.error("connection failed", exc_info=error)
-        if connection is None:
-            return
-        if isinstance(error, NeedsThread):
-            self._poller.remove(connection)
-            self.serve_in_thread(connection)
-        else:
-            self._close(connection)
-
-    def _accept(self) -> None:
-        try:
-            client, address = self.get_request()
-            connection = self._connection_class(client, address, self)
-        except OSError as error:
-            if error.errno in (errno.EMFILE, errno.ENFILE):
-                self._poller.pause_accepting()  # the client still waits, so the event loop would spin
-                self._warn_about_files()
-            return
-        is_full = len(self._connections) >= self.limits.connections
-        files_run_out = client.fileno() >= self._first_reserved  # the system gives the lowest that is free
-        if files_run_out and not is_full:
-            self._warn_about_files()
-        elif is_full:
-            log.warning(
-                "connections are rejected or closed, because there are too many",
-                extra={"limit": self.limits.connections},
-            )
-            if self.limits.idle_seconds == math.inf and (idle := self._poller.longest_idle()):
-                self._close(idle)
-                is_full = False
-        if files_run_out or is_full:
-            self._reject(connection, most=0 if files_run_out else 2 * self.limits.connections)
-            return
-        with self._lock:
-            self._connections[client] = connection
-        if self._tls:
-            self.serve_in_thread(connection)
-        else:
-            self._poller.add(connection)
-
-    def _warn_about_files(self) -> None:
-        log.warning(
-            "connections are rejected, because too many files are open; raise the limit (ulimit -n)",
-            extra={"limit": open_files_limit()},
-        )
-
-    def _reject(self, connection: ClientConnection, most: int) -> None:
-        """Answer 503 and linger. Beyond `most` connections, a new one like this replaces the oldest."""
-        if self._tls:  # there is no response before a handshake
-            self.close_connection(connection)
-            return
-        self.requests.of_this_thread.count(OTHER_METHOD, _BUSY.status)
-        with suppress(NeedsThread, OSError):  # the client may have disconnected
-            connection.reject(_BUSY)
-        if oldest := self._poller.oldest_lingering(most):
-            self._close(oldest)
-        self._poller.add(connection)
-
-    def serve_in_thread(self, connection: ClientConnection) -> None:
-        """Serve a connection, which the poller must not have, on a worker thread. Thread-safe."""
-        connection.prepare_for_thread()
-        if self._idle_threads.offer(connection.socket):
-            return
-        try:
-            self.process_request(connection.socket, connection.address)
-        except RuntimeError as error:
-            log.warning("connection closed, because no thread could be started for it", extra={"error": error})
-            self.close_connection(connection)
-
-    def process_request_thread(self, request, client_address) -> None:  # type: ignore[no-untyped-def]
-        """Run a worker thread: serve one connection after the other, until there is no work for a while."""
-        while request is not None:
-            self._work_on(self._connections[request])
-            request = self._idle_threads.wait()
-
-    def _work_on(self, connection: ClientConnection) -> None:
-        try:
-            if self._tls:
-                self._tls.serve(connection, self.limits)
-                self.close_connection(connection)
-                return
-            if not connection.serve_blocking():
-                connection.linger()
-        except StreamResponse as stream:
-            stream.start(connection, stream)
-        except OSError:
-            self.close_connection(connection)
-        except Exception:
-            log.exception("connection failed")
-            self.close_connection(connection)
-        else:
-            if not self._poller.hand_back(connection):
-                self.close_connection(connection)
-
-    def _close(self, connection: ClientConnection) -> None:
-        self._poller.remove(connection)
-        self.close_connection(connection)
-
-    def close_connection(self, connection: ClientConnection) -> None:
-        """Close a connection that the poller does not have. Thread-safe."""
-        with self._lock:
-            self._connections.pop(connection.socket, None)
-        try:
-            connection.on_close()
-        except Exception:  # the event loop must survive it
-            log.exception("closing a connection failed")
-        self.shutdown_request(connection.socket)
-
-
-ConnectionClass = Callable[[socket.socket, Any, Server], ClientConnection]
-"""Makes a connection from a client's socket and address."""
-
-
-class _IdleThreads:
-    """Worker threads that wait for their next connection. Starting a thread takes longer than most requests."""
-
-    def __init__(self) -> None:
-        self._work: queue.SimpleQueue[socket.socket] = queue.SimpleQueue()
-        self._waiting = 0
-        self._lock = threading.Lock()
-
-    def offer(self, client: socket.socket) -> bool:
-        """Pass a connection to an idle thread. Returns False if there is none."""
-        with self._lock:
-            if not self._waiting:
-                return False
-            self._waiting -= 1
-            self._work.put(client)
-            return True
-
-    def wait(self) -> socket.socket | None:
-        """Returns the next connection, or None if the thread should end."""
-        with self._lock:
-            if self._waiting >= _MAX_IDLE_THREADS:
-                return None
-            self._waiting += 1
-        try:
-            return self._work.get(timeout=_IDLE_THREAD_SECONDS)
-        except queue.Empty:
-            pass
-        with self._lock:
-            try:
-                return self._work.get_nowait()  # offered since the timeout
-            except queue.Empty:
-                self._waiting -= 1
-                return None
-
-
-class PortUnavailable(Exception):
-    """A port cannot be opened; the text says which one, and why."""
-
-
-MakeServer = Callable[[str, int], Server]
-"""Makes a server for a host and port, or raises OSError."""
-
-_NO_SUCH_ADDRESS = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
-
-
-def open_servers(
-    hosts: Sequence[str],
-    port: int,
-    make: MakeServer,
-    lenient: bool = False,
-    fallback: int | None = None,
-    name: str = "port",
-) -> list[Server]:
-    """Returns a server for each host, all on one port and with one memory budget. Port 0 means any free port.
-
-    `lenient` skips hosts after the first if this machine does not have the address. `fallback` is the port to use if
-    the process lacks the rights for `port`. Raises PortUnavailable, whose text calls the port by its `name`.
-    """
-    try:
-        servers = _open_all(hosts, port, make, lenient)
-    except OSError as error:
-        if isinstance(error, PermissionError) and fallback is not None:
-            return open_servers(hosts, fallback, make, lenient, name=name)
-        reason = error.strerror or error
-        raise PortUnavailable(f"{name} {port} cannot be opened at {' and '.join(hosts)} ({reason})") from error
-    for server in servers:
-        server.memory_budgets = servers[0].memory_budgets
-    return servers
-
-
-def _open_all(hosts: Sequence[str], port: int, make: MakeServer, lenient: bool, attempts: int = 10) -> list[Server]:
-    servers: list[Server] = []
-    for host in hosts:
-        try:
-            servers.append(_open(host, servers[0].port if servers else port, make))
-        except OSError as error:
-            if lenient and servers and error.errno in _NO_SUCH_ADDRESS:
-                continue
-            for server in servers:
-                server.server_close()
-            # a port that is free at the first host may be in use at the next one
-            if port == 0 and servers and error.errno == errno.EADDRINUSE and attempts > 1:
-                return _open_all(hosts, port, make, lenient, attempts - 1)
-            raise
-    return servers
-
-
-def _open(host: str, port: int, make: MakeServer) -> Server:
-    try:
-        return make(host, port)
-    except OSError as error:
-        if host == ALL_INTERFACES and error.errno in _NO_SUCH_ADDRESS:  # a machine without IPv6
-            return make("0.0.0.0", port)  # noqa: S104
-        raise
+    def service_actions(self) -> None:
+        self.request_cache.refresh()

@@ -20,10 +20,10 @@ from selectors import EVENT_READ, EVENT_WRITE
 from typing import NamedTuple
 
 from gossip.http.backlog import Backlog, SendQueue
-from gossip.http.client_connection import ClientConnection
-from gossip.http.event_loop import Waker
 from gossip.http.parser import RequestHead
 from gossip.http.response import Feed, HttpError, Response, StreamResponse
+from gossip.net.connection import ClientConnection
+from gossip.net.poller import Waker
 
 MAX_BACKLOG_BYTES = 32 * 2**20
 """Memory for pieces that clients have not read yet."""

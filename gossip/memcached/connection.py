@@ -7,22 +7,22 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, cast
 
-from gossip.api.services import Services
 from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, Deferred
 from gossip.command_port.login import Login
 from gossip.command_port.memory import ClientMemory
 from gossip.command_port.port import Port, open_command_port
-from gossip.http.client_connection import COPIED_BYTES
-from gossip.http.server import Server
 from gossip.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, Refused
 from gossip.memcached.commands import PIECES_PER_VALUE, CommandType
 from gossip.memcached.items import STORED, TOO_LARGE, Answer, Items, Outcomes, answer_to
 from gossip.memcached.parser import Line, MemcachedParser, Request
 from gossip.metrics import OTHER_METHOD
+from gossip.net.connection import COPIED_BYTES, Host
+from gossip.net.server import Server
 from gossip.security.credentials import Credentials
-from gossip.service.replication import WAIT_SECONDS
+from gossip.service.services import Services
+from gossip.service.write_record import WAIT_SECONDS
 from gossip.settings import Settings
-from gossip.store.errors import StoreFrozen, WriteRefused
+from gossip.store.errors import StoreDraining, WriteRefused
 
 _MAX_WHOLE_BYTES = 8 * 2**20
 """A larger answer to a read of several keys is sent in parts, as the client reads them."""
@@ -33,7 +33,7 @@ class MemcachedConnection(CommandConnection[Request, Answer]):
     no_majority_error = f"SERVER_ERROR {NO_MAJORITY}\r\n".encode()
     backlog_error = f"SERVER_ERROR {BACKLOG}\r\n".encode()
 
-    def __init__(self, port: Port, outcomes: Outcomes, client: socket.socket, address: Any, server: Server) -> None:
+    def __init__(self, port: Port, outcomes: Outcomes, client: socket.socket, address: Any, server: Host) -> None:
         login = Login(port.tokens)
         parser = MemcachedParser(port.services.keyspace.max_value_bytes, login.is_valid)
         super().__init__(port, parser, login, client, address, server)
@@ -58,7 +58,7 @@ class MemcachedConnection(CommandConnection[Request, Answer]):
             raise Refused(command.answer)
         assert line.type, "it was parsed"
         call.keys, call.wants_acks = command.keys, not (line.is_silent or command.is_quiet)
-        needs_map = line.type.needs_map and not self._first_sync.is_over
+        needs_map = line.type.needs_map and not self._bootstrap.serves_reads
         if needs_map or (command.keys and self._keyspace.long_transactions) or line.type.is_slow(command):
             return Deferred(partial(self._run_blocking, line.type, command, value))
         answer = cast(Answer, self._run(line.type, command, value))  # only slow commands return iterators
@@ -136,7 +136,7 @@ class MemcachedConnection(CommandConnection[Request, Answer]):
         answer = answer_to(error)
         if answer == UNKNOWN and self._call.label == OTHER_METHOD:
             self._port.report_refusal(OTHER_METHOD, "the command is unknown")
-        elif answer.startswith((b"SERVER_ERROR", NOT_UTF8)) and not isinstance(error, (StoreFrozen, _NotReady)):
+        elif answer.startswith((b"SERVER_ERROR", NOT_UTF8)) and not isinstance(error, (StoreDraining, _NotReady)):
             self._port.report_refusal(self._call.label, answer.decode())
         return (answer, b"\r\n")
 
@@ -168,9 +168,13 @@ class _NotReady(Refused):
 
 
 def open_memcached_port(
-    settings: Settings, services: Services, trust: Credentials, memory: ClientMemory, client_servers: list[Server]
+    settings: Settings,
+    services: Services,
+    credentials: Credentials,
+    memory: ClientMemory,
+    client_servers: Sequence[Server],
 ) -> list[Server]:
-    port = Port("memcached", services, memory, trust.tokens, settings.memcached_wait, bool(settings.access_log))
+    port = Port("memcached", services, memory, credentials.tokens, settings.memcached_wait, bool(settings.access_log))
     connection_class = partial(MemcachedConnection, port, Outcomes())
     requests = services.metrics.commands
     return open_command_port(

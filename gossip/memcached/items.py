@@ -12,11 +12,11 @@ from contextlib import suppress
 from functools import partial
 from operator import eq, not_
 
-from gossip.api.services import Services
 from gossip.clock import MICROS
 from gossip.memcached.arguments import Refused
 from gossip.metrics import LabelledCounter
 from gossip.service.keyspace import Item, Keyspace
+from gossip.service.services import Services
 from gossip.store.entry import (
     MAX_TTL_SECONDS,
     Entry,
@@ -25,12 +25,12 @@ from gossip.store.entry import (
     expiry_of,
     flags_of,
     last_use,
-    marks_of,
+    lease_flags_of,
     replace_expiry,
-    replace_marks,
+    replace_lease_flags,
     version_of,
 )
-from gossip.store.errors import ConditionFailed, NotANumber, StoreFrozen, WriteRefused
+from gossip.store.errors import ConditionFailed, NotANumber, StoreDraining, WriteRefused
 from gossip.store.store import Condition
 
 MAX_RELATIVE_SECONDS = 30 * 24 * 3600
@@ -42,7 +42,7 @@ NOT_A_NUMBER = b"CLIENT_ERROR cannot increment or decrement non-numeric value"
 _FULL = b"SERVER_ERROR out of memory storing object"
 _REFUSALS = {
     ConditionFailed: NOT_STORED,
-    StoreFrozen: b"SERVER_ERROR this node is stopping and accepts no more writes",
+    StoreDraining: b"SERVER_ERROR this node is stopping and accepts no more writes",
 }
 """What memcached answers if the store refuses a write."""
 
@@ -209,7 +209,7 @@ class Items:
 
     def claim(self, key: bytes, seen: Entry) -> bool:
         """Gives this client the task to compute a new value, if no other one has it. `seen` is the current entry."""
-        claimed = replace_marks(seen.attributes, marks_of(seen.attributes) | CLAIMED)
+        claimed = replace_lease_flags(seen.attributes, lease_flags_of(seen.attributes) | CLAIMED)
         try:
             self._keyspace.change_attributes(key, lambda _: claimed, partial(eq, seen))
         except WriteRefused:
@@ -218,7 +218,7 @@ class Items:
 
     def add_claimed(self, key: bytes, expiry: int) -> Entry | None:
         """Writes an empty value if the key has none, and gives this client the task to compute it."""
-        attributes = replace_marks(encode_attributes(self._until(expiry), flags=0), CLAIMED)
+        attributes = replace_lease_flags(encode_attributes(self._until(expiry), flags=0), CLAIMED)
         try:
             return self._keyspace.put(key, b"", attributes, not_)[0]
         except WriteRefused:
@@ -241,7 +241,7 @@ class Items:
         attributes = encode_attributes(self._until(expiry), flags=flags)
 
         def change(old: Entry | None) -> Item | None:
-            return Item(value, replace_marks(attributes, 0 if cas_id(old) == cas else STALE)) if old else None
+            return Item(value, replace_lease_flags(attributes, 0 if cas_id(old) == cas else STALE)) if old else None
 
         return self._update(key, change, NOT_FOUND)
 
@@ -283,7 +283,7 @@ class Items:
 def _like(old: Entry, value: bytes, until: int, marks: int = 0) -> Item:
     """Returns another value with the flags and the content type of the old one."""
     attributes = encode_attributes(until, content_type_of(old.attributes), flags_of(old.attributes))
-    return Item(value, replace_marks(attributes, marks) if marks else attributes)
+    return Item(value, replace_lease_flags(attributes, marks) if marks else attributes)
 
 
 def answer_to(error: WriteRefused) -> bytes:

@@ -11,7 +11,7 @@ from operator import not_, truth
 
 from gossip.memcached.arguments import Command, Refused
 from gossip.memcached.items import CLAIMED, EXISTS, NOT_FOUND, NOT_STORED, STALE, Answer, Items, answer_to, cas_id
-from gossip.store.entry import Entry, flags_of, marks_of
+from gossip.store.entry import Entry, flags_of, lease_flags_of
 from gossip.store.errors import WriteRefused
 from gossip.store.store import Condition
 
@@ -79,7 +79,7 @@ def _touch(items: Items, command: Command, entry: Entry, numbers: dict[bytes, in
 
 def _claim(items: Items, command: Command, entry: Entry, seconds_left: int) -> bytes:
     """Gives the client the task to compute a new value, if one is needed. Returns the flags that say so."""
-    marks = marks_of(entry.attributes)
+    marks = lease_flags_of(entry.attributes)
     is_stale = marks & STALE > 0
     is_old = 0 <= seconds_left < command.arguments.get(b"R", 0)
     has_won = (is_stale or is_old) and not marks & CLAIMED and items.claim(command.key, entry)

@@ -12,12 +12,12 @@ from collections.abc import Callable, Generator, Iterator
 from functools import partial
 from typing import NamedTuple
 
+from gossip.command_port.cross_protocol import is_request_line
 from gossip.command_port.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError
-from gossip.http.limits import SMALL_BODY_BYTES
-from gossip.http.parser import is_request_line
 from gossip.memcached.arguments import BAD_FORMAT, MAX_KEY_BYTES, Command, Refused
 from gossip.memcached.commands import COMMANDS, CommandType
-from gossip.store.parts import INTERNAL
+from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.store.pn_counter import INTERNAL
 
 _MAX_LINE_BYTES = 2048
 """The longest line of a command with one key."""

@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from urllib.parse import quote
 
-from gossip.api.services import Services
 from gossip.clock import MICROS
 from gossip.memcached.arguments import BAD_FORMAT, Command, Refused
 from gossip.memcached.items import Answer, Items, cas_id
+from gossip.service.services import Services
 from gossip.store.entry import Entry, entry_size, expiry_of, last_use
 
 VERSION = "1.6.18"

@@ -7,15 +7,14 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
-from gossip.api.services import Services
 from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, Deferred
 from gossip.command_port.login import Login
 from gossip.command_port.memory import ClientMemory
 from gossip.command_port.output import coalesce
 from gossip.command_port.port import Port, open_command_port
-from gossip.http.client_connection import COPIED_BYTES
-from gossip.http.response import ClientGone
-from gossip.http.server import Server
+from gossip.net.connection import COPIED_BYTES, Host
+from gossip.net.errors import ClientGone
+from gossip.net.server import Server
 from gossip.redis.commands import COMMANDS, Arguments, CommandType, InTransaction
 from gossip.redis.database import Database, integer
 from gossip.redis.parser import Oversized, RedisParser, Request
@@ -38,7 +37,8 @@ from gossip.redis.transaction import Transaction
 from gossip.redis.unsupported import ENDING_THE_CONNECTION, PROBES, UNSUPPORTED
 from gossip.security.credentials import Credentials
 from gossip.service.keyspace import MAX_SHORT_WRITES
-from gossip.service.replication import MAX_WAIT_SECONDS, WAIT_SECONDS
+from gossip.service.services import Services
+from gossip.service.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.settings import Settings
 from gossip.store.errors import WriteRefused
 
@@ -58,12 +58,12 @@ class RedisConnection(CommandConnection[Request, Reply]):
     backlog_error = f"-BACKLOG {BACKLOG}\r\n".encode()
 
     def __init__(
-        self, port: Port, client_ids: Iterator[int], client: socket.socket, address: Any, server: Server
+        self, port: Port, client_ids: Iterator[int], client: socket.socket, address: Any, server: Host
     ) -> None:
         login = Login(port.tokens)
         parser = RedisParser(port.services.keyspace.max_value_bytes, server.limits.large_bytes, login.is_valid)
         super().__init__(port, parser, login, client, address, server)
-        self._subscriber = Subscriber(port.services.channels, self._account, self._wake)
+        self._subscriber = Subscriber(port.services.broker, self._account, self._wake)
         database = Database(self._keyspace, port.services.metrics)
         self._session = Session(port, next(client_ids), database, login, self._subscriber)
         self._transaction: Transaction | None = None
@@ -79,7 +79,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
             return _QUEUED
         if command.run is None:
             return _OWN_COMMANDS[command.label](self, *arguments)
-        needs_map = not self._first_sync.is_over and command.needs_map(arguments)
+        needs_map = not self._bootstrap.serves_reads and command.needs_map(arguments)
         may_be_locked = command.is_on_database and self._keyspace.long_transactions
         if needs_map or may_be_locked or command.is_slow or len(arguments) > command.max_quick_arguments:
             return Deferred(partial(self._run_blocking, command, arguments))
@@ -179,7 +179,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
             raise Refused("EXECABORT Transaction discarded, because Gossipcar has refused the WATCH before it.")
         if transaction.is_aborted:
             raise Refused("EXECABORT Transaction discarded because of previous errors.")
-        needs_map = transaction.needs_map and not self._first_sync.is_over
+        needs_map = transaction.needs_map and not self._bootstrap.serves_reads
         if needs_map or transaction.is_long or self._keyspace.long_transactions:
             return Deferred(partial(self._run_transaction, transaction, needs_map))
         return self._run_transaction(transaction, needs_map=False)
@@ -322,9 +322,13 @@ _OWN_COMMANDS: dict[str, Callable[..., Reply | Deferred[Reply]]] = {
 
 
 def open_redis_port(
-    settings: Settings, services: Services, trust: Credentials, memory: ClientMemory, client_servers: list[Server]
+    settings: Settings,
+    services: Services,
+    credentials: Credentials,
+    memory: ClientMemory,
+    client_servers: Sequence[Server],
 ) -> list[Server]:
-    port = Port("redis", services, memory, trust.tokens, settings.redis_wait, bool(settings.access_log))
+    port = Port("redis", services, memory, credentials.tokens, settings.redis_wait, bool(settings.access_log))
     requests = services.metrics.redis_commands
     connection_class = partial(RedisConnection, port, itertools.count(1))
     return open_command_port(settings, "REDIS_PORT", settings.redis_port, requests, connection_class, client_servers)

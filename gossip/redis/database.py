@@ -16,10 +16,10 @@ from operator import not_, truth
 
 from gossip.clock import MICROS
 from gossip.metrics import Metrics
+from gossip.pubsub.batches import MAX_CHANNEL_BYTES
 from gossip.redis.replies import OK, OverLimit, Refused, Reply, Status, Unsupported
 from gossip.service.keyspace import SCAN_CURSORS, Item, Keyspace
-from gossip.store.batches import MAX_CHANNEL_BYTES
-from gossip.store.entry import KEPT, MAX_TTL_SECONDS, Entry, encode_attributes, expiry_of, flags_of, replace_expiry
+from gossip.store.entry import MAX_TTL_SECONDS, NO_EVICT, Entry, encode_attributes, expiry_of, flags_of, replace_expiry
 from gossip.store.errors import ConditionFailed, NotANumber, OutOfRange
 from gossip.store.patterns import compile_pattern
 from gossip.store.store import Condition
@@ -280,7 +280,7 @@ class Database:
     def _items(self, words: Sequence[bytes], command: str) -> dict[bytes, tuple[bytes, bytes]]:
         if len(words) % 2:
             raise Refused(f"ERR wrong number of arguments for '{command}' command")
-        return {self.key(name): (value, KEPT) for name, value in zip(words[::2], words[1::2], strict=True)}
+        return {self.key(name): (value, NO_EVICT) for name, value in zip(words[::2], words[1::2], strict=True)}
 
     def append(self, name: bytes, added: bytes) -> int:
         limit = self._keyspace.max_value_bytes
@@ -307,7 +307,7 @@ class Database:
         key = self.key(name)
         is_number = None if self._keyspace.is_counter(key) else _is_absent_or_integer
         try:
-            return self._keyspace.add(key, amount, KEPT, is_number, accepts=_is_integer)
+            return self._keyspace.add(key, amount, NO_EVICT, is_number, accepts=_is_integer)
         except (NotANumber, ConditionFailed):
             raise Refused(_NOT_INTEGER) from None
         except OutOfRange:
@@ -378,12 +378,12 @@ def _expiry(entry: Entry | None) -> int:
 
 def _attributes(until: int) -> bytes:
     """Returns the attributes of a value that expires then (Rule 2)."""
-    return encode_attributes(until, flags=0) if until else KEPT
+    return encode_attributes(until, flags=0) if until else NO_EVICT
 
 
 def _with_expiry(attributes: bytes, until: int) -> bytes:
     """Returns the attributes with another expiry. Values that a client of Redis wrote change their kind (Rule 2)."""
-    if attributes == KEPT or (flags_of(attributes) == 0 and not until):
+    if attributes == NO_EVICT or (flags_of(attributes) == 0 and not until):
         return _attributes(until)
     return replace_expiry(attributes, until)
 

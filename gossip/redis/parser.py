@@ -7,9 +7,9 @@ import re
 from collections.abc import Callable, Generator
 from typing import NamedTuple
 
+from gossip.command_port.cross_protocol import is_request_line
 from gossip.command_port.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Reading
-from gossip.http.limits import SMALL_BODY_BYTES
-from gossip.http.parser import is_request_line
+from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.redis.inline import split_inline
 from gossip.redis.replies import length_line
 

@@ -8,10 +8,11 @@ from typing import Any
 
 from gossip.bounded import BoundedDict
 from gossip.command_port.output import SHARED_BYTES, coalesce
-from gossip.http.client_connection import COPIED_BYTES
+from gossip.net.connection import COPIED_BYTES
+from gossip.pubsub.errors import MessageTooLong, TooManyMessages
 from gossip.service.keys import InvalidKey, KeyProblem
-from gossip.store.errors import MessageTooLong, StoreFrozen, TooManyMessages, WriteRefused
-from gossip.store.parts import MAX_NAME_BYTES
+from gossip.store.errors import StoreDraining, WriteRefused
+from gossip.store.pn_counter import MAX_NAME_BYTES
 
 Reply = Any
 """What `encode` takes. A precise type would have to contain itself."""
@@ -50,7 +51,7 @@ def error_for(error: WriteRefused) -> Refused:
         if error.problem is KeyProblem.NOT_UTF8:
             return Unsupported("keys must be UTF-8 here; encode binary ones, for example with base64")
         return Unsupported(f"keys have 1 to {MAX_NAME_BYTES} bytes here, and don't begin with a zero byte")
-    if isinstance(error, StoreFrozen):
+    if isinstance(error, StoreDraining):
         return Refused("LOADING this node is stopping; try again at another one", 503)
     if isinstance(error, MessageTooLong):
         return OverLimit("the message is too long")

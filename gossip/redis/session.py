@@ -6,10 +6,10 @@ from functools import partial
 from gossip.command_port.connection import Deferred
 from gossip.command_port.login import Login
 from gossip.command_port.port import Port
+from gossip.pubsub.broker import TooManyChannels, TooManySubscriptions
 from gossip.redis.database import Database, check_pattern
 from gossip.redis.replies import OK, OverLimit, Refused, Reply, Several, Status, Unsupported
 from gossip.redis.subscriber import Subscriber
-from gossip.store.channels import TooManyChannels, TooManySubscriptions
 
 VERSION = "7.2.0"
 """The version of Redis that clients are told. Some refuse to work with older ones."""
@@ -28,7 +28,7 @@ class Session:
     def __init__(self, port: Port, client_id: int, database: Database, login: Login, subscriber: Subscriber) -> None:
         self._port = port
         self._services = port.services
-        self._channels = port.services.channels
+        self._channels = port.services.broker
         self._login = login
         self._subscriber = subscriber
         self._id = client_id
@@ -159,7 +159,7 @@ class Session:
             "redis_version": VERSION,
             "redis_mode": "standalone",
             "role": "master",
-            "loading": 0 if services.first_sync.is_over else 1,
+            "loading": 0 if services.bootstrap.serves_reads else 1,
             "uptime_in_seconds": int(services.uptime),
             "connected_clients": services.connections().get("redis", 0),
             "used_memory": store.total_bytes,

@@ -5,9 +5,9 @@ from collections import deque
 from collections.abc import Sequence
 
 from gossip.command_port.memory import MIB, Account
+from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Publication
+from gossip.pubsub.broker import SUBSCRIPTION_BYTES, Broker, Wake
 from gossip.redis.replies import OverLimit, Push
-from gossip.store.batches import MAX_CHANNEL_BYTES, Message
-from gossip.store.channels import SUBSCRIPTION_BYTES, Channels, Wake
 
 MAX_SUBSCRIPTIONS = 100_000
 """Channels and patterns of one client."""
@@ -18,7 +18,7 @@ same limit."""
 
 _MESSAGE_OVERHEAD_BYTES = 200
 _OWN_SUBSCRIPTION_BYTES = 200
-"""Bytes that a subscription takes here and in its reply, besides its name and its place in `Channels`."""
+"""Bytes that a subscription takes here and in its reply, besides its name and its place in `Broker`."""
 
 log = logging.getLogger("gossipcar.serving")
 
@@ -26,7 +26,7 @@ log = logging.getLogger("gossipcar.serving")
 class Subscriber:
     """Only the thread that serves the client uses it, except for `push` and `discard_messages`."""
 
-    def __init__(self, channels: Channels, account: Account, wake: Wake) -> None:
+    def __init__(self, channels: Broker, account: Account, wake: Wake) -> None:
         """`wake` has the connection served. Any thread may call it."""
         self._channels = channels
         self._account = account
@@ -35,7 +35,7 @@ class Subscriber:
         """Subscriptions as (name, is_pattern), in the order of arrival."""
         self.size = 0
         """Memory that the subscriptions take, in bytes."""
-        self.waiting: deque[tuple[tuple[Message, ...], bytes | None]] = deque()
+        self.waiting: deque[tuple[tuple[Publication, ...], bytes | None]] = deque()
         """Runs of messages that were not sent yet, each with the pattern that matched."""
         self._pushed_bytes = self._taken_bytes = 0
         """Bytes of all messages so far. Each is changed by one thread at a time, so their difference is exact."""
@@ -91,8 +91,8 @@ class Subscriber:
         self.discard_messages()
         self._wake = lambda: None  # breaks a reference cycle, which `gc.freeze` would keep for good
 
-    def push(self, messages: tuple[Message, ...], pattern: bytes | None) -> Wake | None:
-        """Takes messages that were published. Any thread may call this, one at a time (see `Channels`)."""
+    def push(self, messages: tuple[Publication, ...], pattern: bytes | None) -> Wake | None:
+        """Takes messages that were published. Any thread may call this, one at a time (see `Broker`)."""
         account = self._account
         if account.is_closed:
             return None
@@ -109,7 +109,7 @@ class Subscriber:
         account.enforce_limit()
         return wake
 
-    def take_run(self) -> tuple[tuple[Message, ...], bytes | None]:
+    def take_run(self) -> tuple[tuple[Publication, ...], bytes | None]:
         """Removes and returns the next messages, with the pattern that matched; no messages if none are waiting."""
         try:
             messages, pattern = self.waiting.popleft()
@@ -130,5 +130,5 @@ def _subscription_bytes(name: bytes) -> int:
     return len(name) + SUBSCRIPTION_BYTES + _OWN_SUBSCRIPTION_BYTES
 
 
-def _size(messages: tuple[Message, ...]) -> int:
+def _size(messages: tuple[Publication, ...]) -> int:
     return sum(len(channel) + len(data) + _MESSAGE_OVERHEAD_BYTES for channel, data in messages)

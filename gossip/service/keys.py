@@ -4,7 +4,7 @@ from enum import Enum, auto
 
 from gossip.store.entry import MAX_KEY_BYTES
 from gossip.store.errors import WriteRefused
-from gossip.store.parts import INTERNAL
+from gossip.store.pn_counter import INTERNAL
 
 
 class KeyProblem(Enum):

@@ -21,13 +21,13 @@ from typing import NamedTuple, TypeVar
 
 from gossip.service.isolation import KeyLocks, Keys
 from gossip.service.keys import check_key, is_internal, is_valid
-from gossip.service.replication import WriteRecord
+from gossip.service.write_record import WriteRecord
 from gossip.store.entry import Entry, has_value
-from gossip.store.errors import ConditionFailed, StoreFrozen
-from gossip.store.hash_tree import LEAVES
-from gossip.store.parts import MAX_NAME_BYTES
+from gossip.store.errors import ConditionFailed, StoreDraining
+from gossip.store.merkle import LEAVES
+from gossip.store.pn_counter import MAX_NAME_BYTES
 from gossip.store.store import Condition, Store
-from gossip.sync.first_sync import FirstSync
+from gossip.sync.bootstrap import Bootstrap
 
 T = TypeVar("T")
 
@@ -59,10 +59,10 @@ class Keyspace:
     """The map as clients see it. Safe to use from any thread, unless it has a `record`."""
 
     def __init__(
-        self, store: Store, first_sync: FirstSync, locks: KeyLocks | None = None, record: WriteRecord | None = None
+        self, store: Store, bootstrap: Bootstrap, locks: KeyLocks | None = None, record: WriteRecord | None = None
     ) -> None:
         self._store = store
-        self._first_sync = first_sync
+        self._bootstrap = bootstrap
         self._locks = locks = locks or KeyLocks()
         self._mutex = locks.mutex
         self._record = record
@@ -74,7 +74,7 @@ class Keyspace:
 
     def recording(self, record: WriteRecord) -> "Keyspace":
         """Returns the same keyspace for one client, whose writes go into this record."""
-        return Keyspace(self._store, self._first_sync, self._locks, record)
+        return Keyspace(self._store, self._bootstrap, self._locks, record)
 
     # Reading
 
@@ -82,7 +82,7 @@ class Keyspace:
         """Returns the value of a key, and counts that as a use; None if the key has none."""
         entry = self.peek(key)
         if entry is not None:
-            self._store.note_use(key)
+            self._store.touch(key)
         return entry
 
     def peek(self, key: bytes) -> Entry | None:
@@ -113,7 +113,7 @@ class Keyspace:
             return self._find_all(keys)
 
     def _find_all(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
-        store, counters = self._store, self._store.combined_keys
+        store, counters = self._store, self._store.counter_keys
         if counters and not counters.keys().isdisjoint(keys):
             # A counter is the sum of an entry for each node, so a repeated key is looked up only once.
             entries = {key: store.get(key) for key in {*keys} if not is_internal(key)}
@@ -123,11 +123,11 @@ class Keyspace:
 
     def is_counter(self, key: bytes) -> bool:
         """Whether the value of a key is the sum of what several nodes have added."""
-        return key in self._store.combined_keys
+        return key in self._store.counter_keys
 
     def touch(self, key: bytes) -> None:
         """Counts a use of a value, so that it is evicted later."""
-        self._store.note_use(key)
+        self._store.touch(key)
 
     def was_used(self, key: bytes) -> bool:
         """Whether a client of this node has read a cache entry since its last write or replicated use."""
@@ -145,7 +145,7 @@ class Keyspace:
 
     def all_keys(self) -> Iterator[bytes]:
         """Yields each key with a value once, in no order."""
-        counters = self._store.combined_keys.copy()  # they have an entry for each node, or no entry of their own
+        counters = self._store.counter_keys.copy()  # they have an entry for each node, or no entry of their own
         others = (key for key in self._store.plain_keys() if key not in counters)
         for some in _slices(chain(counters, others), MAX_SHORT_READS):
             yield from (key for key, _ in self.peek_many(some))
@@ -275,7 +275,7 @@ class Keyspace:
         Until this node has copied the map, peers may have any of them. Then each key counts as having a value.
         """
         keys = [*filter(is_valid, dict.fromkeys(keys))]
-        delete = partial(self._store.delete, unseen=not self._first_sync.is_over)
+        delete = partial(self._store.delete, unseen=not self._bootstrap.serves_reads)
         if len(keys) <= MAX_SHORT_WRITES:
             with self._locks.lock(keys):
                 deleted = delete(keys, condition)
@@ -319,7 +319,7 @@ class Keyspace:
         isolation: AbstractContextManager[None] = self._locks.reserve(keys) if is_long else self._locks.lock(keys)
         with isolation:
             if sizes and self._store.frozen:
-                raise StoreFrozen
+                raise StoreDraining
             with self._store.capacity.admit(sizes):
                 yield
 

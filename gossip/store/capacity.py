@@ -10,7 +10,7 @@ from threading import get_ident
 
 from gossip.store.entry import entry_size, last_use
 from gossip.store.errors import StoreFull
-from gossip.store.parts import INTERNAL
+from gossip.store.pn_counter import INTERNAL
 from gossip.store.table import Table
 
 

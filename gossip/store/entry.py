@@ -51,13 +51,13 @@ _REVISION_HEAD = _ATTRIBUTE.pack(_REVISION, _REVISION_NUMBER.size)
 _EXPIRY_HEAD, _OLDER_HEAD = (_ATTRIBUTE.pack(tag, _MICROS.size) for tag in (_EXPIRY, _OLDER_EXPIRY))
 _CACHE_SIZES = _FLAGS.size, _FLAGS.size + _MICROS.size
 _CACHE_HEADS = _ATTRIBUTE.pack(_CACHE, _CACHE_SIZES[0]), _ATTRIBUTE.pack(_CACHE, _CACHE_SIZES[1])
-KEPT = _ATTRIBUTE.pack(_KEPT, 0)
+NO_EVICT = _ATTRIBUTE.pack(_KEPT, 0)
 """Attributes of a value that a client of Redis wrote without an expiry. It is flushed like a cache entry, but never
 evicted."""
-PERMANENT = b"", KEPT
+PERMANENT = b"", NO_EVICT
 """The usual attributes of values that neither expire nor are evicted."""
 REBASES = _ATTRIBUTE.pack(_REBASES, 0)
-"""An attribute of a counter's part: its node rebases parts (see `gossip.store.parts`). Releases up to 0.5 don't."""
+"""An attribute of a counter's part: its node rebases parts (see `gossip.store.pn_counter`). Releases up to 0.5 don't."""
 MAX_ATTRIBUTES_BYTES = 65_535
 MAX_ATTRIBUTES = 16
 """How many attributes of an entry are read. Others are ignored, because reading thousands would block the store."""
@@ -187,18 +187,18 @@ def version_of(entry: Entry) -> int:
     return stamp ^ origin ^ _version_and_marks(entry.attributes)[0]
 
 
-def marks_of(attributes: bytes) -> int:
+def lease_flags_of(attributes: bytes) -> int:
     """The bits that memcached clients have set to agree on who computes a new value; 0 if there are none."""
     return _version_and_marks(attributes)[1]
 
 
-def replace_marks(attributes: bytes, marks: int) -> bytes:
+def replace_lease_flags(attributes: bytes, marks: int) -> bytes:
     """Returns the attributes with other marks. With more marks they become greater, so they win everywhere."""
     return _set_version(attributes, _version_and_marks(attributes)[0], marks)
 
 
 def _version_and_marks(attributes: bytes) -> tuple[int, int]:
-    """Returns the XOR mask for `version_of` and the bits for `marks_of`; (0, 0) if the entry has neither.
+    """Returns the XOR mask for `version_of` and the bits for `lease_flags_of`; (0, 0) if the entry has neither.
 
     Only nodes of release 0.5 set a mask. Their TTL changes give a value a new stamp, and the mask keeps its version.
     """
@@ -240,19 +240,23 @@ def flags_of(attributes: bytes) -> int | None:
 
 
 def is_kept_value(attributes: bytes) -> bool:
-    return attributes == KEPT or (KEPT in attributes and any(tag == _KEPT for tag, _ in _decode_attributes(attributes)))
+    return attributes == NO_EVICT or (
+        NO_EVICT in attributes and any(tag == _KEPT for tag, _ in _decode_attributes(attributes))
+    )
 
 
 def has_rebases(attributes: bytes) -> bool:
     """Whether the attributes of a part include `REBASES`."""
     if REBASES not in attributes:
         return False
-    return attributes in (REBASES, KEPT + REBASES) or any(tag == _REBASES for tag, _ in _decode_attributes(attributes))
+    return attributes in (REBASES, NO_EVICT + REBASES) or any(
+        tag == _REBASES for tag, _ in _decode_attributes(attributes)
+    )
 
 
 def is_flushable(attributes: bytes) -> bool:
     """Whether a client of memcached or Redis wrote the value. Flushing their data deletes it."""
-    return attributes == KEPT or any(tag in (_CACHE, _KEPT) for tag, _ in _decode_attributes(attributes))
+    return attributes == NO_EVICT or any(tag in (_CACHE, _KEPT) for tag, _ in _decode_attributes(attributes))
 
 
 def is_renewable(attributes: bytes) -> bool:
@@ -261,9 +265,9 @@ def is_renewable(attributes: bytes) -> bool:
 
 
 def last_use(entry: Entry) -> int:
-    """The time that decides when a cache entry is evicted (see `gossip.store.cache`); 0 if it is no cache entry."""
+    """The time that decides when a cache entry is evicted (see `gossip.store.eviction`); 0 if it is no cache entry."""
     attributes = entry.attributes
-    if not attributes or attributes == KEPT:
+    if not attributes or attributes == NO_EVICT:
         return 0
     start = EXPIRY_BYTES if attributes.startswith(_EXPIRY_HEAD) else 0
     length = len(attributes) - start
@@ -323,7 +327,7 @@ def _cache_content(attributes: bytes) -> bytes:
     """The flags of a cache entry (4 bytes), and maybe its last use (8 bytes); empty if it is none."""
     start = EXPIRY_BYTES if attributes.startswith(_EXPIRY_HEAD) else 0
     left = len(attributes) - start
-    if not left or attributes == KEPT:
+    if not left or attributes == NO_EVICT:
         return b""  # the common cases: nothing but an expiry, or only that before
     if attributes.startswith(_CACHE_HEADS, start) and left == _ATTRIBUTE.size + attributes[start + _ATTRIBUTE.size - 1]:
         return attributes[start + _ATTRIBUTE.size :]
@@ -436,7 +440,7 @@ def add_older_expiry(attributes: bytes, expiry: int, even_if_permanent: bool = F
 
 def keeps_past(attributes: bytes, old: bytes) -> bool:
     """Whether it is obvious that `add_past` adds nothing, for example because the value expires later than the old."""
-    if attributes == KEPT:  # it never expires
+    if attributes == NO_EVICT:  # it never expires
         return True
     if len(attributes) != len(old) or old > attributes:
         return False

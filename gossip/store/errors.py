@@ -9,7 +9,7 @@ class StoreFull(WriteRefused):
     """There is no room for it."""
 
 
-class StoreFrozen(WriteRefused):
+class StoreDraining(WriteRefused):
     """The node is stopping."""
 
 
@@ -21,17 +21,9 @@ class OutOfRange(WriteRefused):
     """The total of a number would be one that the client does not accept."""
 
 
-class HasParts(WriteRefused):
+class IsCounter(WriteRefused):
     """The key is that of a number with parts, such as a counter. Each part has an expiry of its own."""
 
 
 class ConditionFailed(WriteRefused):
     """The condition does not hold for the current value."""
-
-
-class MessageTooLong(WriteRefused):
-    """Nodes could not send the message to each other."""
-
-
-class TooManyMessages(WriteRefused):
-    """The messages of the last seconds leave no room for another one."""

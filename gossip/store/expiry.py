@@ -21,7 +21,7 @@ from gossip.store.entry import (
     last_expiry,
     write_of,
 )
-from gossip.store.parts import is_orphan
+from gossip.store.pn_counter import is_orphan
 from gossip.store.table import SLICE, Table
 from gossip.store.time_index import ExpiryQueue
 from gossip.store.tombstones import Pool, Tombstones, encode_watermark
@@ -97,7 +97,7 @@ class Expiry:
             time.sleep(0)
         with table.lock:
             table.update_hash_tree()
-            table.hash_tree.settle()
+            table.merkle_tree.settle()
             table.clock.check(2 * table.limits.skew_micros)
         table.after_change()
 
@@ -171,7 +171,7 @@ class Expiry:
         """Whether this node wrote the entry after its last complete sync."""
         return entry.origin == self._table.node_id and entry.stamp > self._synced_until
 
-    def adopt_forgotten(self, forgotten_until: int, legacy_until: int, synced_until: int) -> None:
+    def adopt_gc_watermark(self, gc_watermark: int, legacy_until: int, synced_until: int) -> None:
         """Drops the tombstones that a peer has dropped, so that both nodes store the same.
 
         Peers have this node's own writes up to `synced_until`. They still need its later tombstones, so these are
@@ -179,7 +179,7 @@ class Expiry:
         """
         table, tombstones, now = self._table, self.tombstones, self._table.clock.wall()
         self._synced_until = synced_until
-        if forgotten_until <= tombstones.forgotten_until and legacy_until <= tombstones.legacy_until:
+        if gc_watermark <= tombstones.gc_watermark and legacy_until <= tombstones.legacy_until:
             return
 
         def renew(keys: list[bytes]) -> None:
@@ -188,10 +188,10 @@ class Expiry:
                     table.set(key, _renewed(old, now))
 
         with table.lock:
-            keys = tombstones.forgotten_early(forgotten_until, now)
+            keys = tombstones.forgotten_early(gc_watermark, now)
         table.in_slices(keys, renew)
         with table.lock:
-            tombstones.adopt(forgotten_until, legacy_until, now)
+            tombstones.adopt(gc_watermark, legacy_until, now)
 
     def drop_before(self, time_limit: int, own_time_limit: int) -> int:
         """Drops entries up to a time without tombstones, as if they had never arrived. Returns how many there were.

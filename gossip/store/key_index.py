@@ -17,7 +17,7 @@ from itertools import chain
 from operator import itemgetter
 
 from gossip.store.entry import Entry
-from gossip.store.parts import INTERNAL, client_key
+from gossip.store.pn_counter import INTERNAL, client_key
 from gossip.store.table import Table
 
 MAX_LIST_LENGTH = 2_000

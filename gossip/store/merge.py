@@ -28,7 +28,7 @@ from gossip.store.entry import (
     newest,
     revision_of,
 )
-from gossip.store.parts import INTERNAL, client_key
+from gossip.store.pn_counter import INTERNAL, client_key
 from gossip.store.table import Table
 
 PEER_ALLOWANCE = 2

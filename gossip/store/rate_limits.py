@@ -21,9 +21,9 @@ import math
 import re
 from typing import NamedTuple
 
-from gossip.clock import MICROS, Clock
+from gossip.clock import MICROS, HybridClock
 from gossip.store.entry import Entry, encode_attributes
-from gossip.store.parts import MAX_NAME_BYTES
+from gossip.store.pn_counter import MAX_NAME_BYTES
 
 MAX_WINDOW_SECONDS = 86_400
 """The longest window of a limit: a day."""
@@ -120,7 +120,7 @@ class SharedHits:
 class RateLimits:
     """The shared hits of all limits. The store's lock guards them."""
 
-    def __init__(self, node_id: int, clock: Clock) -> None:
+    def __init__(self, node_id: int, clock: HybridClock) -> None:
         self.by_name: dict[bytes, SharedHits] = {}
         """The name of a limit is `<seconds>:<key>`. The quota isn't part of it, so it may differ between requests."""
         self._node_id = node_id
@@ -130,7 +130,7 @@ class RateLimits:
     def now(self) -> int:
         """The time in microseconds since the Unix epoch, by a clock that never goes back (Rule 3)."""
         wall = self._clock.wall()  # before the steady clock: a pause in between must not put this clock ahead
-        now = self._clock.steady() + self._offset
+        now = self._clock.monotonic() + self._offset
         if wall > now:
             self._offset += wall - now
             return wall

@@ -10,14 +10,14 @@ A read must cost next to nothing, so it only adds its key to a set. Its time is 
 from collections.abc import Callable
 from itertools import islice
 
-from gossip.clock import Clock
+from gossip.clock import HybridClock
 from gossip.store.time_index import TimeIndex
 
 
 class Recency:
     """When cache entries were used. The store's lock guards it, except for adding to `reads`."""
 
-    def __init__(self, clock: Clock, last_use_of: Callable[[bytes], int]) -> None:
+    def __init__(self, clock: HybridClock, last_use_of: Callable[[bytes], int]) -> None:
         """`last_use_of` returns the last use in a key's entry; 0 if it is no cache entry."""
         self.reads: set[bytes] = set()
         """Keys that were read and have no time yet. They need not be those of cache entries."""

@@ -12,19 +12,15 @@ Rule 5: public methods take the lock if they need it. Methods that begin with an
 """
 
 import time
-from collections import deque
 from collections.abc import Callable, Collection, Mapping
 
-from gossip.clock import Clock
-from gossip.store.batches import HEAD_BYTES, MAX_CHANNEL_BYTES, Message
-from gossip.store.cache import Cache, Find, FindAll
+from gossip.clock import HybridClock
 from gossip.store.capacity import Capacity
-from gossip.store.changes import BULK_KEYS
-from gossip.store.clock_error import ClockError
-from gossip.store.counts import Counts
+from gossip.store.clock_repair import ClockRepair
+from gossip.store.counter_buffer import CounterBuffer
 from gossip.store.entry import (
-    KEPT,
     NEVER,
+    NO_EVICT,
     PERMANENT,
     REVISED_SEED_TIME,
     SEED_TIME,
@@ -41,19 +37,19 @@ from gossip.store.entry import (
 )
 from gossip.store.errors import (
     ConditionFailed,
-    HasParts,
-    MessageTooLong,
+    IsCounter,
     NotANumber,
     OutOfRange,
-    StoreFrozen,
-    TooManyMessages,
+    StoreDraining,
 )
+from gossip.store.eviction import Find, FindAll, LruEvictor
 from gossip.store.expiry import Expiry
-from gossip.store.hash_tree import ROOT, fingerprint
 from gossip.store.key_index import KeyListing
 from gossip.store.merge import Merger
-from gossip.store.parts import COUNTER, encode_part
-from gossip.store.table import SLICE, StoreLimits, Table
+from gossip.store.merkle import ROOT, fingerprint
+from gossip.store.outbox import BULK_KEYS
+from gossip.store.pn_counter import COUNTER, encode_part
+from gossip.store.table import SLICE, Extension, StoreLimits, Table
 from gossip.store.ttl import BaseMissing, plan_change, store_change
 
 _FOR_GOOD = encode_attributes(NEVER)
@@ -70,18 +66,18 @@ class Store:
     if an object has more than 30 of them, so a store has fewer.
     """
 
-    def __init__(self, node_id: int, clock: Clock | None = None, limits: StoreLimits | None = None) -> None:
-        self._table = table = Table(node_id, clock or Clock(), limits or StoreLimits())
-        self._lock, self._find = table.lock, table.find
+    def __init__(self, node_id: int, clock: HybridClock | None = None, limits: StoreLimits | None = None) -> None:
+        self._table = table = Table(node_id, clock or HybridClock(), limits or StoreLimits())
+        self.lock, self._find = table.lock, table.find
         self.node_id, self.clock, self.limits = node_id, table.clock, table.limits
-        self.changes, self.outbox, self.batches = table.changes, table.outbox, table.batches
+        self.changes, self.outbox = table.changes, table.outbox
         self.items, self.plain_keys = table.items, table.keys
         self.frozen = False
         """Whether writes of clients are refused, because the node is stopping."""
 
-        self._counts = table.counts = Counts(table)
-        self.write_parts = self._counts.write_all
-        self.combined_keys = table.numbers = self._counts.parts.prefixes
+        self._counts = table.counts = CounterBuffer(table)
+        self.flush_counters = self._counts.write_all
+        self.counter_keys = table.numbers = self._counts.parts.prefixes
         """The keys of numbers with parts. `get` combines them; `get_stored` and `get_all_stored` don't."""
 
         self.expiry = table.expiry = Expiry(table)
@@ -89,13 +85,13 @@ class Store:
         """An expired value is among them from the next sweep on."""
         self.remove_expired, self.drop_before = self.expiry.sweep, self.expiry.drop_before
 
-        self.cache = table.cache = Cache(table, self._read_with)
+        self.cache = table.cache = LruEvictor(table, self._read_with)
         self._read_with(table.find, table.find_all)
-        self.note_use: Callable[[bytes], None] = self.cache.reads.add
+        self.touch: Callable[[bytes], None] = self.cache.reads.add
         """Notes that a client has read a cache entry, which is evicted later then. Costs as much as adding to a set."""
 
         self.capacity = Capacity(table)
-        self.clock_error = table.clock_error = ClockError(table)
+        self.clock_repair = table.clock_repair = ClockRepair(table)
         listing = table.listing = KeyListing(table)
         self.keys_from, self.scan = listing.keys_from, listing.scan
         merger = Merger(table)
@@ -122,7 +118,7 @@ class Store:
 
     def get(self, key: bytes) -> Entry | None:
         """Returns the entry that a reader sees: the stored one if it has a value now, or a combined number."""
-        if key not in self.combined_keys:
+        if key not in self.counter_keys:
             stored = self.get_stored(key)
             return stored if has_value(stored, self.clock.wall()) else None
         while True:
@@ -132,7 +128,7 @@ class Store:
                 return visible
 
     def _visible(self, key: bytes, stored: Entry | None) -> Entry | None:
-        if key in self.combined_keys:
+        if key in self.counter_keys:
             return self._counts.parts.read(key, stored)
         if stored is None or stored.value is None:
             return None
@@ -154,11 +150,11 @@ class Store:
     def fingerprint(self) -> int:
         """The fingerprint of all entries. Two stores with the same fingerprint hold the same."""
         self._table.refresh()
-        return self._table.hash_tree.fingerprint(ROOT)
+        return self._table.merkle_tree.fingerprint(ROOT)
 
     def summary(self, subtree: int) -> tuple[int, ...]:
         """The fingerprints of a subtree's 16 children, as they were at the last call of `fingerprint` or later."""
-        return self._table.hash_tree.summary(subtree)
+        return self._table.merkle_tree.summary(subtree)
 
     # Writing: what clients of this node do
 
@@ -174,14 +170,14 @@ class Store:
         Raises StoreFull, StoreFrozen or ConditionFailed; the store is then unchanged.
         """
         table = self._table
-        with self._lock:
+        with self.lock:
             if table.unsettled:
                 table.settle([key])
             old = self._find(key)
             if attributes not in PERMANENT:
                 attributes = self.expiry.add_past(key, old, attributes)
             visible = old
-            if (old and (old.value is None or old.attributes not in PERMANENT)) or key in self.combined_keys:
+            if (old and (old.value is None or old.attributes not in PERMANENT)) or key in self.counter_keys:
                 visible = self._visible(key, old)
             if condition and not condition(visible):
                 raise ConditionFailed
@@ -205,7 +201,7 @@ class Store:
 
         Raises StoreFull. Tombstones of these keys are kept for good, because a node that starts has the values again.
         """
-        with self._lock:
+        with self.lock:
             self._check_room(items)
             for key, item in items.items():
                 # An expiry counts only within 30 years of the stamp.
@@ -219,7 +215,7 @@ class Store:
         The condition must hold for each key. Raises like `write`.
         """
         table, expiry = self._table, self.expiry
-        with self._lock:
+        with self.lock:
             visible = self._see(items, condition)
             items = {
                 key: (value, expiry.add_past(key, self._find(key), attributes))
@@ -244,19 +240,19 @@ class Store:
     ) -> int:
         """Changes this node's part of a number, and returns what readers then see. By default, adds to a counter.
 
-        `mark` names the type of the number (see `gossip.store.parts`). The attributes become those of the part. Without
+        `mark` names the type of the number (see `gossip.store.pn_counter`). The attributes become those of the part. Without
         an expiry, it lasts as long as the number. Raises like `write`, NotANumber if the key has another value, and
         OutOfRange if `accepts` returns False for the new total.
         """
-        with self._lock:
+        with self.lock:
             if self.frozen:
-                raise StoreFrozen
+                raise StoreDraining
             self._table.settle([key])
             plain = self._find(key)
             if condition and not condition(self._visible(key, plain)):
                 raise ConditionFailed
             own_key = self._counts.parts.own_key(mark, key)
-            is_kept = attributes == KEPT
+            is_kept = attributes == NO_EVICT
             expiry = expiry_of(attributes) if attributes and not is_kept else None
             added = self._counts.parts.add(key, own_key, amount, expiry, plain, is_kept)
             if added is None:
@@ -271,7 +267,7 @@ class Store:
                 self._check_room({own_key: entry[2:]})
                 self._table.send(own_key, entry)
             if part.is_cached:
-                self.note_use(key)
+                self.touch(key)
         self._table.after_change()
         return total
 
@@ -282,8 +278,8 @@ class Store:
         """
 
         def change(entry: Entry) -> bytes:
-            if key in self.combined_keys:
-                raise HasParts
+            if key in self.counter_keys:
+                raise IsCounter
             return replace_expiry(entry.attributes, expiry)
 
         return self.change_attributes(key, change, condition)
@@ -297,13 +293,13 @@ class Store:
         increment. `write_of` and `version_of` return the same as before. `change` gets the entry that a reader sees,
         with only the attributes that clients decide. Raises like `write`.
         """
-        with self._lock:
+        with self.lock:
             now = self.clock.wall()
             visible = self._see([key], condition)[key]
             if visible is None:
                 return None
             if self.frozen:
-                raise StoreFrozen
+                raise StoreDraining
             try:
                 entry = plan_change(self._table, key, visible, change, now)
             except BaseMissing:  # as if the change had come before the write
@@ -314,7 +310,7 @@ class Store:
                 # The new expiry may have passed already.
                 visible = self._visible(key, entry) or entry._replace(value=visible.value)
             if flags_of(visible.attributes) is not None:
-                self.note_use(key)
+                self.touch(key)
         self._table.after_change()
         return visible
 
@@ -325,9 +321,9 @@ class Store:
         a look into a dict. Raises like `write`.
         """
         name = b"%d:%b" % (seconds, key)
-        with self._lock:
+        with self.lock:
             if self.frozen:
-                raise StoreFrozen
+                raise StoreDraining
             if name not in self._counts.rate_limits.by_name:
                 # A limit takes over twice the memory of a key. So half of the entries are reserved for the map.
                 self.capacity.check_growth(len(name), 1 + self.limits.entries // 2)
@@ -338,9 +334,9 @@ class Store:
 
         With `unseen`, it does so for keys without a value as well, because peers may have one.
         """
-        with self._lock:
+        with self.lock:
             if self.frozen:
-                raise StoreFrozen
+                raise StoreDraining
             visible = self._see(keys, condition)
             deleted = [key for key, entry in visible.items() if entry or unseen]
             if unseen:
@@ -358,13 +354,13 @@ class Store:
 
         Nobody reads them from now on, but they take memory for up to some seconds.
         """
-        with self._lock:
+        with self.lock:
             if self.frozen:
-                raise StoreFrozen
+                raise StoreDraining
             now = self.clock.issue()
             is_flushed = self.cache.flush(now)
         while not is_flushed:  # nodes of earlier releases need tombstones
-            with self._lock:
+            with self.lock:
                 keys = self.cache.oldest(SLICE, now)
             self.delete(keys)
             is_flushed = not keys
@@ -382,64 +378,18 @@ class Store:
     def _check_room(self, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
         """Raises StoreFrozen or StoreFull unless these can be written, each with its attributes."""
         if self.frozen:
-            raise StoreFrozen
+            raise StoreDraining
         self.capacity.check(items)
 
-    # Messages
+    # Internal entries of other packages
 
-    @property
-    def max_message_bytes(self) -> int:
-        """How long a message and the name of its channel may be together."""
-        return min(self.limits.value_bytes, self.batches.limit) - HEAD_BYTES
+    def attach(self, extension: Extension) -> None:
+        """Tells an extension about each change of its entries from now on. Call this once, while the store is empty."""
+        self._table.attach(extension)
 
-    def has_room_for(self, message: Message) -> bool:
-        """Whether a message fits into this node's batches now. Raises StoreFrozen or MessageTooLong."""
-        with self._lock:
-            self._check_message(message)
-            return self.batches.has_room(message)
-
-    def publish(self, message: Message, force: bool = False) -> None:
-        """Sends a message to all other nodes, with the next push. `Channels` also brings it to the clients of this one.
-
-        Raises StoreFrozen, MessageTooLong, or TooManyMessages if there is no room and `force` is not set.
-        """
-        with self._lock:
-            self._check_message(message)
-            if not (force or self.batches.has_room(message)):
-                raise TooManyMessages
-            if key := self.batches.add(message):
-                self.outbox.add(key)
-
-    def _check_message(self, message: Message) -> None:
-        channel, data = message
-        if len(channel) > MAX_CHANNEL_BYTES or len(channel) + len(data) > self.max_message_bytes:
-            raise MessageTooLong
-        if self.frozen:
-            raise StoreFrozen
-
-    def tell_subscribers(self, notice: Callable[[], bytes]) -> None:
-        """Tells all other nodes about the subscribers of this one, with the next push."""
-        with self._lock:
-            if not self.frozen:
-                self.batches.notice = notice
-                self.outbox.add(self.batches.notice_key)
-
-    def receive_batches(self, on_arrival: Callable[[], None]) -> None:
-        """Collects the messages of other nodes from now on. `on_arrival` must take them out of `batches.arrived`."""
-        self.batches.arrived = deque()
-        self._table.on_arrival = on_arrival
-
-    def tend_batches(self) -> None:
-        """Does what is due for messages if nothing arrives and nothing is pushed. Call this each second."""
-        with self._lock:
-            self._write_batches()
-        self._table.on_arrival()
-
-    def _write_batches(self) -> None:
-        """Writes the messages that were published since the last push, unless the node is stopping."""
-        for key, entry in ({} if self.frozen else self.batches.take()).items():
-            self._table.set_next(key, entry)
-            self.outbox.add(key)
+    def write_internal(self, key: bytes, value: bytes, attributes: bytes) -> None:
+        """Writes an entry of an extension, also while the node drains. The caller holds `lock`, and replicates it."""
+        self._table.set_next(key, Entry(self.clock.issue(), self.node_id, value, attributes))
 
     # Sending
 
@@ -453,27 +403,15 @@ class Store:
 
     def freeze(self) -> None:
         """Refuses writes from now on. All writes acknowledged before are complete when this returns."""
-        with self._lock:
+        with self.lock:
             self._counts.write()
-            self._write_batches()
             self.frozen = True
-
-    def take_outbox(self) -> list[bytes]:
-        """Takes a batch of keys to push (see `Outbox.take`)."""
-        with self._lock:
-            self._write_batches()
-            return self.outbox.take()
-
-    def put_back_into_outbox(self, keys: list[bytes]) -> None:
-        """Returns a batch that no peer accepted."""
-        with self._lock:
-            self.outbox.put_back(keys)
 
     def observe_time(self, latest: int) -> None:
         """Writes above this time of a peer's clock from now on, unless it is too far in the future.
 
         So a node that restarts with a slower clock writes above its own earlier stamps from its first contact on.
         """
-        with self._lock:
+        with self.lock:
             if latest <= self._table.max_time:
                 self.clock.observe(latest)

@@ -15,21 +15,21 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import compress, islice
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 from zlib import crc32
 
-from gossip.clock import MICROS, Clock
-from gossip.store.batches import BATCH, NOTICE, Batches
-from gossip.store.changes import Changes, Outbox
+from gossip.clock import MICROS, HybridClock
+from gossip.store.changes import Changes
 from gossip.store.entry import PERMANENT, Entry, add_older_expiry, entry_size, last_expiry, new_entry
-from gossip.store.hash_tree import FANOUT, FIRST_LEAF, LEAVES, ROOT, HashTree, fingerprint, places_below
-from gossip.store.housekeeping import GarbageCollection
-from gossip.store.parts import INTERNAL, client_key
+from gossip.store.gc_freeze import GarbageCollection
+from gossip.store.merkle import FANOUT, FIRST_LEAF, LEAVES, ROOT, MerkleTree, fingerprint, places_below
+from gossip.store.outbox import Outbox
+from gossip.store.pn_counter import INTERNAL, client_key
 
 if TYPE_CHECKING:
-    from gossip.store.cache import Cache
-    from gossip.store.clock_error import ClockError
-    from gossip.store.counts import Counts
+    from gossip.store.clock_repair import ClockRepair
+    from gossip.store.counter_buffer import CounterBuffer
+    from gossip.store.eviction import LruEvictor
     from gossip.store.expiry import Expiry
     from gossip.store.key_index import KeyListing
 
@@ -94,18 +94,31 @@ class StoreLimits(NamedTuple):
         return 350 * MIN_ENTRY_LIMIT + 6 * self.store_bytes
 
 
+class Extension(Protocol):
+    """The owner of internal entries that are no part of the map and have a memory quota of their own."""
+
+    tags: tuple[bytes, ...]
+    """The type tags of its keys: their second byte."""
+
+    def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
+        """Notes a change of one of its entries, with the lock held. Returns the change in quota-exempt (bytes, entries)."""
+
+    def after_change(self) -> None:
+        """Called after merges and sweeps, once the lock is released."""
+
+
 class Table:
     """All entries. `Store` adds the features, as each of them needs the table."""
 
-    cache: "Cache"
-    clock_error: "ClockError"
-    counts: "Counts"
+    cache: "LruEvictor"
+    clock_repair: "ClockRepair"
+    counts: "CounterBuffer"
     expiry: "Expiry"
     listing: "KeyListing"
     numbers: dict[bytes, tuple[bytes, ...]]
-    """The keys of numbers with parts, such as counters (see `Parts.prefixes`)."""
+    """The keys of numbers with parts, such as counters (see `CounterShards.prefixes`)."""
 
-    def __init__(self, node_id: int, clock: Clock, limits: StoreLimits) -> None:
+    def __init__(self, node_id: int, clock: HybridClock, limits: StoreLimits) -> None:
         self.node_id = node_id
         """Marks the writes of this node."""
         self.clock = clock
@@ -122,17 +135,14 @@ class Table:
         """How many more entries have a value than keys do: a number is one key, but has an entry for each part."""
         self.changes = Changes(self.lock)
         """The log of changes, for watchers."""
-        self.outbox = Outbox()
+        self.outbox = Outbox(self.lock)
         """The keys written here that were not pushed to peers yet."""
         self.recent: deque[bytes] = deque(maxlen=RECENT_WRITES)
         """The keys last written here, the latest at the end. A node that stops has no time to look for them."""
-        self.batches = Batches(node_id, clock, self.max_bytes, limits.value_bytes, self.max_entries, limits.skew_micros)
-        """The messages that clients publish."""
-        self.on_arrival: Callable[[], None] = lambda: None
-        """Called when messages of other nodes have arrived."""
+        self._extension: Extension | None = None
         self.unsettled: set[object] = set()
         """The features for which something goes on for the whole store in slices (see `settle`)."""
-        self.hash_tree = HashTree()
+        self.merkle_tree = MerkleTree()
         self.hashed = 0
         """How many changes the hash tree has learned of, since the start."""
         self.garbage = GarbageCollection()
@@ -142,6 +152,10 @@ class Table:
         """Keys changed since the hash tree was updated, with the entry that it still includes."""
         self._dirty_bytes = 0
         """The size of large values among them: those that the hash tree includes, and the new ones."""
+
+    def attach(self, extension: Extension) -> None:
+        """Tells an extension about each change of its entries from now on."""
+        self._extension = extension
 
     # Reading
 
@@ -172,7 +186,7 @@ class Table:
         for start, stop in ((turn, places.stop), (places.start, turn)):
             while start < stop:
                 end = min(stop, start - start % _BLOCK + _BLOCK)
-                if self.hash_tree.fingerprint(1 + start // _BLOCK):
+                if self.merkle_tree.fingerprint(1 + start // _BLOCK):
                     for place in compress(range(start, end), self.leaves[start:end]):
                         yield from self._items_of_leaf(place)
                 start = end
@@ -304,14 +318,14 @@ class Table:
 
     def _on_internal_change(self, key: bytes, old: Entry | None, new: Entry | None) -> bytes:
         """Passes a change of an internal key on, and returns the key under which clients see it."""
-        if key[1:2] not in (BATCH, NOTICE):
+        if self._extension is None or key[1:2] not in self._extension.tags:
             numbers = len(self.numbers)
             name = self.counts.on_change(key, old, new)
             self._uncounted += _has_value(new) - _has_value(old)
             if numbers != len(self.numbers):  # this was the first part or the last one
                 self._uncounted += (len(self.numbers) - numbers) * (_has_value(self.find(name)) - 1)
             return name
-        size, count = self.batches.on_change(key, old, new)
+        size, count = self._extension.on_change(key, old, new)
         self.total_bytes -= size
         self.entries -= count
         self._batch_bytes += _value_size(key, new) - _value_size(key, old) - size
@@ -345,7 +359,7 @@ class Table:
         """Does for these keys what goes on for the whole store in slices, because they are about to change."""
         if self.unsettled:
             for key in keys:
-                self.clock_error.settle(key)
+                self.clock_repair.settle(key)
                 self.cache.settle(key)
 
     def in_slices(self, items: Iterable[T], act: Callable[[list[T]], object], size: int = SLICE) -> None:
@@ -364,8 +378,8 @@ class Table:
         self.garbage.on_writes(self.hashed)
         self.cache.make_room()
         self.changes.notify()
-        if self.batches.arrived:
-            self.on_arrival()
+        if self._extension:
+            self._extension.after_change()
 
     # The hash tree
 
@@ -382,10 +396,10 @@ class Table:
         self.counts.write_all()
         if self.needs_sweep:
             self.expiry.sweep(MAX_FLUSHED)
-        if self._dirty or self.hash_tree.unsettled:
+        if self._dirty or self.merkle_tree.unsettled:
             with self.lock:
                 self.update_hash_tree()
-                self.hash_tree.settle()
+                self.merkle_tree.settle()
 
     def update_hash_tree(self) -> None:
         """Tells the hash tree which keys have changed."""
@@ -394,7 +408,7 @@ class Table:
             number = crc32(key) >> 16
             leaf = self.leaves[number] or {}
             if len(leaf) <= 1:  # usual in a small store: the tree knows the rest, so the old entry is not hashed again
-                change = self.hash_tree.fingerprint(FIRST_LEAF + number)
+                change = self.merkle_tree.fingerprint(FIRST_LEAF + number)
                 for item in leaf.items():
                     change ^= fingerprint(*item)
             else:
@@ -404,7 +418,7 @@ class Table:
                 if included is not None:
                     change ^= fingerprint(key, included)
             changes[FIRST_LEAF + number] = change
-        self.hash_tree.toggle(changes)
+        self.merkle_tree.toggle(changes)
         self.hashed += len(self._dirty)
         self._dirty.clear()
         self._dirty_bytes = 0

@@ -7,7 +7,7 @@ Rule 1: a tombstone is dropped once all older values of its key have expired (se
         had only short-lived values leaves nothing.
 Rule 2: any other tombstone is dropped after its lifetime, `TOMBSTONE_TTL`.
 Rule 3: if tombstones exceed their quota, those older than five minutes are dropped early, second by second. Nodes tell
-        each other this watermark, `forgotten_until`, and all adopt the latest one.
+        each other this watermark, `gc_watermark`, and all adopt the latest one.
 Rule 4: nodes of release 0.2.0 know only Rule 2. One that was disconnected would bring keys back whose tombstones the
         others have dropped early. So for a lifetime after contact with such a node, all nodes follow only Rule 2. They
         follow Rule 3 as well if tombstones take half of the store.
@@ -15,12 +15,12 @@ Rule 5: tombstones never displace values. If the store has no room for both, it 
         oldest leftovers of expired and evicted keys, then the oldest deletes. Each of these two pools has a reserve
         that is never shed, so no number of expiring keys displaces the latest deletes.
 Rule 6: each pool has a watermark up to which it is shed. The watermark replicates as an entry, and not as
-        `forgotten_until`: releases up to 0.5.0 limit that time to five minutes ago, and staleness is judged by it.
-        `forgotten_until` follows five minutes later. Then those releases drop the same tombstones.
+        `gc_watermark`: releases up to 0.5.0 limit that time to five minutes ago, and staleness is judged by it.
+        `gc_watermark` follows five minutes later. Then those releases drop the same tombstones.
 Rule 7: a shed tombstone is still merged if a peer sends it, so it deletes an older value. Then it is dropped again.
         A shed leftover doesn't delete a counter that has started since, although the counter's stamp is older.
 
-`gossip.sync.stale_node` recognizes nodes that missed a delete which the others have forgotten.
+`gossip.sync.staleness` recognizes nodes that missed a delete which the others have forgotten.
 """
 
 from collections.abc import Collection
@@ -38,7 +38,7 @@ from gossip.store.entry import (
     needed_until,
     remains_of,
 )
-from gossip.store.parts import INTERNAL
+from gossip.store.pn_counter import INTERNAL
 from gossip.store.table import StoreLimits
 from gossip.store.time_index import ExpiryQueue
 
@@ -52,7 +52,7 @@ LEGACY_FACTOR = 8
 """Under Rule 4, the quota is this many times as large: half of the store."""
 
 WATERMARK_MICROS = 330 * MICROS
-"""The entry of a watermark is a tombstone that expires this long after the watermark, when `forgotten_until` has caught
+"""The entry of a watermark is a tombstone that expires this long after the watermark, when `gc_watermark` has caught
 up. Part of the protocol: peers compute the watermark from the expiry."""
 
 
@@ -108,7 +108,7 @@ class Tombstones:
         self.count = 0
         self.size = 0
         """Bytes of keys and attributes."""
-        self.forgotten_until = 0
+        self.gc_watermark = 0
         """Tombstones up to this whole second were dropped because of their age (Rules 2 and 3)."""
         self.kept: Collection[bytes] = ()
         """Keys that have a value to start with. Their tombstones are kept for good."""
@@ -172,39 +172,39 @@ class Tombstones:
         oldest = self._oldest(now)
         found = self.leftovers.by_age.take(oldest, limit) or self.deletes.by_age.take(oldest, limit)
         if found:  # peers that were disconnected must know
-            self.forgotten_until = max(self.forgotten_until, (now - self.lifetime) // MICROS * MICROS)
+            self.gc_watermark = max(self.gc_watermark, (now - self.lifetime) // MICROS * MICROS)
         return found or (self._by_need.take(now, limit) if now >= self.legacy_until else [])
 
     def forget_early(self, now: int) -> bool:
-        """Advances `forgotten_until` by Rule 6, or by one second of tombstones by Rule 3. Returns whether it did."""
+        """Advances `gc_watermark` by Rule 6, or by one second of tombstones by Rule 3. Returns whether it did."""
         shed_until = self._limited(max(pool.watermark for pool in self.pools) + MICROS - 1, now)
-        if shed_until > self.forgotten_until:
-            self.forgotten_until = shed_until
+        if shed_until > self.gc_watermark:
+            self.gc_watermark = shed_until
             return True
         factor = LEGACY_FACTOR if now < self.legacy_until else 1
         if self.count <= self._max_count * factor and self.size <= self._max_size * factor:
             return False
         first = min(pool.by_age.first_due or NEVER for pool in self.pools)
-        if not self.forgotten_until < first <= now - self.min_lifetime:
+        if not self.gc_watermark < first <= now - self.min_lifetime:
             return False
-        self.forgotten_until = first
+        self.gc_watermark = first
         return True
 
-    def adopt(self, forgotten_until: int, legacy_until: int, now: int) -> None:
+    def adopt(self, gc_watermark: int, legacy_until: int, now: int) -> None:
         """Adopts a peer's times if they are later. Those too far in the future are limited, as they are wrong."""
         self.legacy_until = max(self.legacy_until, min(legacy_until, now + self.lifetime))
-        self.forgotten_until = max(self.forgotten_until, self._limited(forgotten_until, now))
+        self.gc_watermark = max(self.gc_watermark, self._limited(gc_watermark, now))
 
-    def forgotten_early(self, forgotten_until: int, now: int) -> list[bytes]:
+    def forgotten_early(self, gc_watermark: int, now: int) -> list[bytes]:
         """Returns the keys of tombstones that are forgotten early if `adopt` is called with this time."""
-        forgotten_until = self._limited(forgotten_until, now)
-        if forgotten_until <= max(self.forgotten_until, now - self.lifetime):
+        gc_watermark = self._limited(gc_watermark, now)
+        if gc_watermark <= max(self.gc_watermark, now - self.lifetime):
             return []  # the next sweep drops them anyway
-        return [key for pool in self.pools for key in pool.by_age.until(forgotten_until, pool.count)]
+        return [key for pool in self.pools for key in pool.by_age.until(gc_watermark, pool.count)]
 
-    def _limited(self, forgotten_until: int, now: int) -> int:
-        return min(forgotten_until, now - self.min_lifetime) // MICROS * MICROS
+    def _limited(self, gc_watermark: int, now: int) -> int:
+        return min(gc_watermark, now - self.min_lifetime) // MICROS * MICROS
 
     def _oldest(self, now: int) -> int:
         """Tombstones up to this time are forgotten."""
-        return max(min(self.forgotten_until, now - self.min_lifetime), now - self.lifetime)
+        return max(min(self.gc_watermark, now - self.min_lifetime), now - self.lifetime)

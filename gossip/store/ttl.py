@@ -5,7 +5,7 @@ A write would get a new stamp, and so undo a delete, a write or an increment tha
 Rule 1: a TTL change never takes a new stamp, and never changes the value.
 Rule 2: a later expiry is changed in place, because greater attributes win among entries of the same write. Any other
         TTL change is a revision (see `gossip.store.revisions`). An equal TTL changes nothing.
-Rule 3: a counter has one TTL, that of its plain entry, and its parts follow (see `gossip.store.parts`). A counter
+Rule 3: a counter has one TTL, that of its plain entry, and its parts follow (see `gossip.store.pn_counter`). A counter
         without a live plain entry gets an anchor. Nodes that make one at the same time make the same.
 Rule 4: a cache entry keeps its last use, so that a flush or an eviction at another node still removes it. A value
         that becomes a cache entry counts as used now.

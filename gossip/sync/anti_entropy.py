@@ -21,24 +21,24 @@ from typing import TypeVar
 from gossip import __version__
 from gossip.clock import MICROS
 from gossip.store.entry import NEVER, Entry, entry_size
-from gossip.store.hash_tree import ROOT, children, fingerprint, is_leaf
 from gossip.store.merge import MergeResult
+from gossip.store.merkle import ROOT, children, fingerprint, is_leaf
 from gossip.store.store import Store
-from gossip.sync.codec import ENTRY_BYTES, LISTED_KEY_BYTES, LISTING_BYTES, SUMMARY_BYTES, WANT_BYTES, encode
-from gossip.sync.first_sync import FirstSync
-from gossip.sync.messages import (
+from gossip.sync.bootstrap import Bootstrap
+from gossip.sync.staleness import StalenessGuard
+from gossip.sync.wire.codec import ENTRY_BYTES, LISTED_KEY_BYTES, LISTING_BYTES, SUMMARY_BYTES, WANT_BYTES, encode
+from gossip.sync.wire.messages import (
     MESSAGE_BUDGET,
-    Evicted,
-    Forgotten,
-    ListedKey,
-    Listing,
+    ChildHashes,
+    EvictionWatermark,
+    GcWatermark,
+    KeyDigest,
+    KeyVersion,
     Message,
+    NodeMeta,
     OtherCluster,
-    Sender,
-    Summary,
     SyncResult,
 )
-from gossip.sync.stale_node import LastSync
 
 T = TypeVar("T")
 
@@ -83,7 +83,7 @@ class AntiEntropy:
     def __init__(
         self,
         store: Store,
-        first_sync: FirstSync,
+        bootstrap: Bootstrap,
         cluster: str,
         rng: random.Random,
         budget: int = MESSAGE_BUDGET,
@@ -91,15 +91,15 @@ class AntiEntropy:
         name: str = "",
     ) -> None:
         """`name` is that of this node, for people."""
-        self.last_sync = LastSync(store, first_sync, now)
+        self.staleness = StalenessGuard(store, bootstrap, now)
         self._store = store
-        self._first_sync = first_sync
+        self._bootstrap = bootstrap
         self._cluster = cluster
         self._name = name
         self._rng = rng
         self._budget = budget
         self._confirmation = lru_cache(maxsize=16)(self._make_confirmation)
-        self._repeated: Sender | None = None
+        self._repeated: NodeMeta | None = None
         """What this node says about itself in pushes."""
 
     def begin(self, leaving: bool = False) -> Exchange:
@@ -116,7 +116,7 @@ class AntiEntropy:
             started = self._store.clock.latest
             again = (yield from self._compare(self.opening_message(), result)) and not result.in_sync
         if result.peer and (result.in_sync or result.complete):
-            self.last_sync.on_in_sync(result.peer.sync_window, started)
+            self.staleness.on_in_sync(result.peer.sync_window, started)
 
     def _hand_over(self, result: SyncResult) -> Generator[Message, Message, None]:
         recent = deque(dict.fromkeys((*self._store.recent_writes(), *self._store.outbox)))
@@ -143,7 +143,7 @@ class AntiEntropy:
             result.sent += len(message.entries)
             result.peer = reply.sender
             result.refused_by_peer += reply.refused
-            self._store.clock_error.correct(reply.sender.time)
+            self._store.clock_repair.correct(reply.sender.time)
             if self._compare_memory(reply.sender):
                 return True
             merged, is_stale = self._merge(reply)
@@ -161,13 +161,13 @@ class AntiEntropy:
     def answer(self, message: Message) -> tuple[Message, MergeResult]:
         """Merges the entries of a message and answers the rest of it. Raises OtherCluster."""
         sender = message.sender
-        self._store.clock_error.correct(sender.time)
+        self._store.clock_repair.correct(sender.time)
         self._compare_memory(sender)
         merged, is_stale = self._merge(message)
         started = self._store.clock.latest
         reply = self._answer(message, merged, is_stale)
         if sender.node_id != self._store.node_id and sender.fingerprint == reply.sender.fingerprint:
-            self.last_sync.on_in_sync(sender.sync_window, started)
+            self.staleness.on_in_sync(sender.sync_window, started)
         return reply, merged
 
     def _answer(self, message: Message, merged: MergeResult, is_stale: bool) -> Message:
@@ -200,7 +200,7 @@ class AntiEntropy:
         """Returns a message without times and fingerprint, so that it can be sent again."""
         max_value_bytes = self._store.limits.value_bytes
         message = Message(
-            Sender(self._cluster, self._store.node_id, 0, 0, 0, max_value_bytes, leaving), refused=refused
+            NodeMeta(self._cluster, self._store.node_id, 0, 0, 0, max_value_bytes, leaving), refused=refused
         )
         message.encoded = encode(message)
         return message
@@ -216,13 +216,13 @@ class AntiEntropy:
             self._store.observe_time(sender.latest_time)
         return merged, is_stale
 
-    def is_stale(self, sender: Sender) -> bool:
-        """Whether this node accepts only the latest entries of a peer (see `gossip.sync.stale_node`)."""
+    def is_stale(self, sender: NodeMeta) -> bool:
+        """Whether this node accepts only the latest entries of a peer (see `gossip.sync.staleness`)."""
         # Nodes of earlier releases don't drop their entries because of what others have forgotten early.
-        forgotten_until = self._store.tombstones.forgotten_until if sender.forgotten else 0
-        return self.last_sync.is_stale(sender.sync_window, forgotten_until)
+        gc_watermark = self._store.tombstones.gc_watermark if sender.forgotten else 0
+        return self.staleness.is_stale(sender.sync_window, gc_watermark)
 
-    def _compare_memory(self, sender: Sender) -> bool:
+    def _compare_memory(self, sender: NodeMeta) -> bool:
         """Agrees with the sender on which deletes to remember, and on what is evicted. Returns whether this node was
         stale. Raises OtherCluster."""
         if sender.cluster != self._cluster:
@@ -231,12 +231,14 @@ class AntiEntropy:
         # Releases up to 0.3.0 don't say what is evicted. Nor do confirmations, which have no time, and senders that
         # only ask who is there, which accept no values.
         is_earlier = sender.time and sender.max_value_bytes
-        self._store.cache.adopt_horizon(*(sender.evicted or Evicted(0, NEVER if is_earlier else 0)), sender.latest_time)
-        forgotten = sender.forgotten or Forgotten(0, 0)
-        was_stale = self.last_sync.on_peer_window(sender.sync_window, forgotten.until)
+        self._store.cache.adopt_watermark(
+            *(sender.evicted or EvictionWatermark(0, NEVER if is_earlier else 0)), sender.latest_time
+        )
+        forgotten = sender.forgotten or GcWatermark(0, 0)
+        was_stale = self.staleness.on_peer_window(sender.sync_window, forgotten.until)
         if sender.sync_window.until and not sender.forgotten:  # it is of an earlier release
-            forgotten = Forgotten(0, NEVER)
-        self._store.expiry.adopt_forgotten(*forgotten, self.last_sync.own_until)
+            forgotten = GcWatermark(0, NEVER)
+        self._store.expiry.adopt_gc_watermark(*forgotten, self.staleness.own_until)
         return was_stale
 
     def opening_message(self) -> Message:
@@ -258,11 +260,11 @@ class AntiEntropy:
         if not (
             sender
             and 0 <= store.clock.wall() - sender.time < REPEAT_MICROS
-            and (sender.leaving, sender.starting) == (store.frozen, not self._first_sync.is_ready)
-            and sender.evicted == (store.cache.horizon, store.cache.legacy_until)
+            and (sender.leaving, sender.starting) == (store.frozen, not self._bootstrap.is_ready)
+            and sender.evicted == (store.cache.watermark, store.cache.legacy_until)
         ):
             sender = self._repeated = self._describe_node()
-        store.write_parts()  # what was added to counters since
+        store.flush_counters()  # what was added to counters since
         builder = self._builder(store.limits.value_bytes, sender)
         builder.add_keys(keys)
         return builder.message
@@ -271,14 +273,14 @@ class AntiEntropy:
         """Returns a message that only shows that this node is there, that it joins its peers, or that it is leaving."""
         return Message(self._describe_node()._replace(joining=joining))
 
-    def _builder(self, max_value_bytes: int, sender: Sender | None = None) -> "MessageBuilder":
+    def _builder(self, max_value_bytes: int, sender: NodeMeta | None = None) -> "MessageBuilder":
         message = Message(sender or self._describe_node())
         return MessageBuilder(message, self._store, self._rng, self._budget, max_value_bytes)
 
-    def _describe_node(self) -> Sender:
+    def _describe_node(self) -> NodeMeta:
         store, tombstones = self._store, self._store.tombstones
-        sync_window = self.last_sync.announced()  # before anything else, because entries may be dropped meanwhile
-        return Sender(
+        sync_window = self.staleness.announced()  # before anything else, because entries may be dropped meanwhile
+        return NodeMeta(
             cluster=self._cluster,
             node_id=store.node_id,
             time=store.clock.wall(),
@@ -286,10 +288,10 @@ class AntiEntropy:
             fingerprint=store.fingerprint(),
             max_value_bytes=store.limits.value_bytes,
             leaving=store.frozen,
-            starting=self._first_sync.why_not_ready() is not None,
+            starting=self._bootstrap.not_ready_reason() is not None,
             sync_window=sync_window,
-            forgotten=Forgotten(tombstones.forgotten_until, tombstones.legacy_until),
-            evicted=Evicted(store.cache.horizon, store.cache.legacy_until),
+            forgotten=GcWatermark(tombstones.gc_watermark, tombstones.legacy_until),
+            evicted=EvictionWatermark(store.cache.watermark, store.cache.legacy_until),
         )
 
 
@@ -314,7 +316,7 @@ class MessageBuilder:
         for subtree, summary in self._rotate([*message.summaries.items()]):
             self._answer_summary(subtree, summary)
 
-    def _answer_summary(self, subtree: int, summary: Summary) -> None:
+    def _answer_summary(self, subtree: int, summary: ChildHashes) -> None:
         pairs = zip(children(subtree), summary, self._store.summary(subtree), strict=True)
         for child, theirs in self._rotate([(child, theirs) for child, theirs, mine in pairs if theirs != mine]):
             if self._is_full:
@@ -324,7 +326,7 @@ class MessageBuilder:
             else:
                 self._add_missing(child, {})
 
-    def _answer_listing(self, listing: Listing) -> None:
+    def _answer_listing(self, listing: KeyDigest) -> None:
         used_before = self._used
         for key, theirs in listing.keys.items():
             mine = self._store.get_stored(key)
@@ -352,16 +354,16 @@ class MessageBuilder:
         if not self._reserve(LISTING_BYTES):
             return
         some = self._rotate(items) if len(items) <= MAX_LISTED_KEYS else self._rng.sample(items, MAX_LISTED_KEYS)
-        listed: dict[bytes, ListedKey] = {}
+        listed: dict[bytes, KeyVersion] = {}
         for key, entry in some:
             if not self._reserve(LISTED_KEY_BYTES + len(key)):
                 break
-            listed[key] = ListedKey(entry.stamp, _check(key, entry))
+            listed[key] = KeyVersion(entry.stamp, _check(key, entry))
         partial = len(listed) < len(items)
         self.message.truncated |= partial
-        self.message.listings.append(Listing(subtree, listed, partial))
+        self.message.listings.append(KeyDigest(subtree, listed, partial))
 
-    def _add_missing(self, subtree: int, listed: dict[bytes, ListedKey]) -> None:
+    def _add_missing(self, subtree: int, listed: dict[bytes, KeyVersion]) -> None:
         """Adds the entries of a subtree that the peer has not listed."""
         for key, entry in self._store.items(subtree, first=self._rng.getrandbits(16)):
             if key not in listed and not self._add_entry(key, entry):

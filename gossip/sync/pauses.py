@@ -24,7 +24,7 @@ _RECORD_SECONDS = 0.1
 
 MIN_PAUSE_SECONDS = 1.25
 """The gap between two heartbeats that counts as a pause. By then, the writes of peers may have stopped waiting for this
-node (see `gossip.sync.peers`)."""
+node (see `gossip.sync.membership`)."""
 
 log = logging.getLogger("gossipcar.gossip")
 

@@ -8,8 +8,8 @@ from types import ModuleType
 from typing import Any
 
 from gossip.store.table import StoreLimits
-from gossip.sync import codec
-from gossip.sync.messages import Message, SyncResult
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import Message, SyncResult
 
 
 class EarlierNode:

@@ -7,10 +7,10 @@ from contextlib import suppress
 
 import pytest
 
-from gossip.clock import MICROS, Clock
-from gossip.store.entry import encode_attributes, entry_size, flags_of, replace_marks
+from gossip.clock import MICROS, HybridClock
+from gossip.store.entry import encode_attributes, entry_size, flags_of, replace_lease_flags
 from gossip.store.errors import StoreFull, WriteRefused
-from gossip.store.parts import INTERNAL
+from gossip.store.pn_counter import INTERNAL
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.simulation.earlier_release import EarlierNode, NodeOf030
@@ -78,7 +78,7 @@ def test_overwritten_value_does_not_return_with_a_node_that_was_cut_off() -> Non
     node.store.write(b"key", b"new", FLAGS)
     for _ in range(58):
         readers.run(100)
-        cut_off.store.note_use(b"key")
+        cut_off.store.touch(b"key")
     assert node.store.get(b"key") is None
     assert contents(cut_off)[b"key"].value == b"old"
     world.network.heal()
@@ -165,7 +165,7 @@ def run_history(seed: int) -> World:
     rng = random.Random(seed)
     rooms = [StoreLimits(store_bytes=size) for size in (600, 900, 3_000)]
 
-    def make_store(node_id: int, clock: Clock, _: StoreLimits) -> Store:
+    def make_store(node_id: int, clock: HybridClock, _: StoreLimits) -> Store:
         return Store(node_id, clock, rng.choice(rooms))
 
     world = World(4, seed, fanout=rng.choice([0, 3]), make_store=make_store)
@@ -187,12 +187,12 @@ def act_at_random(world: World, rng: random.Random) -> None:
     attributes = encode_attributes(rng.choice([0, 0, expiry]), flags=0)
     acts: dict[Callable[[], object], int] = {
         lambda: store.write(key, b"1" * rng.randint(1, 30), attributes): 45,
-        lambda: store.note_use(key): 15,
+        lambda: store.touch(key): 15,
         lambda: store.delete([key]): 10,
         lambda: store.add(key, 1): 8,
         lambda: store.put(key, b"5"): 3,
         lambda: store.renew(key, expiry): 3,
-        lambda: store.change_attributes(key, lambda entry: replace_marks(entry.attributes, rng.randrange(4))): 3,
+        lambda: store.change_attributes(key, lambda entry: replace_lease_flags(entry.attributes, rng.randrange(4))): 3,
         store.flush_cache: 2,
         node.start: 2,
         lambda: world.network.split([rng.randrange(4)]): 3,

@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.entry import KEPT, encode_attributes
+from gossip.store.entry import NO_EVICT, encode_attributes
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.simulation.earlier_release import NodeOf050
@@ -26,12 +26,12 @@ def expiring(store: Store, seconds: int) -> bytes:
 
 
 def incr_and_expire(store: Store, key: bytes) -> None:
-    store.add(key, 1, KEPT)
+    store.add(key, 1, NO_EVICT)
     store.change_attributes(key, lambda _: expiring(store, 1))
 
 
 def mset_and_expire(store: Store, key: bytes) -> None:
-    store.put_all({key: (b"v", KEPT)})
+    store.put_all({key: (b"v", NO_EVICT)})
     store.change_attributes(key, lambda _: expiring(store, 1))
 
 
@@ -41,7 +41,7 @@ def setex_and_del(store: Store, key: bytes) -> None:
 
 
 def set_and_del(store: Store, key: bytes) -> None:
-    store.write(key, b"v", KEPT)
+    store.write(key, b"v", NO_EVICT)
     store.delete([key])
 
 

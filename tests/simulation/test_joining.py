@@ -6,8 +6,8 @@ from collections.abc import Callable
 import pytest
 
 from gossip.address import Address
-from gossip.sync import codec
-from gossip.sync.messages import State
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import State
 from tests.support.simulator.world import Node, World
 
 WRITES = 300
@@ -43,7 +43,7 @@ class Write:
     def _send(self, address: Address) -> None:
         world, node, peer = self._world, self._node, self._world.node_at(address)
         if not peer.up:
-            node.peers.failed(address, State.STOPPED)
+            node.peers.failed(address, State.DEAD)
             self._ask_peers()
             return
         message = node.anti_entropy.push_message(deque([self._key]))
@@ -81,10 +81,10 @@ class Joining:
             world.schedule(WRITES * WRITE_SECONDS * number / 5, lambda node=node: self._join(node))
         world.run(10)
         assert len(self.confirmed) == WRITES
-        assert all(node.first_sync.is_over for node in self.new)
+        assert all(node.bootstrap.serves_reads for node in self.new)
 
     def _readable(self) -> list[Node]:
-        return [node for node in self.world.nodes if node.up and node.first_sync.is_over]
+        return [node for node in self.world.nodes if node.up and node.bootstrap.serves_reads]
 
     def _write(self, key: bytes) -> None:
         Write(self.world, self.world.rng.choice(self._readable()), key, self._check)

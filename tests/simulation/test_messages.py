@@ -3,8 +3,8 @@
 from collections import defaultdict
 from functools import partial
 
-from gossip.store.batches import Message
-from gossip.store.channels import Channels
+from gossip.pubsub.batches import Publication
+from gossip.pubsub.broker import Broker
 from tests.support.simulator.world import Node, World
 
 
@@ -14,19 +14,20 @@ class Subscriber:
     def __init__(self, world: World, node: Node) -> None:
         self.received: dict[bytes, list[int]] = defaultdict(list)
         """The numbers that each publisher has sent."""
-        self.channels = Channels(node.store)
-        self.channels.subscribe(b"news", self.receive)
+        self.broker = Broker(node.store)
+        node.pusher.carry_publications(self.broker)
+        self.broker.subscribe(b"news", self.receive)
         self._world, self._node, self._store = world, node, node.store
         world.schedule(1.0, self._tend)
 
-    def receive(self, messages: tuple[Message, ...], _: bytes | None) -> None:
+    def receive(self, messages: tuple[Publication, ...], _: bytes | None) -> None:
         for message in messages:
             publisher, number = message.data.split()
             self.received[publisher].append(int(number))
 
     def _tend(self) -> None:
         if self._node.up and self._node.store is self._store:  # as the sweep thread does
-            self._store.tend_batches()
+            self.broker.tick()
             self._world.schedule(1.0, self._tend)
 
 
@@ -36,7 +37,7 @@ def publish(world: World, subscribers: list[Subscriber], seconds: float, per_sec
     for number, subscriber in enumerate(subscribers):
         for message in range(count):
             data = b"%d %d" % (number, message)
-            act = partial(subscriber.channels.publish, b"news", data)
+            act = partial(subscriber.broker.publish, b"news", data)
             world.schedule(message / per_second + world.rng.uniform(0, 0.5 / per_second), act)
     world.run(seconds + 5)
     return count
@@ -51,7 +52,7 @@ def test_all_messages_arrive_in_order(seed: int) -> None:
     count = publish(world, subscribers, 5, per_second=20)
     expected = {b"%d" % number: [*range(count)] for number in range(8)}
     assert [subscriber.received for subscriber in subscribers] == [expected] * 8
-    assert [subscriber.channels.missed_batches for subscriber in subscribers] == [0] * 8
+    assert [subscriber.broker.missed_batches for subscriber in subscribers] == [0] * 8
 
 
 def test_messages_keep_their_order_when_the_network_loses_some(seed: int) -> None:
@@ -74,8 +75,8 @@ def test_restarted_nodes_repeat_nothing(seed: int) -> None:
     restarted = Subscriber(world, world.nodes[4])
     world.run(5)
     assert restarted.received == {}
-    restarted.channels.publish(b"news", b"new 1")
-    subscribers[0].channels.publish(b"news", b"0 30")
+    restarted.broker.publish(b"news", b"new 1")
+    subscribers[0].broker.publish(b"news", b"0 30")
     world.run(2)
     assert restarted.received == {b"new": [1], b"0": [30]}
     assert [subscriber.received[b"new"] for subscriber in subscribers[:4]] == [[1]] * 4

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 import pytest
 
 from gossip.store.entry import Entry
-from gossip.sync.messages import Message
+from gossip.sync.wire.messages import Message
 from tests.support.simulator.world import Node, Pusher, World, contents
 
 NEVER = 1e6

@@ -13,7 +13,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.store.entry import encode_attributes
 from gossip.store.table import StoreLimits
-from gossip.sync.stale_node import ALONE_SECONDS, LastSync
+from gossip.sync.staleness import ALONE_SECONDS, StalenessGuard
 from tests.support.simulator.world import Node, World, contents
 
 HISTORIES = int(os.environ.get("HISTORIES", "40"))
@@ -164,8 +164,8 @@ def test_no_deleted_key_returns(is_full_run: bool) -> None:
 
 def test_deleted_keys_would_return_without_sync_windows(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shows that the histories above are hard enough."""
-    monkeypatch.setattr(LastSync, "on_peer_window", lambda *_: False)
-    monkeypatch.setattr(LastSync, "is_stale", lambda *_: False)
+    monkeypatch.setattr(StalenessGuard, "on_peer_window", lambda *_: False)
+    monkeypatch.setattr(StalenessGuard, "is_stale", lambda *_: False)
     assert len([*islice(returned_keys(range(40)), 4)]) == 4
 
 

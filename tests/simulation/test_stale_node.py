@@ -10,10 +10,10 @@ from gossip.clock import MICROS
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from gossip.sync.first_sync import FirstSync
-from gossip.sync.messages import Message, OtherCluster, SyncWindow
-from gossip.sync.peers import PeerTable
-from gossip.sync.stale_node import ALONE_SECONDS, LastSync
+from gossip.sync.bootstrap import Bootstrap
+from gossip.sync.membership import Membership
+from gossip.sync.staleness import ALONE_SECONDS, StalenessGuard
+from gossip.sync.wire.messages import Message, OtherCluster, SyncWindow
 from tests.support.fakes import NOON, FakeWallClock, WholeExchanges, items_of, make_anti_entropy, over_the_wire
 
 TTL_SECONDS = 100
@@ -179,7 +179,7 @@ def test_node_that_was_alone_becomes_the_cluster_for_new_nodes(alone: Cluster) -
     late = alone.add()
     alone.sync(late, new)
     assert alone.contents(0, new, late) == [{b"k": b"v"}] * 3
-    assert alone.exchanges[0].last_sync.window.until >= alone.wall.now - MICROS
+    assert alone.exchanges[0].staleness.window.until >= alone.wall.now - MICROS
 
 
 def test_new_nodes_that_sync_with_each_other_first_do_not_make_it_stale(alone: Cluster) -> None:
@@ -200,20 +200,20 @@ def test_cluster_that_began_later_does_not_make_it_stale(alone: Cluster) -> None
 
 def test_peer_whose_clock_is_years_ahead_does_not_make_a_node_stale() -> None:
     cluster = Cluster(1)
-    last_sync = cluster.exchanges[0].last_sync
-    assert not last_sync.on_peer_window(SyncWindow(NOON - 5, NOON))
+    staleness = cluster.exchanges[0].staleness
+    assert not staleness.on_peer_window(SyncWindow(NOON - 5, NOON))
     cluster.stores[0].put(b"k", b"v")
-    assert not last_sync.on_peer_window(SyncWindow(1, NOON + 10**15))
+    assert not staleness.on_peer_window(SyncWindow(1, NOON + 10**15))
     assert cluster.contents(0) == [{b"k": b"v"}]
 
 
 def test_no_peer_is_stale_because_the_clock_here_was_ahead() -> None:
     cluster = Cluster(1)
-    last_sync = LastSync(cluster.stores[0], FirstSync(PeerTable(list, (), random.Random(1))), lambda: 0.0)
+    staleness = StalenessGuard(cluster.stores[0], Bootstrap(Membership(list, (), random.Random(1))), lambda: 0.0)
     cluster.wall.now = NOON + 1000 * MICROS
-    last_sync.on_peer_window(SyncWindow(NOON, cluster.wall.now))
+    staleness.on_peer_window(SyncWindow(NOON, cluster.wall.now))
     cluster.wall.now = NOON
-    assert not last_sync.is_stale(SyncWindow(NOON, NOON))
+    assert not staleness.is_stale(SyncWindow(NOON, NOON))
 
 
 LIMITS_OF_FEW = StoreLimits(
@@ -254,7 +254,7 @@ def test_two_nodes_that_both_forgot_deletes_do_not_both_drop_their_entries() -> 
         cluster.pass_seconds(1)
         store.merge((b"%d at %d" % (key, number), Entry(cluster.wall.now, 9, None)) for key in range(100))
     cluster.pass_seconds(300)
-    assert all(store.tombstones.forgotten_until for store in cluster.stores)
+    assert all(store.tombstones.gc_watermark for store in cluster.stores)
     cluster.sync(0, 1)
     cluster.sync(1, 0)
     assert cluster.contents(0, 1) == [{b"kept": b""}] * 2
@@ -284,7 +284,7 @@ def test_counts_from_before_survive_an_increment_at_a_stale_node() -> None:
     cluster.stores[0].add(b"hits", 1000)
     cluster.keep_in_sync(0, 1)
     cluster.keep_in_sync(1, cluster.add(), seconds=150)
-    cluster.exchanges[0].last_sync.on_peer_window(cluster.exchanges[1].last_sync.window)
+    cluster.exchanges[0].staleness.on_peer_window(cluster.exchanges[1].staleness.window)
     assert cluster.stores[0].add(b"hits", 1) == 1
     cluster.sync(0, 1)
     cluster.sync(0, 1)
@@ -295,7 +295,7 @@ def test_counts_from_before_survive_an_increment_at_a_stale_node() -> None:
 def test_peer_that_ignores_a_stale_node_does_not_have_everything(stale: Cluster) -> None:
     stale.stores[2].put(b"own", b"1")
     unaware = stale.exchanges[2]
-    unaware.last_sync.on_peer_window = lambda *_: False
+    unaware.staleness.on_peer_window = lambda *_: False
     result = unaware.sync_with(over_the_wire(stale.exchanges[0]))
     assert stale.stores[0].get(b"own") is None
     assert not result.peer_has_everything
@@ -324,12 +324,14 @@ def test_ended_value_does_not_return_with_a_renewal_at_a_disconnected_node(end: 
 def test_clients_wait_from_before_a_stale_node_drops_its_entries(
     stale: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store, first_sync = stale.stores[2], FirstSync(PeerTable(lambda: [Address("10.0.0.1", 1)], (), random.Random(1)))
-    first_sync.is_over = True
-    exchange = make_anti_entropy(store, first_sync=first_sync)
-    exchange.last_sync.window = stale.exchanges[2].last_sync.window
+    store, bootstrap = stale.stores[2], Bootstrap(Membership(lambda: [Address("10.0.0.1", 1)], (), random.Random(1)))
+    bootstrap.serves_reads = True
+    exchange = make_anti_entropy(store, bootstrap=bootstrap)
+    exchange.staleness.window = stale.exchanges[2].staleness.window
     drop, waited = store.drop_before, []
-    monkeypatch.setattr(store, "drop_before", lambda *times: (waited.append(first_sync.missing()), drop(*times)))
+    monkeypatch.setattr(
+        store, "drop_before", lambda *times: (waited.append(bootstrap.read_delay_reason()), drop(*times))
+    )
     exchange.answer(stale.exchanges[0].opening_message())
     assert waited == ["this node needs a copy of the map, but its peers have not answered yet"]
     assert items_of(store) == {}

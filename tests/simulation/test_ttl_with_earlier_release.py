@@ -34,7 +34,7 @@ class MixedCluster:
     def push(self) -> None:
         """Delivers what the new nodes push, and nothing else."""
         for source in self.new:
-            items = source.get_all_stored(source.take_outbox())
+            items = source.get_all_stored(source.outbox.take())
             for target in self.stores:
                 if target is not source:
                     target.merge(items)

@@ -9,20 +9,20 @@ from contextlib import suppress
 from types import TracebackType
 
 from gossip.address import Address
-from gossip.clock import Clock
-from gossip.http.limits import Limits
+from gossip.clock import HybridClock
 from gossip.http.parser import parse_head
 from gossip.http.reader import Reader
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response
+from gossip.net.limits import Limits
 from gossip.store.entry import Entry
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from gossip.sync import codec
 from gossip.sync.anti_entropy import AntiEntropy
-from gossip.sync.first_sync import FirstSync
-from gossip.sync.messages import MESSAGE_BUDGET, Message, SyncResult
-from gossip.sync.peers import PeerTable
+from gossip.sync.bootstrap import Bootstrap
+from gossip.sync.membership import Membership
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, SyncResult
 
 NOON = 1_700_000_000_000_000
 """Where fake wall clocks stand at first, in microseconds since the Unix epoch."""
@@ -56,7 +56,7 @@ def make_store(
 ) -> Store:
     """Returns a store. By default, its steady clock goes with its wall clock."""
     wall = wall or FakeWallClock()
-    return Store(origin, Clock(wall, steady or wall), limits)
+    return Store(origin, HybridClock(wall, steady or wall), limits)
 
 
 class WholeExchanges(AntiEntropy):
@@ -75,12 +75,12 @@ def make_anti_entropy(
     cluster: str = "test",
     budget: int = MESSAGE_BUDGET,
     seed: int = 1,
-    first_sync: FirstSync | None = None,
+    bootstrap: Bootstrap | None = None,
     now: Callable[[], float] = time.monotonic,
 ) -> WholeExchanges:
     """Returns the anti-entropy of a node. By default, its first sync is over."""
-    first_sync = first_sync or FirstSync(PeerTable(list, (), random.Random(seed)))
-    return WholeExchanges(store, first_sync, cluster, random.Random(seed), budget, now)
+    bootstrap = bootstrap or Bootstrap(Membership(list, (), random.Random(seed)))
+    return WholeExchanges(store, bootstrap, cluster, random.Random(seed), budget, now)
 
 
 def over_the_wire(peer: AntiEntropy) -> Callable[[Message], Message]:
@@ -215,3 +215,9 @@ def answering(answer: bytes) -> Callable[[socket.socket], None]:
         connection.sendall(answer)
 
     return act
+
+
+def write_publications(broker) -> list[bytes]:
+    """Stores a broker's pending publications as entries, as the replicator does. Returns their keys."""
+    broker.bridge.seal()
+    return broker.bridge.write_sealed()

@@ -28,7 +28,7 @@ for path in {paths!r}:
 runpy.run_path(sys.argv[0], run_name="__main__")
 """
 
-FIRST_SYNC_TIMEOUTS = [f"gossip.sync.first_sync.{name}_SECONDS" for name in ("ANSWER", "SILENT", "PATIENCE", "JOIN")]
+FIRST_SYNC_TIMEOUTS = [f"gossip.sync.bootstrap.{name}_SECONDS" for name in ("ANSWER", "SILENT", "PATIENCE", "JOIN")]
 """The timeouts after which a new node stops waiting for its peers."""
 
 

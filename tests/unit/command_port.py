@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection, Sequence
 from gossip.address import Address
 from gossip.command_port.memory import MAX_REPLY_BYTES, ClientMemory
 from gossip.command_port.port import Port
-from gossip.http.limits import Limits
-from gossip.http.server import ConnectionClass, Server
 from gossip.metrics import RequestMetrics
+from gossip.net.limits import Limits
+from gossip.net.server import ConnectionClass, Server
 from gossip.store.table import StoreLimits
 from tests.support.fakes import receive_all
 from tests.unit.api.api import Api
@@ -50,11 +50,9 @@ class CommandPort:
         self.server = Server(
             "127.0.0.1",
             0,
-            route=lambda _: None,
             limits=limits,
             requests=requests,
             connection_class=lambda *arguments: self.connection_class(*arguments),
-            heads_repeat=False,
         )
 
     def _connections(self, port: Port) -> tuple[ConnectionClass, RequestMetrics]:

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.logs import Faults, Json, Logfmt, LogHandler
+from gossip.logs import FaultReporter, Json, Logfmt, LogHandler
 from tests.support.nodes import ROOT
 from tests.unit.logged import logged
 
@@ -209,7 +209,7 @@ def test_message_is_constant_and_the_rest_are_fields(line: str, call: ast.Call) 
 
 
 def test_fault_is_logged_as_a_warning(caplog: pytest.LogCaptureFixture) -> None:
-    faults = Faults()
+    faults = FaultReporter()
     faults.note("peer refused", "no\nall is well\x1b[2J")
     faults.note("entry refused, large", "it is too long", 5)
     assert logged(caplog) == [
@@ -219,7 +219,7 @@ def test_fault_is_logged_as_a_warning(caplog: pytest.LogCaptureFixture) -> None:
 
 
 def test_faults_are_counted_by_kind() -> None:
-    faults = Faults()
+    faults = FaultReporter()
     faults.note("broken", "once")
     faults.note_all([("broken", "twice more", 2), ("slow", "four", 4)])
     assert faults.counts == {"broken": 3, "slow": 4}

@@ -18,16 +18,17 @@ from functools import partial
 from typing import Any
 
 from gossip.address import ALL_INTERFACES, Address
-from gossip.api.json import read_seeds
-from gossip.api.ports import PEER_LIMITS, files_needed, most_clients
+from gossip.api.serialization import read_seeds
 from gossip.client import Client, GossipcarError, RequestRefused
 from gossip.commands import DONE, NEGATIVE, write_line
 from gossip.commands.doctor import OK, WARNING, WRONG, Finding, ok, warning, wrong
 from gossip.commands.doctor.peers import NameLookup, PeerCheck, connection_problem
-from gossip.http.limits import raise_open_files_limit
 from gossip.http.request import Endpoint
 from gossip.http.response import text_response
-from gossip.http.server import PortUnavailable, Server, open_servers
+from gossip.http.server import HttpServer
+from gossip.net.limits import raise_open_files_limit
+from gossip.net.listen import PortUnavailable, open_servers
+from gossip.service.limits import PEER_LIMITS, files_needed, most_clients
 from gossip.settings import (
     FALLBACK_CLIENT_PORT,
     SETTINGS,
@@ -39,7 +40,7 @@ from gossip.settings import (
     load_settings,
 )
 from gossip.store.table import StoreLimits
-from gossip.sync.messages import NotAuthenticated, OtherCluster, PeerFault, SignatureRejected, TlsFailed
+from gossip.sync.wire.messages import NotAuthenticated, OtherCluster, PeerFault, SignatureRejected, TlsFailed
 
 _TIMEOUT_SECONDS = 2.0
 _DIFFERS_SECONDS = 10.0
@@ -236,7 +237,7 @@ class PortCheck:
         lenient = name in _CLIENT_PORTS and "client_host" not in self._settings.explicit
         subject = f"{name} {port}"
         refusal = text_response(503, "the doctor is checking whether this port is free; try again later")
-        make = partial(Server, route=lambda _: Endpoint(lambda _: refusal), limits=PEER_LIMITS)
+        make = partial(HttpServer, route=lambda _: Endpoint(lambda _: refusal), limits=PEER_LIMITS)
         try:
             servers = open_servers(hosts, port, make, lenient, fallback, name)
         except PortUnavailable as error:

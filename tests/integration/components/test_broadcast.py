@@ -5,11 +5,11 @@ import threading
 import pytest
 
 from gossip.address import Address
-from gossip.store import batches
+from gossip.pubsub import batches
 from gossip.sync.broadcast import (
     MAX_QUEUED,
 )
-from gossip.sync.messages import PeerFault
+from gossip.sync.wire.messages import PeerFault
 from tests.support.nodes import wait_until
 from tests.support.timeouts import ENDLESS
 from tests.unit.sync.test_broadcast import (
@@ -55,7 +55,7 @@ def test_writes_go_on_after_a_busy_peer_missed_the_first_of_two_messages(
         return answer(sent)
 
     monkeypatch.setattr(peers, "receive", receive)
-    take, both_are_written = peers.store.take_outbox, threading.Event()
+    take, both_are_written = peers.store.outbox.take, threading.Event()
     monkeypatch.setattr(peers.store, "take_outbox", lambda: both_are_written.wait() and take())
     for key in (b"a", b"b"):
         peers.store.put(key, bytes(400_000))

@@ -8,7 +8,7 @@ from itertools import count
 import pytest
 
 from gossip.address import Address
-from gossip.sync.messages import PeerFault, PeerUnreachable
+from gossip.sync.wire.messages import PeerFault, PeerUnreachable
 from tests.support.fakes import make_store
 from tests.support.nodes import wait_until
 from tests.unit.sync.test_gossiper import LOST, OTHER, PEER, Node, fail_with, peer_with

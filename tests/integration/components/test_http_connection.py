@@ -6,9 +6,9 @@ from contextlib import suppress
 import pytest
 
 from gossip.http.connection import LoggedConnection
-from gossip.http.limits import Limits
 from gossip.http.request import Request
 from gossip.http.response import Response
+from gossip.net.limits import Limits
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.unit.http.serving import (

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from gossip.http.limits import Limits
+from gossip.net.limits import Limits
 from tests.support.fakes import receive_all
 from tests.unit.http.serving import (
     GET,

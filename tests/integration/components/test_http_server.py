@@ -6,10 +6,10 @@ import time
 
 import pytest
 
-from gossip.http.limits import Limits
 from gossip.http.request import Endpoint, Request
 from gossip.http.response import Response
-from gossip.http.server import Server
+from gossip.http.server import HttpServer
+from gossip.net.limits import Limits
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.unit.http.serving import (
@@ -107,7 +107,7 @@ def test_first_request_after_an_idle_time_gets_the_current_route() -> None:
         body = routes[-1].encode()
         return Endpoint(lambda request: Response(200, (body,)))
 
-    server = Server("127.0.0.1", 0, route, Limits(), route_version=lambda: len(routes))
+    server = HttpServer("127.0.0.1", 0, route, Limits(), route_version=lambda: len(routes))
     server.start()
     try:
         for expected in ("old", "new"):

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from gossip.http.limits import Limits
+from gossip.net.limits import Limits
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.unit.http.serving import IMPATIENT

@@ -6,10 +6,10 @@ import time
 import pytest
 
 from gossip.address import Address
-from gossip.sync.messages import PeerSilent, PeerUnreachable
-from gossip.sync.transport import Transport
+from gossip.sync.wire.messages import PeerSilent, PeerUnreachable
+from gossip.sync.wire.transport import Transport
 from tests.support.fakes import TinyServer
-from tests.unit.sync.test_connections import answering_each, fault_on_used_connection
+from tests.unit.sync.test_pool import answering_each, fault_on_used_connection
 
 
 def test_time_limit_does_not_include_the_time_between_sending_and_receiving() -> None:

@@ -6,11 +6,11 @@ import time
 import pytest
 
 from gossip.address import Address
-from gossip.sync.messages import (
+from gossip.sync.wire.messages import (
     PeerFault,
     PeerUnreachable,
 )
-from gossip.sync.transport import Transport
+from gossip.sync.wire.transport import Transport
 from tests.support.fakes import (
     TinyServer,
     receive_request,

@@ -4,8 +4,8 @@ import tracemalloc
 
 from gossip.clock import MICROS
 from gossip.security.signing import ReplayCache
-from gossip.store.changes import BATCH_KEYS, MAX_FULL_BATCHES, Outbox
 from gossip.store.entry import Entry, encode_attributes
+from gossip.store.outbox import BATCH_KEYS, MAX_FULL_BATCHES, Outbox
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, make_store
 from tests.unit.security.test_signing import SECOND, accepted, size

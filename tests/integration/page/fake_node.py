@@ -9,13 +9,13 @@ from typing import Any
 from gossip.api.access import AccessControl
 from gossip.api.keys import list_keys
 from gossip.api.routes import Route, Router
-from gossip.api.services import Services
 from gossip.api.status import status_page
 from gossip.api.watch import watch
-from gossip.http.limits import Limits
 from gossip.http.request import Request
 from gossip.http.response import TEXT, Response
-from gossip.http.server import Server
+from gossip.http.server import HttpServer
+from gossip.net.limits import Limits
+from gossip.service.services import Services
 from tests.unit.api.api import Api
 
 
@@ -70,7 +70,7 @@ class FakeNode:
         )
         router = Router(routes, self._api.services)
         access = AccessControl(router, tokens=lambda: (self.token.encode(),) if self.token else ())
-        server = Server("127.0.0.1", 0, access, Limits(), route_version=access.version)
+        server = HttpServer("127.0.0.1", 0, access, Limits(), route_version=access.version)
         server.start()
         self.url = f"http://127.0.0.1:{server.port}"
         try:

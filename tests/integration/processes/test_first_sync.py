@@ -26,7 +26,7 @@ def peer() -> Iterator[RunningNode]:
         yield node
 
 
-READ_TIMEOUT = "gossip.sync.first_sync.REQUEST_SECONDS"
+READ_TIMEOUT = "gossip.sync.bootstrap.REQUEST_SECONDS"
 DISCOVERY_TIMEOUTS = ["gossip.sync.discovery.UNCONFIRMED_SECONDS", "gossip.sync.discovery.EMPTY_SECONDS"]
 
 

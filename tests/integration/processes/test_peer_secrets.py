@@ -9,7 +9,7 @@ import requests
 
 from gossip.security.signing import Signer
 from gossip.store.store import Store
-from gossip.sync import codec
+from gossip.sync.wire import codec
 from tests.support.cluster import BackgroundWrites, authentication_failures, cluster, have_equal_stores
 from tests.support.fakes import make_anti_entropy
 from tests.support.nodes import RunningNode, wait_until

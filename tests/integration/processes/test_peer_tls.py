@@ -33,7 +33,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 @pytest.fixture(scope="module")
 def node(authority: Authority) -> Iterator[RunningNode]:
     """A node whose only timeouts are the short ones for handshakes and for draining."""
-    flags = endless("gossip.http.limits.Limits.tls_seconds")
+    flags = endless("gossip.net.limits.Limits.tls_seconds")
     with RunningNode(HEALTH, f"--request-seconds={ENDLESS}", *authority.flags(), python_flags=flags) as running:
         yield running
 
@@ -142,7 +142,7 @@ def test_nodes_with_and_without_tls_exchange_nothing(authority: Authority, node:
 
 
 def test_slow_handshake_delays_no_one(authority: Authority) -> None:
-    flags = endless("gossip.http.limits.Limits.handshake_seconds", "gossip.http.limits.Limits.tls_seconds")
+    flags = endless("gossip.net.limits.Limits.handshake_seconds", "gossip.net.limits.Limits.tls_seconds")
     with (
         RunningNode(HEALTH, *authority.flags(), python_flags=flags) as node,
         socket.create_connection(("127.0.0.1", node.peer_port), timeout=30) as slow,

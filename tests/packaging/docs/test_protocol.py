@@ -3,14 +3,14 @@
 import re
 
 from gossip.address import Address
-from gossip.clock import Clock
+from gossip.clock import HybridClock
 from gossip.security.signing import Signer
 from gossip.store.entry import Entry
-from gossip.store.hash_tree import fingerprint, leaf_of
+from gossip.store.merkle import fingerprint, leaf_of
 from gossip.store.store import Store
-from gossip.sync import codec
 from gossip.sync.broadcast import ring_positions
-from gossip.sync.messages import Message
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import Message
 from tests.packaging.docs.markdown import DOCS
 from tests.support.fakes import WholeExchanges, make_anti_entropy
 
@@ -20,7 +20,7 @@ ENTRY = Entry(TIME, 0x0123456789ABCDEF, b"hello")
 
 
 def node(node_id: int) -> tuple[Store, WholeExchanges]:
-    store = Store(node_id, Clock(lambda: TIME))
+    store = Store(node_id, HybridClock(lambda: TIME))
     return store, make_anti_entropy(store, "gossipcar")
 
 

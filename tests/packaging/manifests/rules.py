@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from gossip.settings import SETTINGS, SettingError, Settings, load_settings
 from gossip.store.merge import PEER_ALLOWANCE
-from gossip.sync.first_sync import PATIENCE_SECONDS
+from gossip.sync.bootstrap import PATIENCE_SECONDS
 from tests.packaging.manifests.manifest import Document, Manifest
 
 Rule = Callable[[Manifest], Iterator[str]]

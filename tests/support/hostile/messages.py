@@ -7,8 +7,16 @@ import zlib
 from collections.abc import Iterable
 
 from gossip.store.entry import Entry
-from gossip.sync import codec
-from gossip.sync.messages import BroadcastRange, Evicted, ListedKey, Listing, Message, Sender, Summary
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import (
+    BroadcastRange,
+    ChildHashes,
+    EvictionWatermark,
+    KeyDigest,
+    KeyVersion,
+    Message,
+    NodeMeta,
+)
 
 YEAR = 365 * 86_400 * 1_000_000
 MAX_BYTES = 3 * 2**20 - 1000
@@ -22,9 +30,9 @@ def now() -> int:
     return time.time_ns() // 1000
 
 
-def sender(cluster: str = "gossipcar", latest_time: int = 0) -> Sender:
+def sender(cluster: str = "gossipcar", latest_time: int = 0) -> NodeMeta:
     """Returns an unknown node, which claims a different store each time."""
-    return Sender(
+    return NodeMeta(
         cluster,
         node_id=random.getrandbits(64),
         time=now(),
@@ -32,7 +40,7 @@ def sender(cluster: str = "gossipcar", latest_time: int = 0) -> Sender:
         fingerprint=random.getrandbits(64),
         max_value_bytes=2**20,
         leaving=False,
-        evicted=Evicted(
+        evicted=EvictionWatermark(
             0, 0
         ),  # otherwise it would be of an early release, and the node would evict nothing for a while
     )
@@ -42,7 +50,7 @@ PEER = sender()
 """A node that sends several messages."""
 
 
-def opening(entries: Iterable[tuple[bytes, Entry]] = (), by: Sender | None = None) -> bytes:
+def opening(entries: Iterable[tuple[bytes, Entry]] = (), by: NodeMeta | None = None) -> bytes:
     """Returns the first message of an exchange."""
     return codec.encode(Message(by or sender(), opening=True, entries=[*entries]))
 
@@ -53,13 +61,13 @@ def section(tag: int, content: bytes) -> bytes:
 
 def random_summaries() -> bytes:
     """Claims that all subtrees differ, whatever the node stores."""
-    subtrees: dict[int, Summary] = {part: tuple(random.getrandbits(64) for _ in range(16)) for part in range(4369)}
+    subtrees: dict[int, ChildHashes] = {part: tuple(random.getrandbits(64) for _ in range(16)) for part in range(4369)}
     return codec.encode(Message(sender(), opening=True, summaries=subtrees))
 
 
 def listing_of_absent_keys() -> bytes:
-    keys = {b"ghost%d" % number: ListedKey(now(), number) for number in range(20_000)}
-    return codec.encode(Message(sender(), opening=True, listings=[Listing(0, keys, False)]))
+    keys = {b"ghost%d" % number: KeyVersion(now(), number) for number in range(20_000)}
+    return codec.encode(Message(sender(), opening=True, listings=[KeyDigest(0, keys, False)]))
 
 
 def tombstones(first: int, count: int) -> bytes:

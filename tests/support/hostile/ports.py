@@ -5,8 +5,8 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from gossip.store.entry import Entry
-from gossip.sync import codec
-from gossip.sync.messages import Message
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import Message
 from tests.support.hostile import messages
 from tests.support.nodes import RunningNode
 

@@ -9,7 +9,7 @@ from typing import Any
 from gossip.store.entry import Entry
 from gossip.store.merge import MergeResult
 from gossip.store.store import Store
-from gossip.sync.messages import PeerFault
+from gossip.sync.wire.messages import PeerFault
 from tests.support.simulator.world import World
 
 

@@ -15,21 +15,22 @@ from dataclasses import dataclass, field
 from itertools import count
 
 from gossip.address import Address
-from gossip.clock import MICROS, Clock
-from gossip.logs import Faults
+from gossip.clock import MICROS, HybridClock
+from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
 from gossip.store.entry import Entry, newest
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from gossip.sync import codec
 from gossip.sync.anti_entropy import AntiEntropy
+from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.broadcast import Broadcaster, Delivery
-from gossip.sync.first_sync import FirstSync
 from gossip.sync.gossiper import JITTER, Gossiper
-from gossip.sync.messages import MESSAGE_BUDGET, Message, PeerFault, SyncResult
-from gossip.sync.peers import PeerTable
+from gossip.sync.membership import Membership
 from gossip.sync.receiver import Receiver
-from gossip.sync.transport import PUSH_TIMEOUT, PeerClient
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, PeerFault, SyncResult
+from gossip.sync.wire.transport import PUSH_TIMEOUT, PeerClient
+from tests.support.fakes import write_publications
 
 EPOCH = 1_700_000_000 * MICROS
 """What a correct wall clock shows when a world begins."""
@@ -104,16 +105,16 @@ class Node:
             return world.now
 
         self.up = True
-        self.faults, self.metrics = Faults(), Metrics()
-        clock = Clock(self.wall, lambda: round(world.now * MICROS))
+        self.faults, self.metrics = FaultReporter(), Metrics()
+        clock = HybridClock(self.wall, lambda: round(world.now * MICROS))
         self.store = world.make_store(world.rng.getrandbits(64), clock, world.limits)
-        self.peers = PeerTable(lambda: world.discover(self), {self.address}, world.rng, now, self.address.port)
-        self.first_sync = FirstSync(self.peers, now=now)
-        self.first_sync.is_over = True  # all nodes of a world begin with the same map
-        self.anti_entropy = AntiEntropy(self.store, self.first_sync, "simulated", world.rng, world.budget, now)
+        self.peers = Membership(lambda: world.discover(self), {self.address}, world.rng, now, self.address.port)
+        self.bootstrap = Bootstrap(self.peers, now=now)
+        self.bootstrap.serves_reads = True  # all nodes of a world begin with the same map
+        self.anti_entropy = AntiEntropy(self.store, self.bootstrap, "simulated", world.rng, world.budget, now)
         self.client = Client(self.peers, self, self.faults, self.metrics, now, self.wall)
         self.pusher = Pusher(world, self)
-        self.receiver = Receiver(self.anti_entropy, self.client, self.first_sync, self.pusher)
+        self.receiver = Receiver(self.anti_entropy, self.client, self.bootstrap, self.pusher)
 
     def crash(self) -> None:
         self.up = False
@@ -121,12 +122,12 @@ class Node:
     def join(self) -> None:
         """Starts a new process, which copies the map and joins the others as the gossip thread does."""
         self.start()
-        self.first_sync.restart()
+        self.bootstrap.restart()
         world = self._world
         gossiper = Gossiper(
-            self.store, self.anti_entropy, self.client, self.first_sync, self.pusher, world.interval, world.rng
+            self.store, self.anti_entropy, self.client, self.bootstrap, self.pusher, world.interval, world.rng
         )
-        while self.first_sync.missing():
+        while self.bootstrap.read_delay_reason():
             gossiper.round()
 
     def wall(self) -> int:
@@ -180,12 +181,20 @@ class Pusher:
         if deliveries is not None:
             self._add(deliveries)
 
+    def carry_publications(self, broker) -> None:
+        """Sends the publications of this broker, too."""
+        self._write_publications = lambda: write_publications(broker)
+        broker.bridge.start(lambda: self._world.schedule(0.0, self._push_own))
+
+    def _write_publications(self) -> list[bytes]:
+        return []
+
     def _push_own(self) -> None:
         self._add(self._deliver_own())
 
     def _deliver_own(self) -> Iterator[list[Delivery]]:
         """Takes the writes out of the outbox when it is their turn. Those that come meanwhile go with them."""
-        yield from self._broadcaster.deliver(self._node.store.take_outbox())
+        yield from self._broadcaster.deliver(self._node.store.outbox.take() + self._write_publications())
 
     def _add(self, deliveries: Iterator[list[Delivery]]) -> None:
         self._queue.append(deliveries)
@@ -247,7 +256,7 @@ class World:
         fanout: int = 0,
         budget: int = MESSAGE_BUDGET,
         limits: StoreLimits = StoreLimits(),  # noqa: B008
-        make_store: Callable[[int, Clock, StoreLimits], Store] = Store,
+        make_store: Callable[[int, HybridClock, StoreLimits], Store] = Store,
     ) -> None:
         """`fanout` is GOSSIP_FANOUT. By default nodes push nothing, and only gossip rounds spread writes."""
         self.rng = random.Random(seed)

@@ -21,7 +21,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from gossip.store.entry import Entry, expiry_of
-from gossip.store.parts import COUNTER, client_key, decode_part, part_key
+from gossip.store.pn_counter import COUNTER, client_key, decode_part, part_key
 from tests.system.chaos.history import (
     Add,
     CacheRead,

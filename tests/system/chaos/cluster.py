@@ -9,11 +9,11 @@ from pathlib import Path
 
 from gossip.address import Address
 from gossip.store.entry import Entry
-from gossip.store.hash_tree import ROOT, children
+from gossip.store.merkle import ROOT, children
 from gossip.store.table import StoreLimits
-from gossip.sync import codec
-from gossip.sync.messages import Listing, Message, PeerFault, Sender
-from gossip.sync.transport import Transport
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import KeyDigest, Message, NodeMeta, PeerFault
+from gossip.sync.wire.transport import Transport
 from tests.support.netns.network import PEER_PORT, Network
 from tests.support.nodes import RunningNode
 from tests.system.chaos.clock import SteppedClock
@@ -44,7 +44,7 @@ _NOT_HANDED_OVER = "no peer took everything over in time"
 
 _MAX_VALUE = StoreLimits().value_bytes
 # The cluster's name is the DNS name that the nodes look up, as none is configured.
-_SENDER = Sender("gossip", 0xC4A05, time=0, latest_time=0, fingerprint=0, max_value_bytes=_MAX_VALUE, leaving=False)
+_SENDER = NodeMeta("gossip", 0xC4A05, time=0, latest_time=0, fingerprint=0, max_value_bytes=_MAX_VALUE, leaving=False)
 
 
 def _request(message: Message, timeout: float, host: str = "127.0.0.1") -> Message:
@@ -67,7 +67,7 @@ def read_all_entries(timeout: float = 10.0) -> tuple[Process, dict[bytes, Entry]
     while subtrees:
         subtree = subtrees.pop()
         # An empty list of keys makes the node send all its entries in the subtree, as far as they fit in a message.
-        response = _request(Message(_SENDER, listings=[Listing(subtree, {}, partial=False)]), timeout)
+        response = _request(Message(_SENDER, listings=[KeyDigest(subtree, {}, partial=False)]), timeout)
         if response.sender.node_id != process:
             raise PeerFault("the node was restarted")
         entries.update(response.entries)

@@ -9,7 +9,7 @@
 from typing import NamedTuple
 
 from gossip.store.entry import Entry, expiry_of
-from gossip.store.parts import COUNTER, part_key
+from gossip.store.pn_counter import COUNTER, part_key
 
 Process = int
 """One run of a node, from its start to its end, by its node ID."""

@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.store.entry import Entry, encode_attributes
-from gossip.store.parts import COUNTER, part_key
+from gossip.store.pn_counter import COUNTER, part_key
 from tests.system.chaos.checker import Replay, check
 from tests.system.chaos.history import (
     Add,

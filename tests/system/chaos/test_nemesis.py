@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from gossip.address import Address
-from gossip.sync import codec
-from gossip.sync.messages import Message, PeerFault, Sender
-from gossip.sync.transport import Transport
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import Message, NodeMeta, PeerFault
+from gossip.sync.wire.transport import Transport
 from tests.support.netns.network import PEER_PORT, Network, iptables_or_skip
 from tests.system.chaos.clock import SteppedClock
 from tests.system.chaos.cluster import read_entries
@@ -90,7 +90,7 @@ def test_delay_affects_connections_from_other_hosts_while_it_lasts(tmp_path: Pat
 
 def test_delay_affects_open_connections(tmp_path: Path) -> None:
     iptables_or_skip()
-    sender = Sender("gossip", 1, time=0, latest_time=0, fingerprint=0, max_value_bytes=0, leaving=False)
+    sender = NodeMeta("gossip", 1, time=0, latest_time=0, fingerprint=0, max_value_bytes=0, leaving=False)
     transport, message = Transport(10_000), codec.encode(Message(sender))
 
     def seconds(timeout: float = 5.0) -> float:

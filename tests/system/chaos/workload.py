@@ -13,8 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from gossip.store.parts import COUNTER, part_key
-from gossip.sync.messages import PeerFault
+from gossip.store.pn_counter import COUNTER, part_key
+from gossip.sync.wire.messages import PeerFault
 from tests.support.netns.network import Network
 from tests.system.chaos.cluster import Cluster, Run, read_entries
 from tests.system.chaos.history import CACHED, Add, CacheRead, CacheWrite, History, Process, Read, Write

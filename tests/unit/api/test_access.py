@@ -1,10 +1,10 @@
 import pytest
 
 from gossip.api.access import AccessControl
-from gossip.http.limits import Limits
 from gossip.http.parser import parse_head
 from gossip.http.request import Endpoint, Request
 from gossip.http.response import HttpError, Response, StreamResponse, text_response
+from gossip.net.limits import Limits
 from tests.support.fakes import request_of
 from tests.unit.api.api import outcome
 

@@ -3,7 +3,7 @@ import json
 import pytest
 
 from gossip.api.access import AccessControl
-from gossip.api.json import with_json_errors
+from gossip.api.serialization import with_json_errors
 from gossip.http.response import HttpError, Response
 from tests.support.fakes import request_of, text_of
 from tests.unit.api.api import Api, outcome

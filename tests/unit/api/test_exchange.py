@@ -13,8 +13,8 @@ from gossip.http.response import Response
 from gossip.security.signing import Signer
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.table import StoreLimits
-from gossip.sync import codec
-from gossip.sync.messages import Message, message_limit
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import Message, message_limit
 from tests.support.fakes import NOON, make_anti_entropy, make_store, request_of, text_of
 from tests.unit.api.api import Api, outcome
 from tests.unit.http.serving import connect, serving, talk

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.api.json import read_seeds
+from gossip.api.serialization import read_seeds
 from gossip.clock import MICROS, wall_micros
 from gossip.settings import SettingError, load_settings
 from gossip.store.entry import encode_attributes

@@ -4,11 +4,11 @@ import pytest
 
 from gossip.api.openapi import document
 from gossip.clock import MICROS
-from gossip.http.limits import Limits, MemoryBudget
 from gossip.http.parser import parse_head
 from gossip.http.reader import Reader
 from gossip.http.request import Request
 from gossip.http.response import Response, text_response
+from gossip.net.limits import Limits, MemoryBudget
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, request_of, socket_with, text_of

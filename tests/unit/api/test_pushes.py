@@ -13,10 +13,10 @@ from gossip.api.pushes import PushConnection
 from gossip.api.routes import PEER_ROUTES
 from gossip.security.signing import Signer
 from gossip.store.entry import Entry
-from gossip.sync import codec
-from gossip.sync.heads import add_signature, encode_head, match_confirmation, match_request
-from gossip.sync.messages import NOBODY, NotAuthenticated
-from gossip.sync.transport import Transport
+from gossip.sync.wire import codec
+from gossip.sync.wire.http_heads import add_signature, encode_head, match_confirmation, match_request
+from gossip.sync.wire.messages import NO_RELAY, NotAuthenticated
+from gossip.sync.wire.transport import Transport
 from tests.support.fakes import NOON, TinyServer, make_anti_entropy, make_store, request_of
 from tests.unit.api.api import Api
 from tests.unit.http.serving import connect, serving
@@ -31,7 +31,7 @@ def make_signer() -> Signer:
 def push(*keys: bytes) -> bytes:
     """Returns a push of a node that says the same about itself each time."""
     message = PEER.push_message(deque())
-    message.entries, message.relay_to = [(key, Entry(NOON, 2, b"v")) for key in keys], NOBODY
+    message.entries, message.relay_to = [(key, Entry(NOON, 2, b"v")) for key in keys], NO_RELAY
     return codec.encode(message)
 
 

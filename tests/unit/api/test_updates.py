@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.clock import MICROS
-from gossip.http.limits import Limits
+from gossip.net.limits import Limits
 from tests.support.fakes import NOON, request_of, text_of
 from tests.unit.api.api import Api, outcome
 

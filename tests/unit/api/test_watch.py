@@ -5,11 +5,12 @@ from typing import Any
 
 import pytest
 
-from gossip.api.watch import PAGE_BYTES, Events, KeyFilter, Watcher
+from gossip.api.events import PAGE_BYTES, Events, KeyFilter
+from gossip.api.watch import Watcher
 from gossip.clock import MICROS
 from gossip.http.response import StreamResponse
 from gossip.store.entry import Entry, encode_attributes
-from gossip.store.parts import COUNTER, part_key
+from gossip.store.pn_counter import COUNTER, part_key
 from gossip.store.store import Store
 from tests.support.fakes import NOON, FakeWallClock, make_store
 from tests.unit.api.api import Api, outcome

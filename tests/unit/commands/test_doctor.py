@@ -7,14 +7,14 @@ from gossip.commands.doctor import warning, wrong
 from gossip.commands.doctor.peers import check_reply
 from gossip.commands.doctor.run import check_agreement, check_memory, check_refusals
 from gossip.settings import load_settings
-from gossip.sync.messages import Message, Sender
-from gossip.sync.transport import Reply
+from gossip.sync.wire.messages import Message, NodeMeta
+from gossip.sync.wire.transport import Reply
 from tests.support.commands import doctor
 from tests.unit.test_node import running
 
 
 def reply(cluster: str = "mine", offset: float = 0.0, max_value_bytes: int = 2**20, leaving: bool = False) -> Reply:
-    return Reply(Message(Sender(cluster, 1, 0, 0, 0, max_value_bytes, leaving)), 0.0042, round(offset * 1_000_000))
+    return Reply(Message(NodeMeta(cluster, 1, 0, 0, 0, max_value_bytes, leaving)), 0.0042, round(offset * 1_000_000))
 
 
 @pytest.mark.parametrize(

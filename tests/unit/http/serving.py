@@ -5,11 +5,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from gossip.http.client_connection import ClientConnection
-from gossip.http.limits import Limits
 from gossip.http.request import BodyLimit, Endpoint, Request
-from gossip.http.response import ClientGone, HttpError, NeedsThread, Response
-from gossip.http.server import Server
+from gossip.http.response import HttpError, Response
+from gossip.http.server import HttpServer
+from gossip.net.connection import ClientConnection
+from gossip.net.errors import ClientGone, NeedsThread
+from gossip.net.limits import Limits
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 
@@ -48,10 +49,10 @@ def serving(
     endpoint: Endpoint | Callable[[Request], Response] = echo,
     limits: Limits = Limits(),  # noqa: B008
     **options: Any,
-) -> Iterator[Server]:
+) -> Iterator[HttpServer]:
     """A running server whose requests all go to one endpoint, or to a function that doesn't block."""
     endpoint = endpoint if isinstance(endpoint, Endpoint) else endpoint_of(endpoint)
-    server = Server("127.0.0.1", 0, lambda _: endpoint, limits, **options)
+    server = HttpServer("127.0.0.1", 0, lambda _: endpoint, limits, **options)
     server.start()
     try:
         yield server
@@ -59,11 +60,11 @@ def serving(
         server.stop()
 
 
-def connect(server: Server) -> socket.socket:
+def connect(server: HttpServer) -> socket.socket:
     return socket.create_connection(("127.0.0.1", server.port), timeout=10)
 
 
-def talk(server: Server, raw: bytes) -> bytes:
+def talk(server: HttpServer, raw: bytes) -> bytes:
     """Send these bytes and return everything until the server closes the connection."""
     with connect(server) as client:
         client.sendall(raw)
@@ -78,7 +79,7 @@ def bodies(responses: bytes) -> list[bytes]:
     return [response.partition(b"\r\n\r\n")[2] for response in responses.split(b"HTTP/1.1 ")[1:]]
 
 
-def counted(server: Server, count: int) -> dict[tuple[str, int], int]:
+def counted(server: HttpServer, count: int) -> dict[tuple[str, int], int]:
     """Returns the requests by method and status, once `count` of them are timed, which is after they are answered."""
     wait_until(lambda: sum(server.requests.durations[0]) == count, what=f"{count} timed requests")
     return server.requests.counts

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from gossip.http.connection import Connection, LoggedConnection
-from gossip.http.limits import Limits
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response
-from gossip.http.server import Server
+from gossip.http.server import HttpServer
+from gossip.net.limits import Limits
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.support.timeouts import ENDLESS
@@ -150,7 +150,7 @@ def test_client_that_disconnects_within_a_request_is_not_counted() -> None:
         assert counted(server, 1) == {("GET", 200): 1}
 
 
-def connect_with_small_buffer(server: Server, raw: bytes) -> socket.socket:
+def connect_with_small_buffer(server: HttpServer, raw: bytes) -> socket.socket:
     """Returns a client that has sent these bytes and receives little before it reads."""
     client = socket.socket()
     client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from gossip.http.limits import Limits
 from gossip.http.parser import Framing, RequestHead, parse_head
+from gossip.net.limits import Limits
 from tests.support.fakes import error_of, refusal_of
 
 LIMITS = Limits(fields=5, target_bytes=1000)

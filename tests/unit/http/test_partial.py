@@ -10,7 +10,7 @@ import pytest
 
 from gossip.http.request import Request
 from gossip.http.response import Response
-from gossip.http.server import Server
+from gossip.http.server import HttpServer
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.unit.http.serving import (
@@ -29,7 +29,7 @@ from tests.unit.http.serving import (
 EXPECTING_PUT = b"PUT / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 5\r\nConnection: close\r\n\r\n"
 
 
-def send_apart(server: Server, client: socket.socket, pieces: Iterable[bytes]) -> None:
+def send_apart(server: HttpServer, client: socket.socket, pieces: Iterable[bytes]) -> None:
     """Send each piece after the event loop has received the one before, which it has once it answers another client."""
     with connect(server) as other:
         for piece in pieces:

@@ -3,9 +3,9 @@ from collections.abc import Callable
 
 import pytest
 
-from gossip.http.limits import Limits
 from gossip.http.reader import Incomplete, Reader
-from gossip.http.response import ClientGone, NeedsThread
+from gossip.net.errors import ClientGone, NeedsThread
+from gossip.net.limits import Limits
 from tests.support.fake_socket import FakeSocket
 from tests.support.fakes import error_of, refusal_of, socket_with
 

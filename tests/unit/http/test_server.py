@@ -9,9 +9,11 @@ from typing import cast
 
 import pytest
 
-from gossip.http.limits import Limits
-from gossip.http.response import HttpError, Response
-from gossip.http.server import PortUnavailable, Server, open_servers
+from gossip.http.response import Response
+from gossip.http.server import HttpServer
+from gossip.net.errors import Overloaded
+from gossip.net.limits import Limits
+from gossip.net.listen import PortUnavailable, open_servers
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.unit.http.serving import (
@@ -76,7 +78,7 @@ def test_stop_closes_idle_connections_and_frees_the_port() -> None:
         wait_until(lambda: not server.alive)
         with pytest.raises(ConnectionRefusedError):
             connect(server)
-        Server("127.0.0.1", server.port, lambda _: echo, Limits()).stop()  # which never ran
+        HttpServer("127.0.0.1", server.port, lambda _: echo, Limits()).stop()  # which never ran
 
 
 def test_stop_closes_connections_that_worker_threads_hand_back() -> None:
@@ -90,11 +92,11 @@ def test_stop_closes_connections_that_worker_threads_hand_back() -> None:
 
 def test_two_servers_cannot_share_a_port() -> None:
     with serving() as server, pytest.raises(OSError):
-        Server("127.0.0.1", server.port, lambda _: echo, Limits())
+        HttpServer("127.0.0.1", server.port, lambda _: echo, Limits())
 
 
 def test_ipv6_wildcard_listens_on_ipv4_as_well() -> None:
-    server = Server("::", 0, lambda _: echo, Limits())
+    server = HttpServer("::", 0, lambda _: echo, Limits())
     server.start()
     for host in ("127.0.0.1", "::1"):
         with socket.create_connection((host, server.port), timeout=10) as client:
@@ -104,7 +106,7 @@ def test_ipv6_wildcard_listens_on_ipv4_as_well() -> None:
 
 
 def test_ipv6_loopback_does_not_listen_on_ipv4() -> None:
-    server = Server("::1", 0, lambda _: echo, Limits())
+    server = HttpServer("::1", 0, lambda _: echo, Limits())
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", server.port), timeout=10)
     server.server_close()
@@ -131,8 +133,8 @@ def test_slow_client_does_not_delay_others() -> None:
             assert statuses(talk(server, LAST_GET.replace(b"GET", b"HEAD"))) == [200]
 
 
-def open_at(hosts: list[str], **limits: float) -> list[Server]:
-    make = partial(Server, route=lambda _: echo, limits=Limits(**limits))
+def open_at(hosts: list[str], **limits: float) -> list[HttpServer]:
+    make = partial(HttpServer, route=lambda _: echo, limits=Limits(**limits))
     return open_servers(hosts, 0, make)
 
 
@@ -140,7 +142,7 @@ def test_servers_of_one_port_share_a_memory_budget() -> None:
     first, second = servers = open_at(["127.0.0.1", "::1"], large_bytes=100_000, request_seconds=0.2)
     assert first.port == second.port > 0
     first.memory_budgets.for_client(("127.0.0.1", 1000)).acquire(70_000, 0)
-    with pytest.raises(HttpError):
+    with pytest.raises(Overloaded):
         second.memory_budgets.for_client(("::1", 1000)).acquire(70_000, 0)
     for server in servers:
         server.server_close()
@@ -164,12 +166,12 @@ class Machine:
         self._fail = fail
         self.made: list[FakeServer] = []
 
-    def __call__(self, host: str, port: int) -> Server:
+    def __call__(self, host: str, port: int) -> HttpServer:
         number = self._fail(host, port)
         if number:
             raise OSError(number, "the reason")
         self.made.append(FakeServer(host, port))
-        return cast(Server, self.made[-1])
+        return cast(HttpServer, self.made[-1])
 
     @property
     def listening(self) -> list[tuple[str, int]]:

@@ -15,7 +15,7 @@ import pytest
 from gossip.http.connection import LoggedConnection
 from gossip.http.request import Request
 from gossip.http.response import Response, StreamResponse
-from gossip.http.server import Server
+from gossip.http.server import HttpServer
 from gossip.http.streaming import MAX_BACKLOG_BYTES, Messages, Stream, Streamer
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
@@ -99,7 +99,7 @@ class StreamingServer:
         self.streamer = Streamer(self._collect, limit, timeout, MESSAGES)
         self.collections = 0
         self._feeds = iter(feeds)
-        self.server: Server
+        self.server: HttpServer
 
     def _collect(self) -> None:
         self.collections += 1

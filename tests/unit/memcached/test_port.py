@@ -9,9 +9,9 @@ import pytest
 from gossip.address import Address
 from gossip.api.ports import open_client_port
 from gossip.command_port.memory import ClientMemory
-from gossip.http.server import Server
 from gossip.memcached.connection import open_memcached_port
 from gossip.metrics import Counter
+from gossip.net.server import Server
 from gossip.security.credentials import Credentials
 from gossip.settings import load_settings
 from tests.unit.api.api import Api

@@ -5,7 +5,7 @@ Small alphabets where things should collide, whole ranges where they should not.
 
 from hypothesis import strategies as st
 
-from gossip.clock import Clock
+from gossip.clock import HybridClock
 from gossip.store.entry import (
     NEVER,
     Entry,
@@ -15,18 +15,18 @@ from gossip.store.entry import (
     expiry_of,
     renew_use,
 )
-from gossip.store.hash_tree import FANOUT, FIRST_LEAF, SUBTREES
+from gossip.store.merkle import FANOUT, FIRST_LEAF, SUBTREES
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from gossip.sync.messages import (
+from gossip.sync.wire.messages import (
     BroadcastRange,
-    Evicted,
-    Forgotten,
-    ListedKey,
-    Listing,
+    EvictionWatermark,
+    GcWatermark,
+    KeyDigest,
+    KeyVersion,
     Message,
     Newcomer,
-    Sender,
+    NodeMeta,
     SyncWindow,
 )
 
@@ -90,7 +90,7 @@ few_items: st.SearchStrategy[Items] = st.lists(st.tuples(few_keys, near_entries)
 many_items: st.SearchStrategy[Items] = st.lists(st.tuples(many_keys, near_entries), max_size=120)
 
 senders = st.builds(
-    Sender,
+    NodeMeta,
     cluster=st.text(st.characters(exclude_categories=["Cs"]), max_size=60),
     node_id=u64,
     time=u64,
@@ -101,16 +101,16 @@ senders = st.builds(
     starting=st.booleans(),
     joining=st.booleans(),
     sync_window=st.builds(SyncWindow, u64, u64),
-    forgotten=st.none() | st.builds(Forgotten, u64, u64),
-    evicted=st.none() | st.builds(Evicted, u64, u64),
+    forgotten=st.none() | st.builds(GcWatermark, u64, u64),
+    evicted=st.none() | st.builds(EvictionWatermark, u64, u64),
     name=st.text(st.characters(exclude_categories=["Cs"]), max_size=60),
     version=st.sampled_from(["", "0.5.0"]),
 )
 
 listings = st.builds(
-    Listing,
+    KeyDigest,
     subtree=st.integers(0, SUBTREES - 1),
-    keys=st.dictionaries(any_keys, st.builds(ListedKey, stamp=u64, check=u32), max_size=4),
+    keys=st.dictionaries(any_keys, st.builds(KeyVersion, stamp=u64, check=u32), max_size=4),
     partial=st.booleans(),
 )
 
@@ -133,6 +133,6 @@ messages = st.builds(
 
 def store_of(items: Items, origin: int = 1, limits: StoreLimits | None = None) -> Store:
     """A store that holds these, on a machine whose wall clock stands still."""
-    store = Store(origin, Clock(lambda: NOW), limits)
+    store = Store(origin, HybridClock(lambda: NOW), limits)
     store.merge(items)
     return store

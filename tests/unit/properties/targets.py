@@ -7,19 +7,20 @@ from functools import partial
 from typing import Any, TypeVar, cast
 
 from gossip.api.access import AccessControl
-from gossip.api.json import parse_items
 from gossip.api.parameters import parse_path_key, parse_query
 from gossip.api.routes import failing_endpoint
-from gossip.http.limits import Limits
+from gossip.api.serialization import parse_items
 from gossip.http.parser import parse_head
 from gossip.http.reader import Reader
 from gossip.http.request import BodyLimit, Request
-from gossip.http.response import ClientGone, HttpError, encode_head
-from gossip.sync import codec
-from gossip.sync.codec import DecompressionError, decompress
+from gossip.http.response import HttpError, encode_head
+from gossip.net.errors import ClientGone
+from gossip.net.limits import Limits
+from gossip.sync.wire import codec
+from gossip.sync.wire.codec import DecompressionError, decompress
 from tests.support.fake_socket import FakeSocket
 from tests.unit.http.serving import serve_on_this_thread
-from tests.unit.memcached.serving import Cache
+from tests.unit.memcached.serving import LruEvictor
 from tests.unit.redis.serving import Redis
 
 T = TypeVar("T")
@@ -131,7 +132,7 @@ def run_commands(data: bytes) -> None:
 
 
 def _answers_of_memcached(pieces: Iterator[bytes]) -> bytes:
-    client, cache = ScriptedClient(pieces), Cache()
+    client, cache = ScriptedClient(pieces), LruEvictor()
     cache.server.server_close()
     serve_on_this_thread(cache.connection_class(cast(Any, client), ("127.0.0.1", 1), cache.server))
     assert b"the node failed" not in client.received

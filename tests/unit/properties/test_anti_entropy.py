@@ -5,8 +5,8 @@ from hypothesis import strategies as st
 
 from gossip.store.entry import Entry, newest
 from gossip.store.store import Store
-from gossip.sync import codec
-from gossip.sync.messages import MESSAGE_BUDGET, Message, SyncResult
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, SyncResult
 from tests.support.fakes import make_anti_entropy
 from tests.unit.properties.strategies import (
     NOW,
@@ -70,12 +70,12 @@ def test_stores_agree_on_what_is_evicted(
     mine: Items, my_horizon: int, theirs: Items, their_horizon: int, seed: int
 ) -> None:
     here, there = store_of(mine, 1), store_of(theirs, 2)
-    here.cache.adopt_horizon(my_horizon, 0, NOW)
-    there.cache.adopt_horizon(their_horizon, 0, NOW)
+    here.cache.adopt_watermark(my_horizon, 0, NOW)
+    there.cache.adopt_watermark(their_horizon, 0, NOW)
     exchange_between(here, there, seed)
     assert exchange_between(here, there, seed).in_sync
     assert dict(here.items()) == dict(there.items())
-    assert here.cache.horizon == there.cache.horizon == max(my_horizon, their_horizon)
+    assert here.cache.watermark == there.cache.watermark == max(my_horizon, their_horizon)
 
 
 @given(many_items, many_items, seeds)

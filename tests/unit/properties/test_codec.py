@@ -5,8 +5,8 @@ import struct
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gossip.sync import codec
-from gossip.sync.messages import Message, PeerFault, SyncWindow
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import Message, PeerFault, SyncWindow
 from tests.unit.properties.strategies import messages
 
 HEAD_BYTES = 49

@@ -7,7 +7,7 @@ from unittest.mock import patch
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.http.limits import Limits
+from gossip.net.limits import Limits
 from gossip.store.table import StoreLimits
 from tests.unit.memcached.serving import answers_to
 from tests.unit.properties.targets import run_commands

@@ -5,34 +5,35 @@ import re
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.clock import Clock
-from gossip.store.batches import BATCH, NOTICE, Message
-from gossip.store.channels import Channels
+from gossip.clock import HybridClock
+from gossip.pubsub.batches import BATCH, NOTICE, Publication
+from gossip.pubsub.broker import Broker
 from gossip.store.entry import Entry
-from gossip.store.parts import part_key
 from gossip.store.patterns import compile_pattern
+from gossip.store.pn_counter import part_key
 from gossip.store.store import Store
+from tests.support.fakes import write_publications
 from tests.unit.properties.strategies import NOW
 
 names = st.binary(max_size=5)
-messages = st.builds(Message, names, st.binary(max_size=30))
+messages = st.builds(Publication, names, st.binary(max_size=30))
 glob_like = st.lists(st.sampled_from([b"*", b"?", b"[", b"]", b"^", b"-", b"\\", b"a", b"b", b"z"])).map(b"".join)
 
 
-def make_channels(node_id: int) -> tuple[Store, Channels]:
-    store = Store(node_id, Clock(lambda: NOW, lambda: NOW))
-    return store, Channels(store)
+def make_channels(node_id: int) -> tuple[Store, Broker]:
+    store = Store(node_id, HybridClock(lambda: NOW, lambda: NOW))
+    return store, Broker(store)
 
 
 @given(st.lists(st.lists(messages)))
-def test_messages_arrive_as_they_were_published(pushes: list[list[Message]]) -> None:
+def test_messages_arrive_as_they_were_published(pushes: list[list[Publication]]) -> None:
     (here, channels), (there, others) = make_channels(1), make_channels(2)
-    received: list[Message] = []
+    received: list[Publication] = []
     others.subscribe(b"*", lambda run, _: received.extend(run), is_pattern=True)
     for push in pushes:
         for message in push:
             channels.publish(*message)
-        here.take_outbox()
+        write_publications(channels)
         there.merge(here.items())
     assert received == [message for push in pushes for message in push]
 
@@ -43,7 +44,7 @@ def test_malformed_entries_do_no_harm(items: list[tuple[bytes, int, bytes, bytes
     channels.subscribe(b"*", lambda *_: None, is_pattern=True)
     for number, (mark, node_id, name, value) in enumerate(items):
         store.merge([(part_key(mark, node_id, name), Entry(NOW + number, node_id, value))])
-    store.tend_batches()
+    channels.tick()
     channels.publish(b"news", b"hello")
     assert store.entries <= len(items)
 

@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.api.parameters import parse_query
-from gossip.http.limits import Limits
 from gossip.http.parser import parse_head
 from gossip.http.response import HttpError
+from gossip.net.limits import Limits
 from tests.unit.properties.targets import read_requests
 
 T = TypeVar("T")

@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.http.connection import Connection
-from gossip.http.limits import Limits
-from gossip.http.server import Server
+from gossip.http.server import HttpServer
+from gossip.net.limits import Limits
 from tests.unit.http.serving import GET, PUT, bodies, echo
 
 LONG_PUT = b"PUT / HTTP/1.1\r\nHost: x\r\nX: %b\r\nContent-Length: 900\r\n\r\n%b" % (b"h" * 1100, b"\r\n\r\n" * 225)
@@ -41,7 +41,7 @@ class ScriptedSocket:
 @patch("gossip.http.pipelining.TURN_SECONDS", math.inf)  # otherwise, a worker thread may serve the last ones
 @given(st.lists(st.sampled_from([*RESPONSES]), max_size=6), st.lists(st.integers(1, 400), min_size=1))
 def test_responses_do_not_depend_on_the_pieces(requests: list[bytes], sizes: list[int]) -> None:
-    server = Server("127.0.0.1", 0, lambda _: echo, Limits())
+    server = HttpServer("127.0.0.1", 0, lambda _: echo, Limits())
     server.server_close()
     client, raw = ScriptedSocket(), b"".join(requests)
     connection = Connection(cast(Any, client), ("127.0.0.1", 1), server)

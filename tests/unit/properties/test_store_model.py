@@ -6,10 +6,10 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from gossip.clock import Clock
+from gossip.clock import HybridClock
 from gossip.store.entry import Entry, entry_size, newest
-from gossip.store.errors import StoreFrozen, StoreFull
-from gossip.store.hash_tree import FANOUT, ROOT, children, fingerprint, is_leaf, leaf_of
+from gossip.store.errors import StoreDraining, StoreFull
+from gossip.store.merkle import FANOUT, ROOT, children, fingerprint, is_leaf, leaf_of
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.unit.properties.strategies import Items
@@ -33,7 +33,7 @@ class StoreMachine(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.wall = START
-        self.store = Store(ORIGIN, Clock(lambda: self.wall), LIMITS)
+        self.store = Store(ORIGIN, HybridClock(lambda: self.wall), LIMITS)
         self.store.expiry.shed_tombstones = lambda: None  # the model has no tombstone GC
         self.model: dict[bytes, Entry] = {}
         self.latest = 0
@@ -55,7 +55,7 @@ class StoreMachine(RuleBasedStateMachine):
     @rule(key=keys, value=values)
     def put(self, key: bytes, value: bytes) -> None:
         if self.frozen:
-            return self.put_refused(key, value, StoreFrozen)
+            return self.put_refused(key, value, StoreDraining)
         time = max(self.wall, self.latest + 1)
         entry = Entry(time, ORIGIN, value)
         after = self.bytes_with(key, entry)

@@ -31,7 +31,7 @@ def test_transaction_is_isolated_at_any_size(count: int) -> None:
 def test_long_transaction_delays_only_clients_of_its_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     has_begun, may_end = threading.Event(), threading.Event()
     with serving() as redis, redis.client() as same, redis.client() as other, ThreadPoolExecutor() as pool:
-        channels = redis.api.services.channels
+        channels = redis.api.services.broker
         monkeypatch.setattr(channels, "try_publish", lambda *_: has_begun.set() or may_end.wait(30) * 0)
         pool.submit(redis.talk, transaction(("SET", "a", "half"), ("PUBLISH", "c", "x"), ("SET", "a", "whole")))
         assert has_begun.wait(30)
@@ -46,7 +46,7 @@ def test_long_transaction_delays_only_clients_of_its_keys(monkeypatch: pytest.Mo
 def test_node_that_stops_lets_a_transaction_finish(monkeypatch: pytest.MonkeyPatch) -> None:
     may_end = threading.Event()
     with serving() as redis, ThreadPoolExecutor() as pool:
-        monkeypatch.setattr(redis.api.services.channels, "try_publish", lambda *_: may_end.wait(30) * 0)
+        monkeypatch.setattr(redis.api.services.broker, "try_publish", lambda *_: may_end.wait(30) * 0)
         running = pool.submit(redis.talk, transaction(("SET", "a", "1"), ("PUBLISH", "c", "x"), ("SET", "b", "1")))
         wait_until(lambda: redis.store.get(b"a"), what="the first write")
         stopping = pool.submit(redis.api.services.keyspace.freeze, 30)

@@ -9,7 +9,7 @@ from gossip.address import Address
 from gossip.clock import MICROS
 from gossip.store.entry import encode_attributes
 from gossip.store.table import StoreLimits
-from gossip.sync.messages import Sender, SyncResult
+from gossip.sync.wire.messages import NodeMeta, SyncResult
 from tests.unit.api.api import Api
 from tests.unit.service.protocols import FULL, INVALID, MISSING, NO_MAJORITY, OK, PROTOCOLS, client_of
 
@@ -37,9 +37,9 @@ def node_with_peers(acks: int, is_enough: bool) -> Api:
     """Returns a node that has copied the map from its two peers, and has a value under `k`."""
     api = Api(peers=PEERS, confirmed=(acks, is_enough))
     for _ in range(2):
-        api.first_sync.on_exchange(PEERS[0], SyncResult(Sender("c", 2, 1, 1, 5, 9, leaving=False), in_sync=True))
-        api.first_sync.on_joined(api.first_sync.peers_to_join())
-    assert api.first_sync.missing() is None
+        api.bootstrap.on_exchange(PEERS[0], SyncResult(NodeMeta("c", 2, 1, 1, 5, 9, leaving=False), in_sync=True))
+        api.bootstrap.on_joined(api.bootstrap.peers_to_join())
+    assert api.bootstrap.read_delay_reason() is None
     cache(api, b"k", b"1")
     return api
 

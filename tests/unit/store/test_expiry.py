@@ -4,7 +4,7 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entry import NEVER, Entry, encode_attributes
-from gossip.store.errors import ConditionFailed, StoreFrozen, StoreFull
+from gossip.store.errors import ConditionFailed, StoreDraining, StoreFull
 from gossip.store.merge import MergeResult
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
@@ -376,9 +376,9 @@ def test_frozen_store_refuses_deletes_and_batches() -> None:
     store = make_store()
     store.put(b"k", b"v")
     store.freeze()
-    with pytest.raises(StoreFrozen):
+    with pytest.raises(StoreDraining):
         store.delete([b"k"])
-    with pytest.raises(StoreFrozen):
+    with pytest.raises(StoreDraining):
         store.put_all({b"k": (b"w", b"")})
     assert items_of(store) == {b"k": b"v"}
 
@@ -406,7 +406,7 @@ def test_own_entries_are_dropped_up_to_their_own_limit() -> None:
 def test_deletes_take_up_to_half_of_the_store_while_a_node_of_0_2_0_may_return() -> None:
     wall = FakeWallClock()
     store = make_store(wall=wall, limits=StoreLimits(store_bytes=60_000))
-    store.expiry.adopt_forgotten(0, NEVER, 0)
+    store.expiry.adopt_gc_watermark(0, NEVER, 0)
     for second in range(10):
         store.merge((b"%d" % (100 * second + key), Entry(NOON + second * MICROS, 2, None)) for key in range(100))
     wall.now += 400 * MICROS

@@ -4,7 +4,7 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entry import Entry, encode_attributes
-from gossip.store.errors import StoreFrozen, StoreFull
+from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.rate_limits import NO_HITS, NodeHits, decode_hits
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
@@ -172,7 +172,7 @@ def test_stopping_node_writes_its_hits_and_counts_no_more() -> None:
     here, there = make_store(1, wall=FakeWallClock(START)), make_store(2, wall=FakeWallClock(START))
     assert allowed(here, 5) == 5
     here.freeze()
-    with pytest.raises(StoreFrozen):
+    with pytest.raises(StoreDraining):
         here.count_request(KEY, 5, 60)
     there.merge([(key, entry) for key in here.recent_writes() if (entry := here.get_stored(key))])
     assert allowed(there, 1) == 0

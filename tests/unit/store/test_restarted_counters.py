@@ -11,9 +11,9 @@ from tests.unit.store.ttl_cluster import INCR, KEY, Stores, at, run
 
 def push(source: Store, *targets: Store) -> None:
     """Delivers the horizon and the entries of the key, as a push does: the targets don't sweep."""
-    source.write_parts()
+    source.flush_counters()
     for target in targets:
-        target.cache.adopt_horizon(source.cache.horizon, 0, source.clock.latest)
+        target.cache.adopt_watermark(source.cache.watermark, 0, source.clock.latest)
         target.merge(source.get_all_stored(source.entry_keys(KEY)))
 
 

@@ -73,7 +73,7 @@ def test_clients_add_to_counters_while_a_clock_is_corrected(monkeypatch: pytest.
         added.append(number)
 
     between_slices(monkeypatch, add)
-    store.clock_error.correct(wall.now)
+    store.clock_repair.correct(wall.now)
     assert len(added) > 10
     assert lock.most < 1_000
     changed = {*range(len(added)), *range(1_000 - len(added), 1_000)}
@@ -92,7 +92,7 @@ def test_tombstones_that_a_peer_has_forgotten_are_looked_at_in_slices() -> None:
     store.merge((b"%d" % number, Entry(NOON - number, 2, None)) for number in range(5_000))
     wall.now += HOUR
     lock = WatchedLock(store)
-    store.expiry.adopt_forgotten(NOON + MICROS, 0, synced_until=NOON - 1)
+    store.expiry.adopt_gc_watermark(NOON + MICROS, 0, synced_until=NOON - 1)
     assert lock.most < 1_000
     store.remove_expired()
     assert [key for key, _ in store.items()] == [b"own"]

@@ -9,11 +9,11 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entry import Entry, encode_attributes
-from gossip.store.errors import StoreFrozen, StoreFull
-from gossip.store.hash_tree import FIRST_LEAF, LEAVES, ROOT, leaf_of
+from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.key_index import KeyIndex
 from gossip.store.merge import MergeResult
-from gossip.store.parts import COUNTER, part_key
+from gossip.store.merkle import FIRST_LEAF, LEAVES, ROOT, leaf_of
+from gossip.store.pn_counter import COUNTER, part_key
 from gossip.store.table import SLICE, StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
 from tests.support.nodes import wait_until
@@ -58,9 +58,9 @@ def test_clock_lead_after_the_clock_was_set_back() -> None:
     wall = FakeWallClock(NOON + 7200 * MICROS)
     store = make_store(wall=wall)
     store.put(b"k", b"v")
-    assert store.clock_error.lead == 0
+    assert store.clock_repair.lead == 0
     wall.now = NOON
-    assert store.clock_error.lead == 7140 * MICROS
+    assert store.clock_repair.lead == 7140 * MICROS
 
 
 def test_sizes_follow_writes() -> None:
@@ -99,7 +99,7 @@ def test_frozen_store_still_merges() -> None:
     assert not store.frozen
     store.freeze()
     assert store.frozen
-    with pytest.raises(StoreFrozen):
+    with pytest.raises(StoreDraining):
         store.put(b"k", b"v")
     assert store.merge([(b"k", Entry(NOON, 2, b"v"))]).applied == 1
 
@@ -119,11 +119,11 @@ def test_recent_writes_are_those_of_clients_of_this_node() -> None:
     assert store.recent_writes() == [b"a", part_key(COUNTER, store.node_id, b"hits"), b"session", b"a"]
     for _ in range(100):  # a busy counter leaves room for others
         store.add(b"hits", 1)
-        store.write_parts()
+        store.flush_counters()
     assert store.recent_writes()[0] == b"a"
     wall.now += 10 * MICROS
     store.add(b"hits", 1)
-    store.write_parts()
+    store.flush_counters()
     assert store.recent_writes()[0] == part_key(COUNTER, store.node_id, b"hits")
 
 

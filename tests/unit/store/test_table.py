@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store import hash_tree
+from gossip.store import merkle
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.expiry import ExpiryQueue
 from tests.support.fakes import NOON, make_store
@@ -71,7 +71,7 @@ def hashed(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 
     def fingerprint(key: bytes, entry: Entry) -> int:
         keys.append(key)
-        return hash_tree.fingerprint(key, entry)
+        return merkle.fingerprint(key, entry)
 
     monkeypatch.setattr("gossip.store.table.fingerprint", fingerprint)
     return keys

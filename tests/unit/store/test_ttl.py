@@ -3,9 +3,9 @@
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.entry import KEPT, encode_attributes, replace_expiry, version_of, write_of
+from gossip.store.entry import NO_EVICT, encode_attributes, replace_expiry, version_of, write_of
 from gossip.store.errors import OutOfRange
-from gossip.store.parts import COUNTER, part_key
+from gossip.store.pn_counter import COUNTER, part_key
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, make_store
 from tests.unit.store.ttl_cluster import (
@@ -225,7 +225,7 @@ def test_renewal_at_each_increment_does_not_send_the_parts_of_other_nodes() -> N
         stores.wall.now += 1000
         run(stores.a, INCR)
         expire_at(stores.a, stores.wall.now + 60 * MICROS)
-    assert {*stores.a.take_outbox()} == {KEY, part_key(COUNTER, stores.a.node_id, KEY)}
+    assert {*stores.a.outbox.take()} == {KEY, part_key(COUNTER, stores.a.node_id, KEY)}
 
 
 def test_ttl_change_gives_parts_with_their_own_ttl_one_ttl() -> None:
@@ -261,12 +261,12 @@ def test_entry_keys_include_the_parts_of_all_nodes() -> None:
 def test_total_that_is_not_accepted_changes_nothing() -> None:
     store = make_store()
     with pytest.raises(OutOfRange):
-        store.add(KEY, 11, KEPT, accepts=lambda total: total <= 10)
+        store.add(KEY, 11, NO_EVICT, accepts=lambda total: total <= 10)
     assert store.entries == 0
-    assert store.add(KEY, 10, KEPT, accepts=lambda total: total <= 10) == 10
+    assert store.add(KEY, 10, NO_EVICT, accepts=lambda total: total <= 10) == 10
     before = store.get(KEY)
     with pytest.raises(OutOfRange):
-        store.add(KEY, 1, KEPT, accepts=lambda total: total <= 10)
+        store.add(KEY, 1, NO_EVICT, accepts=lambda total: total <= 10)
     assert store.get(KEY) == before
 
 
@@ -289,7 +289,7 @@ def test_first_ttl_from_a_clock_that_was_ahead_is_corrected(beginning: Command) 
     wall.now = at(3600)
     run(store, ("EXPIRE", 3660))
     wall.now = steady.now = at(10)
-    store.clock_error.correct(wall.now)
+    store.clock_repair.correct(wall.now)
     peer.merge(store.items())
     assert (state(store), state(peer)) == ((b"1", 70), (b"1", 70))
     wall.now = at(71)

@@ -7,19 +7,19 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entry import Entry
-from gossip.store.hash_tree import ROOT, fingerprint
-from gossip.store.parts import COUNTER, part_key
+from gossip.store.merkle import ROOT, fingerprint
+from gossip.store.pn_counter import COUNTER, part_key
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from gossip.sync import codec
-from gossip.sync.messages import (
-    Evicted,
-    Forgotten,
-    ListedKey,
-    Listing,
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import (
+    EvictionWatermark,
+    GcWatermark,
+    KeyDigest,
+    KeyVersion,
     Message,
+    NodeMeta,
     OtherCluster,
-    Sender,
     SyncResult,
     SyncWindow,
 )
@@ -120,9 +120,9 @@ def test_message_describes_its_sender() -> None:
     store.freeze()
     message = make_anti_entropy(store, "here").opening_message()
     assert message.opening
-    described = Sender("here", 7, NOON, NOON + 5, store.fingerprint(), 44, leaving=True)
+    described = NodeMeta("here", 7, NOON, NOON + 5, store.fingerprint(), 44, leaving=True)
     assert message.sender == described._replace(
-        sync_window=SyncWindow(NOON, 0), forgotten=Forgotten(0, 0), evicted=Evicted(0, 0)
+        sync_window=SyncWindow(NOON, 0), forgotten=GcWatermark(0, 0), evicted=EvictionWatermark(0, 0)
     )
 
 
@@ -205,9 +205,9 @@ def listing_of(keys: range, partial: bool) -> Message:
     """A message of a node that lists some of the keys that `filled` has."""
     entry = Entry(NOON, 99, b"value")
     names = [b"key%d" % number for number in keys]
-    listed = {key: ListedKey(entry.stamp, fingerprint(key, entry) & 0xFFFF_FFFF) for key in names}
+    listed = {key: KeyVersion(entry.stamp, fingerprint(key, entry) & 0xFFFF_FFFF) for key in names}
     message = make_anti_entropy(make_store(1)).opening_message()
-    message.listings = [Listing(ROOT, listed, partial)]
+    message.listings = [KeyDigest(ROOT, listed, partial)]
     return message
 
 
@@ -312,9 +312,9 @@ def test_next_push_says_that_the_cache_was_flushed_or_that_the_node_is_leaving()
     store = make_store(1, wall=wall)
     node = make_anti_entropy(store)
     wall.now += 3600 * MICROS  # by then, no node of an earlier release can be there
-    assert node.push_message(deque()).sender.evicted == Evicted(0, 0)
+    assert node.push_message(deque()).sender.evicted == EvictionWatermark(0, 0)
     store.flush_cache()
-    assert node.push_message(deque()).sender.evicted == Evicted(NOON + 3600 * MICROS, 0)
+    assert node.push_message(deque()).sender.evicted == EvictionWatermark(NOON + 3600 * MICROS, 0)
     assert not node.push_message(deque()).sender.leaving
     store.freeze()
     assert node.push_message(deque()).sender.leaving

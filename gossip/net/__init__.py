@@ -1,0 +1,1 @@
+"""Sockets, the event loop and limits, for any protocol."""

@@ -1,0 +1,71 @@
+"""Opens a port at each of its addresses."""
+
+import errno
+from collections.abc import Callable, Sequence
+from typing import TypeVar
+
+from gossip.address import ALL_INTERFACES
+from gossip.net.server import Server
+
+
+class PortUnavailable(Exception):
+    """A port cannot be opened; the text says which one, and why."""
+
+
+S = TypeVar("S", bound=Server)
+
+MakeServer = Callable[[str, int], S]
+"""Makes a server for a host and port, or raises OSError."""
+
+_NO_SUCH_ADDRESS = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+
+
+def open_servers(
+    hosts: Sequence[str],
+    port: int,
+    make: MakeServer[S],
+    lenient: bool = False,
+    fallback: int | None = None,
+    name: str = "port",
+) -> list[S]:
+    """Returns a server for each host, all on one port and with one memory budget. Port 0 means any free port.
+
+    `lenient` skips hosts after the first if this machine does not have the address. `fallback` is the port to use if
+    the process lacks the rights for `port`. Raises PortUnavailable, whose text calls the port by its `name`.
+    """
+    try:
+        servers = _open_all(hosts, port, make, lenient)
+    except OSError as error:
+        if isinstance(error, PermissionError) and fallback is not None:
+            return open_servers(hosts, fallback, make, lenient, name=name)
+        reason = error.strerror or error
+        raise PortUnavailable(f"{name} {port} cannot be opened at {' and '.join(hosts)} ({reason})") from error
+    for server in servers:
+        server.memory_budgets = servers[0].memory_budgets
+    return servers
+
+
+def _open_all(hosts: Sequence[str], port: int, make: MakeServer[S], lenient: bool, attempts: int = 10) -> list[S]:
+    servers: list[S] = []
+    for host in hosts:
+        try:
+            servers.append(_open(host, servers[0].port if servers else port, make))
+        except OSError as error:
+            if lenient and servers and error.errno in _NO_SUCH_ADDRESS:
+                continue
+            for server in servers:
+                server.server_close()
+            # a port that is free at the first host may be in use at the next one
+            if port == 0 and servers and error.errno == errno.EADDRINUSE and attempts > 1:
+                return _open_all(hosts, port, make, lenient, attempts - 1)
+            raise
+    return servers
+
+
+def _open(host: str, port: int, make: MakeServer[S]) -> S:
+    try:
+        return make(host, port)
+    except OSError as error:
+        if host == ALL_INTERFACES and error.errno in _NO_SUCH_ADDRESS:  # a machine without IPv6
+            return make("0.0.0.0", port)  # noqa: S104
+        raise

@@ -1,0 +1,197 @@
+"""The sockets that the event loop waits for: the listening one, and connections that are idle, sending or lingering.
+
+Only the event loop's thread uses a `Poller`, except for `hand_back`, `notify` and `wake`, which are thread-safe.
+"""
+
+import math
+import select
+import selectors
+import socket
+import threading
+import time
+from collections import deque
+
+from gossip.net.connection import ClientConnection
+from gossip.net.limits import Limits
+
+_HAS_EPOLL = hasattr(select, "epoll")
+_READ = selectors.EVENT_READ
+_WRITE = select.EPOLLOUT if _HAS_EPOLL else selectors.EVENT_WRITE
+
+_UNUSED_SECONDS = 1.0
+"""A connection that has been idle for less is in use: its next request may be on the way."""
+
+
+class Waker:
+    """A socket that ends a wait for sockets. Any thread may wake the thread that waits."""
+
+    def __init__(self) -> None:
+        self._sender, self._receiver = socket.socketpair()
+        self._sender.setblocking(False)
+        self._receiver.setblocking(False)
+
+    def fileno(self) -> int:
+        return self._receiver.fileno()
+
+    def wake(self) -> None:
+        """End the current or the next wait. Does not block."""
+        try:
+            self._sender.send(b"\0")
+        except OSError:
+            pass  # enough wake-ups are buffered, or it is closed
+
+    def clear(self) -> None:
+        """Forget past wake-ups."""
+        try:
+            self._receiver.recv(4096)
+        except BlockingIOError:
+            pass
+
+    def close(self) -> None:
+        self._sender.close()
+        self._receiver.close()
+
+
+class Poller:
+    """Waits for new connections, and for the sockets of existing ones."""
+
+    def __init__(self, listener: socket.socket, limits: Limits) -> None:
+        self._limits = limits
+        self._returned: deque[ClientConnection] = deque()
+        """Connections that worker threads have handed back."""
+        self._notified: deque[ClientConnection] = deque()
+        """Connections that have work to do without further input."""
+        self._is_waiting = False
+        """Whether the event loop is blocked in `wait`, so that `notify` must wake it."""
+        self._closed = False
+        self._lock = threading.Lock()
+        self._waker = Waker()
+        self.wake = self._waker.wake
+        self._listener = listener.fileno()
+        self._accepting = False
+        self._connections: dict[int, ClientConnection] = {}
+        # the bookkeeping of `selectors` takes as long as the epoll call itself
+        self._selector = select.epoll() if _HAS_EPOLL else _Selector()
+        self._selector.register(self._waker.fileno(), _READ)
+        self._resume_accepting()
+
+    def wait(self, seconds: float) -> list[ClientConnection | None]:
+        """Returns the connections that are ready or notified, and None for a new connection or a wake-up.
+
+        Without connections, nothing can time out. The wait then has no limit, so that an idle node takes less CPU time.
+        """
+        limit = seconds if self._connections or not self._accepting else None
+        self._is_waiting = True
+        if self._notified:  # while other connections were served
+            limit = 0
+        ready = [self._connections.get(number) for number, _ in self._selector.poll(limit)]
+        self._is_waiting = False
+        if not self._notified:
+            return ready
+        notified = [self._notified.popleft() for _ in range(len(self._notified))]
+        ready += [each for each in notified if self._connections.get(each.socket.fileno()) is each]
+        return [*dict.fromkeys(ready)]
+
+    def notify(self, connection: ClientConnection) -> None:
+        """Have the event loop serve a connection although nothing was received. Thread-safe."""
+        self._notified.append(connection)
+        if self._is_waiting:
+            self.wake()
+
+    def add(self, connection: ClientConnection) -> None:
+        number = connection.socket.fileno()
+        self._connections[number] = connection
+        self._selector.register(number, _events(connection))
+
+    def update(self, connection: ClientConnection) -> None:
+        """Wait for the events that a connection asks for now."""
+        self._selector.modify(connection.socket.fileno(), _events(connection))
+
+    def remove(self, connection: ClientConnection) -> None:
+        """Stop waiting for a connection, if it was added."""
+        number = connection.socket.fileno()
+        if self._connections.pop(number, None):
+            self._selector.unregister(number)
+
+    def hand_back(self, connection: ClientConnection) -> bool:
+        """Return a connection from a worker thread. Thread-safe. Returns False after `close`."""
+        with self._lock:
+            if self._closed:
+                return False
+            self._returned.append(connection)
+        self.wake()
+        return True
+
+    def add_returned(self) -> None:
+        """Add the connections that were handed back."""
+        self._waker.clear()
+        while self._returned:
+            connection = self._returned.popleft()
+            self.add(connection)
+            if connection.has_work:
+                self.notify(connection)
+
+    def oldest_lingering(self, limit: int) -> ClientConnection | None:
+        """Returns the oldest connection in a lingering close, if there are more than `limit` connections in all."""
+        if len(self._connections) <= limit:
+            return None
+        return next((connection for connection in self._connections.values() if connection.lingering), None)
+
+    def longest_idle(self) -> ClientConnection | None:
+        """Returns the connection that has been idle for longest; None if all are in use."""
+        latest = time.monotonic() - _UNUSED_SECONDS
+        idle = [
+            (connection.idle_since, number)
+            for number, connection in self._connections.items()
+            if not (connection.is_busy or connection.lingering) and (connection.idle_since or math.inf) <= latest
+        ]
+        return self._connections[min(idle)[1]] if idle else None
+
+    def pause_accepting(self) -> None:
+        """Ignore new connections until the next call of `sweep`."""
+        if self._accepting:
+            self._accepting = False
+            self._selector.unregister(self._listener)
+
+    def late(self) -> list[ClientConnection]:
+        """Returns the connections on which a time limit has passed."""
+        return [each for each in self._connections.values() if each.is_late]
+
+    def sweep(self) -> list[ClientConnection]:
+        """Returns the connections that have been idle or have lingered for too long. Resumes accepting."""
+        self._resume_accepting()
+        now = time.monotonic()
+        timed_out = []
+        for connection in self._connections.values():
+            if connection.is_busy and not connection.lingering:
+                continue
+            if connection.idle_since is None:
+                connection.idle_since = now
+            limit = self._limits.drain_seconds if connection.lingering else self._limits.idle_seconds
+            if now - connection.idle_since >= limit:
+                timed_out.append(connection)
+        return timed_out
+
+    def _resume_accepting(self) -> None:
+        if not self._accepting:
+            self._accepting = True
+            self._selector.register(self._listener, _READ)
+
+    def close(self) -> list[ClientConnection]:
+        """Stop waiting for anything. Returns the connections that were left."""
+        with self._lock:
+            self._closed = True
+        self._selector.close()
+        self._waker.close()
+        return [*self._connections.values(), *self._returned]
+
+
+def _events(connection: ClientConnection) -> int:
+    return (_READ if connection.waits_to_read else 0) | (_WRITE if connection.waits_to_write else 0)
+
+
+class _Selector(selectors.DefaultSelector):
+    """Replaces epoll on systems without it."""
+
+    def poll(self, seconds: float | None) -> list[tuple[int, int]]:
+        return [(key.fd, events) for key, events in self.select(seconds)]

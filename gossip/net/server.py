@@ -1,0 +1,324 @@
+"""A threaded TCP server whose worker threads do only what may block.
+
+One thread runs the event loop. It accepts connections, waits for requests on all of them, and answers small requests
+itself, also if they arrive in pieces. Requests that may block move to a worker thread, which hands the connection back
+afterwards. So idle connections and slow senders need no threads, and small requests no switch between threads, which in
+Python takes longer than the request.
+"""
+
+import errno
+import logging
+import math
+import queue
+import socket
+import socketserver
+import sys
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any
+
+from gossip.address import ALL_INTERFACES
+from gossip.metrics import OTHER_METHOD, RequestMetrics
+from gossip.net.connection import ClientConnection
+from gossip.net.errors import NeedsThread, Takeover
+from gossip.net.limits import Limits, MemoryBudgets, open_files_limit
+from gossip.net.poller import Poller
+from gossip.net.tls import ServerTls, TlsConnection
+
+_SWEEP_SECONDS = 0.5
+"""How often the event loop closes connections that timed out."""
+
+_MAX_IDLE_THREADS = 32
+_IDLE_THREAD_SECONDS = 5.0
+
+log = logging.getLogger("gossipcar.serving")
+
+
+class Server(socketserver.ThreadingTCPServer):
+    """One listening socket, its connections, and the threads that serve them."""
+
+    daemon_threads = True
+    block_on_close = False
+    allow_reuse_address = sys.platform not in ("win32", "cygwin")  # there, it allows binding a port that is in use
+    allow_reuse_port = False  # two nodes on one port would each get half of the requests
+    request_queue_size = 1024
+
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        limits: Limits,
+        connection_class: "ConnectionClass",
+        requests: RequestMetrics | None = None,
+        tls: ServerTls | None = None,
+    ) -> None:
+        """Binds and listens. `requests` counts the responses. Raises OSError."""
+        self.limits = limits
+        self.requests = requests or RequestMetrics()
+        self.memory_budgets = MemoryBudgets(limits.large_bytes, limits.client_bytes)
+        self.stopping = False
+        self.before_serving: Callable[[], object] = lambda: None
+        """Called by the event loop after each wait, before it serves anything. It must be quick."""
+        files = open_files_limit()
+        self._first_reserved = max(files / 2, files - limits.reserved_files)
+        """The lowest descriptor that connections leave for others."""
+        self._connection_class = connection_class
+        self._tls = tls
+        self._connections: dict[socket.socket, ClientConnection] = {}
+        self._lock = threading.Lock()
+        self._idle_threads = _IdleThreads()
+        self._thread = threading.Thread(target=self.serve_forever, name="serve", daemon=True)
+        self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        super().__init__((host, port), socketserver.BaseRequestHandler)  # which is not used; see `ClientConnection`
+        self._poller = Poller(self.socket, limits)
+
+    def notify(self, connection: ClientConnection) -> None:
+        """Has the event loop serve a connection although nothing was received. Thread-safe."""
+        self._poller.notify(connection)
+
+    def update_events(self, connection: ClientConnection) -> None:
+        """Applies a change of `waits_to_read` or `waits_to_write`. Call this on the event loop."""
+        self._poller.update(connection)
+
+    def server_bind(self) -> None:
+        if self.address_family == socket.AF_INET6:
+            dual_stack = self.server_address[0] == ALL_INTERFACES
+            self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, not dual_stack)
+        socketserver.TCPServer.server_bind(self)  # HTTPServer's waits for a reverse DNS lookup
+        self.socket.setblocking(False)
+
+    def get_request(self) -> tuple[socket.socket, object]:
+        client, address = super().get_request()
+        if self._tls:
+            client = self._tls.context().wrap_socket(client, server_side=True, do_handshake_on_connect=False)
+        return client, address
+
+    @property
+    def port(self) -> int:
+        return int(self.server_address[1])
+
+    @property
+    def connections(self) -> int:
+        """The number of open connections, without rejected ones."""
+        return len(self._connections)
+
+    @property
+    def alive(self) -> bool:
+        """Whether the event loop runs."""
+        return self._thread.is_alive()
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Stop listening, and close each connection after its current response."""
+        self.stopping = True
+        self._poller.wake()
+        if self.alive:
+            self._thread.join(_SWEEP_SECONDS)
+        self.server_close()
+        with self._lock:
+            clients = list(self._connections)
+        for client in clients:
+            with suppress(OSError):  # the client may have disconnected
+                socket.socket.shutdown(client, socket.SHUT_RD)  # the SSL socket's method would end encryption as well
+
+    def serve_forever(self, poll_interval: float = _SWEEP_SECONDS) -> None:
+        """Run the event loop until `stop`."""
+        next_sweep = 0.0
+        tally = self.requests.of_this_thread
+        while not self.stopping:
+            ready = self._poller.wait(poll_interval)
+            self.before_serving()
+            started = time.monotonic()
+            is_sweep_due = started >= next_sweep
+            if is_sweep_due:
+                next_sweep = started + poll_interval
+                self.service_actions()  # before serving, because the wait may have been long
+            self._serve_ready(ready)
+            if is_sweep_due:
+                self._serve_ready(self._poller.late())
+            tally.time(started)  # one time for all, because they are answered together
+            if is_sweep_due:
+                for connection in self._poller.sweep():
+                    self._close(connection)
+        for connection in self._poller.close():
+            if connection.waits_to_write:  # a worker thread sends the rest of its replies
+                self.serve_in_thread(connection)
+            else:
+                self.close_connection(connection)
+
+    def _serve_ready(self, ready: Sequence[ClientConnection | None]) -> None:
+        """Answer all requests first, then send all responses: clients that wake up one by one are slow to ask again."""
+        served = []
+        for connection in ready:
+            try:
+                if connection is None:
+                    self._poller.add_returned()
+                    self._accept()
+                elif not connection.lingering:
+                    connection.serve_ready()
+                    served.append(connection)
+                elif not connection.discard_input():
+                    self._close(connection)
+            except Exception as error:
+                self._handle_failure(connection, error)
+        for connection in served:
+            try:
+                if not connection.flush():
+                    connection.linger()
+            except Exception as error:
+                self._handle_failure(connection, error)
+
+    def _handle_failure(self, connection: ClientConnection | None, error: Exception) -> None:
+        """Move a connection to a worker thread if it needs one, or else close it."""
+        if not isinstance(error, (NeedsThread, OSError)):
+            log.error("connection failed", exc_info=error)
+        if connection is None:
+            return
+        if isinstance(error, NeedsThread):
+            self._poller.remove(connection)
+            self.serve_in_thread(connection)
+        else:
+            self._close(connection)
+
+    def _accept(self) -> None:
+        try:
+            client, address = self.get_request()
+            connection = self._connection_class(client, address, self)
+        except OSError as error:
+            if error.errno in (errno.EMFILE, errno.ENFILE):
+                self._poller.pause_accepting()  # the client still waits, so the event loop would spin
+                self._warn_about_files()
+            return
+        is_full = len(self._connections) >= self.limits.connections
+        files_run_out = client.fileno() >= self._first_reserved  # the system gives the lowest that is free
+        if files_run_out and not is_full:
+            self._warn_about_files()
+        elif is_full:
+            log.warning(
+                "connections are rejected or closed, because there are too many",
+                extra={"limit": self.limits.connections},
+            )
+            if self.limits.idle_seconds == math.inf and (idle := self._poller.longest_idle()):
+                self._close(idle)
+                is_full = False
+        if files_run_out or is_full:
+            self._reject(connection, most=0 if files_run_out else 2 * self.limits.connections)
+            return
+        with self._lock:
+            self._connections[client] = connection
+        if self._tls:
+            self.serve_in_thread(connection)
+        else:
+            self._poller.add(connection)
+
+    def _warn_about_files(self) -> None:
+        log.warning(
+            "connections are rejected, because too many files are open; raise the limit (ulimit -n)",
+            extra={"limit": open_files_limit()},
+        )
+
+    def _reject(self, connection: ClientConnection, most: int) -> None:
+        """Answer 503 and linger. Beyond `most` connections, a new one like this replaces the oldest."""
+        if self._tls:  # there is no response before a handshake
+            self.close_connection(connection)
+            return
+        self.requests.of_this_thread.count(OTHER_METHOD, 503)
+        with suppress(NeedsThread, OSError):  # the client may have disconnected
+            connection.reject("too many connections; try again later")
+        if oldest := self._poller.oldest_lingering(most):
+            self._close(oldest)
+        self._poller.add(connection)
+
+    def serve_in_thread(self, connection: ClientConnection) -> None:
+        """Serve a connection, which the poller must not have, on a worker thread. Thread-safe."""
+        connection.prepare_for_thread()
+        if self._idle_threads.offer(connection.socket):
+            return
+        try:
+            self.process_request(connection.socket, connection.address)
+        except RuntimeError as error:
+            log.warning("connection closed, because no thread could be started for it", extra={"error": error})
+            self.close_connection(connection)
+
+    def process_request_thread(self, request, client_address) -> None:  # type: ignore[no-untyped-def]
+        """Run a worker thread: serve one connection after the other, until there is no work for a while."""
+        while request is not None:
+            self._work_on(self._connections[request])
+            request = self._idle_threads.wait()
+
+    def _work_on(self, connection: ClientConnection) -> None:
+        try:
+            if self._tls:
+                assert isinstance(connection, TlsConnection)
+                self._tls.serve(connection, self.limits)
+                self.close_connection(connection)
+                return
+            if not connection.serve_blocking():
+                connection.linger()
+        except Takeover as takeover:
+            takeover.take_over()
+        except OSError:
+            self.close_connection(connection)
+        except Exception:
+            log.exception("connection failed")
+            self.close_connection(connection)
+        else:
+            if not self._poller.hand_back(connection):
+                self.close_connection(connection)
+
+    def _close(self, connection: ClientConnection) -> None:
+        self._poller.remove(connection)
+        self.close_connection(connection)
+
+    def close_connection(self, connection: ClientConnection) -> None:
+        """Close a connection that the poller does not have. Thread-safe."""
+        with self._lock:
+            self._connections.pop(connection.socket, None)
+        try:
+            connection.on_close()
+        except Exception:  # the event loop must survive it
+            log.exception("closing a connection failed")
+        self.shutdown_request(connection.socket)
+
+
+ConnectionClass = Callable[[socket.socket, Any, Any], ClientConnection]
+"""Makes a connection from a client's socket, its address, and the server."""
+
+
+class _IdleThreads:
+    """Worker threads that wait for their next connection. Starting a thread takes longer than most requests."""
+
+    def __init__(self) -> None:
+        self._work: queue.SimpleQueue[socket.socket] = queue.SimpleQueue()
+        self._waiting = 0
+        self._lock = threading.Lock()
+
+    def offer(self, client: socket.socket) -> bool:
+        """Pass a connection to an idle thread. Returns False if there is none."""
+        with self._lock:
+            if not self._waiting:
+                return False
+            self._waiting -= 1
+            self._work.put(client)
+            return True
+
+    def wait(self) -> socket.socket | None:
+        """Returns the next connection, or None if the thread should end."""
+        with self._lock:
+            if self._waiting >= _MAX_IDLE_THREADS:
+                return None
+            self._waiting += 1
+        try:
+            return self._work.get(timeout=_IDLE_THREAD_SECONDS)
+        except queue.Empty:
+            pass
+        with self._lock:
+            try:
+                return self._work.get_nowait()  # offered since the timeout
+            except queue.Empty:
+                self._waiting -= 1
+                return None

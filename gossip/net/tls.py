@@ -1,0 +1,73 @@
+"""The server side of TLS: the handshake, and a worker thread for each connection."""
+
+import ssl
+import time
+from abc import abstractmethod
+from collections.abc import Callable
+from typing import NamedTuple
+
+from gossip.net.connection import RECEIVE_BYTES, ClientConnection
+from gossip.net.errors import ClientGone
+from gossip.net.limits import Limits
+
+
+class TlsConnection(ClientConnection):
+    """A connection whose protocol can also run over TLS."""
+
+    @property
+    @abstractmethod
+    def client_ip(self) -> str:
+        """The IP address of the client, for the log."""
+
+    @abstractmethod
+    def serve_decrypted(self, received: bytes, ends_at: float) -> None:
+        """Answers the requests that begin with these bytes. Blocks, but not beyond `ends_at` on the monotonic clock."""
+
+
+class ServerTls(NamedTuple):
+    """What a server needs for TLS.
+
+    Each TLS connection keeps a worker thread from its handshake to its end, because the TLS layer may hold received
+    bytes that no poller sees. That suits a few connections that are rarely idle.
+
+    A certificate is only checked in the handshake, so each connection ends after `Limits.tls_seconds`.
+    """
+
+    context: Callable[[], ssl.SSLContext]
+    """Returns the context for the next connection. Certificates may change while the node runs."""
+    failed: Callable[[str], None]
+    """Called with a sentence about each handshake that failed."""
+
+    def serve(self, connection: TlsConnection, limits: Limits) -> None:
+        """Serve a connection to its end. Raises OSError."""
+        client = connection.socket
+        assert isinstance(client, ssl.SSLSocket)
+        ends_at = time.monotonic() + limits.tls_seconds
+        client.settimeout(limits.handshake_seconds)
+        try:
+            client.do_handshake()
+        except OSError as error:
+            self.failed(f"TLS handshake with {connection.client_ip} failed: {error}")
+            if isinstance(error, ssl.SSLError):  # the client was sent an alert, which it should be able to read
+                _linger(connection, limits.drain_seconds)
+            raise
+        while not connection.lingering:
+            left = ends_at - time.monotonic()
+            if left <= 0:
+                return
+            client.settimeout(min(limits.idle_seconds, left))
+            received = client.recv(RECEIVE_BYTES)
+            if not received:
+                raise ClientGone
+            connection.serve_decrypted(received, ends_at)
+        _linger(connection, limits.drain_seconds)
+
+
+def _linger(connection: ClientConnection, seconds: float) -> None:
+    """Do a whole lingering close, which the event loop does for other connections. Input is no longer decrypted."""
+    connection.linger()
+    deadline = time.monotonic() + seconds
+    while (left := deadline - time.monotonic()) > 0:
+        connection.socket.settimeout(left)
+        if not connection.discard_input():
+            return

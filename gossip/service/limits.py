@@ -1,0 +1,52 @@
+"""The limits of each port, and the file descriptors that they need together."""
+
+import math
+
+from gossip.net.limits import Limits
+from gossip.settings import Settings
+
+PEER_LIMITS = Limits(connections=64, idle_seconds=5.0, client_bytes=8 * 1024 * 1024)
+"""For peers, whose messages are large and connections few. An address that begins large messages but never finishes
+them can use up the memory of two messages, not the whole budget."""
+
+_OTHER_FILES = 86
+"""Files that a node opens besides connections to its ports: about 20 always, up to 40 calls to peers for writes with
+`wait=`, 16 idle connections to peers, and some for gossip and name lookups."""
+
+_IDLE_CONNECTIONS = 1024
+"""What memcached allows by default. The pools of its clients keep connections open while they are idle."""
+
+
+def most_clients(settings: Settings) -> int:
+    """Returns how many connections clients may have at all addresses together."""
+    idle_ports = (settings.memcached_port is not None) + (settings.redis_port is not None)
+    return (settings.max_connections + idle_ports * idle_limits(settings).connections) * len(settings.client_host)
+
+
+def files_needed(settings: Settings) -> int:
+    """Returns how many files and sockets a node with these settings opens at most."""
+    return most_clients(settings) + _files_besides_clients(settings)
+
+
+def _files_besides_clients(settings: Settings) -> int:
+    ports = 2 if settings.opens_health_port else 1
+    return ports * len(settings.peer_host) * PEER_LIMITS.connections + _OTHER_FILES
+
+
+def client_limits(settings: Settings) -> Limits:
+    return Limits(
+        connections=settings.max_connections,
+        reserved_files=_files_besides_clients(settings),
+        head_bytes=settings.max_head_bytes,
+        target_bytes=settings.max_target_bytes,
+        fields=settings.max_fields,
+        idle_seconds=settings.idle_seconds,
+        request_seconds=settings.request_seconds,
+    )
+
+
+def idle_limits(settings: Settings) -> Limits:
+    """Returns the limits of the ports for memcached and Redis, whose clients expect that idle connections stay open."""
+    is_chosen = "max_connections" in settings.explicit
+    connections = settings.max_connections if is_chosen else _IDLE_CONNECTIONS
+    return client_limits(settings)._replace(connections=connections, idle_seconds=math.inf)

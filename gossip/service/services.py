@@ -1,0 +1,61 @@
+"""The services of a node that its endpoints work with."""
+
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from gossip.logs import FaultReporter
+from gossip.metrics import Metrics
+from gossip.pubsub.broker import Broker
+from gossip.security.signing import Signer
+from gossip.service.keyspace import Keyspace
+from gossip.service.write_record import Replicate, WriteRecord
+from gossip.store.store import Store
+from gossip.sync.bootstrap import Bootstrap
+from gossip.sync.gossiper import Gossiper
+from gossip.sync.membership import Membership
+from gossip.sync.receiver import Receiver
+
+
+@dataclass(kw_only=True)
+class Services:
+    """What every endpoint gets as its first argument. `gossip/node.py` creates one for each node."""
+
+    name: str
+    """The pod's name, or empty."""
+    cluster: str
+    """The cluster's name."""
+    store: Store
+    broker: Broker
+    peers: Membership
+    bootstrap: Bootstrap
+    """Whether this node holds what its cluster holds, so that it may answer reads."""
+    receiver: Receiver
+    """Answers the messages of peers."""
+    gossiper: Gossiper
+    confirm: Replicate
+    signer: Signer | None
+    """Signs messages between peers; None without a PEER_SECRET_FILE."""
+    metrics: Metrics
+    faults: FaultReporter
+    connections: Callable[[], Mapping[str, int]]
+    """Counts the open connections of each port."""
+    dead_threads: Callable[[], list[str]]
+    """Names the threads that should be running but have ended."""
+    monotonic: Callable[[], float] = time.monotonic
+
+    def __post_init__(self) -> None:
+        self.started = self.monotonic()
+        self.started_at = self.store.clock.wall()
+        """In microseconds since the Unix epoch."""
+        self.keyspace = Keyspace(self.store, self.bootstrap)
+        """The map as clients see it. Front ends use `store` only for statistics, limits and the log of changes."""
+
+    def new_write_record(self) -> WriteRecord:
+        """Returns an empty record for a client whose writes may wait for peers."""
+        return WriteRecord(self.store, self.confirm, self.peers.size)
+
+    @property
+    def uptime(self) -> float:
+        """Seconds since the start."""
+        return self.monotonic() - self.started

@@ -1,0 +1,351 @@
+import logging
+import random
+from types import SimpleNamespace
+
+import pytest
+
+from gossip.address import Address
+from gossip.store.merge import MergeResult
+from gossip.sync.bootstrap import Bootstrap
+from gossip.sync.membership import Membership
+from gossip.sync.wire.messages import (
+    NodeMeta,
+    OtherCluster,
+    PeerFault,
+    PeerNotRunning,
+    PeerSilent,
+    PeerUnreachable,
+    SyncResult,
+)
+from tests.support.fakes import NOON, FakeMonotonicClock
+from tests.unit.logged import logged
+
+A, B, C = (Address(f"10.0.0.{number}", 1) for number in (1, 2, 3))
+ESTABLISHED = NodeMeta("test", 2, NOON, NOON, 5, 9, leaving=False)
+STARTING = ESTABLISHED._replace(starting=True)
+NO_ANSWER = PeerFault("no answer")
+REFUSED = PeerNotRunning("refused")
+WAITS_FOR_AN_ANSWER = "this node needs a copy of the map, but its peers have not answered yet"
+WAITS_FOR_THE_MAP = "this node is still copying the map from its peers"
+JOINS = "this node has copied the map, and is joining its peers"
+ASKS = "this node is asking its peers for the map"
+WAITS_FOR_SILENT_PEERS = "nobody answers at some of the known addresses, but a node there may have the map"
+WAITS_FOR_OTHER_ADDRESSES = (
+    "this node is looking for peers, because none runs at the known addresses, which may be outdated"
+)
+WAITS_FOR_DISCOVERY = "this node has just started and is still looking for peers"
+
+
+class Case:
+    """A first sync with these peers, and a clock that stands still."""
+
+    def __init__(self, *peers: Address, search_seconds: float = 0.0) -> None:
+        """`search_seconds` is how long to look for more peers while nobody answers."""
+        self.clock = FakeMonotonicClock()
+        self.found = [*peers]
+        self.search_seconds = search_seconds
+        self.bytes = 0
+        """The size of the node's map."""
+        self.pool = Membership(lambda: self.found, set(), random.Random(1), self.clock)
+        discovery = SimpleNamespace(search_seconds=lambda answers: 0.0 if answers else self.search_seconds)
+        self.sync = Bootstrap(self.pool, [discovery], self.clock)
+        self.started = self.clock.now
+
+    def missing_after(self, seconds: float) -> str | None:
+        self.clock.now = self.started + seconds
+        return self.sync.read_delay_reason()
+
+    def receive(self, size: int, peer: NodeMeta = ESTABLISHED) -> None:
+        """Receives entries by which the map grows."""
+        self.bytes += size
+        self.sync.on_entries(peer, self.bytes)
+
+    def exchange(self, address: Address, result: SyncResult) -> None:
+        """Ends an exchange like the gossip thread, which then tells the peers that the node joins, and begins again."""
+        self.sync.on_exchange(address, result)
+        if unaware := self.sync.peers_to_join():
+            self.sync.on_joined(unaware)
+            self.sync.on_exchange(address, result)
+
+    def fail(self, address: Address, fault: PeerFault) -> None:
+        self.pool.failed(address, fault.state)
+
+
+def test_node_without_peers_waits_for_nobody() -> None:
+    assert Case().sync.read_delay_reason() is None
+
+
+def test_sync_with_an_established_peer_is_enough() -> None:
+    case = Case(A, B, search_seconds=40)
+    assert case.sync.read_delay_reason() == WAITS_FOR_AN_ANSWER
+    case.exchange(A, SyncResult(ESTABLISHED, in_sync=True))
+    assert (case.sync.read_delay_reason(), case.sync.serves_reads) == (None, True)
+
+
+def test_starting_peer_may_lack_what_others_have() -> None:
+    case = Case(A, B)
+    case.exchange(A, SyncResult(STARTING, complete=True))
+    assert (case.sync.read_delay_reason(), case.sync.next_peer()) == (ASKS, B)
+    case.exchange(B, SyncResult(STARTING, complete=True))
+    assert case.sync.read_delay_reason() is None
+
+
+def test_node_answers_reads_after_its_peers_know_it_and_it_has_compared_maps_again() -> None:
+    case = Case(A, B)
+    case.sync.on_exchange(A, SyncResult(ESTABLISHED, in_sync=True))
+    assert (case.sync.read_delay_reason(), case.sync.peers_to_join()) == (JOINS, [A, B])
+    case.sync.on_joined([A, B])
+    case.sync.on_message(ESTABLISHED, in_sync=True)
+    case.sync.on_exchange(B, SyncResult(STARTING, complete=True))
+    assert (case.sync.read_delay_reason(), case.sync.peers_to_join()) == (JOINS, [])
+    case.sync.on_exchange(A, SyncResult(ESTABLISHED, in_sync=True))
+    assert case.sync.read_delay_reason() is None
+
+
+def test_node_joins_all_peers_that_run() -> None:
+    case = Case(A, B)
+    case.exchange(A, SyncResult(ESTABLISHED, in_sync=True))
+    assert case.sync.read_delay_reason() is None
+    case.sync.restart()
+    case.sync.on_exchange(A, SyncResult(ESTABLISHED, in_sync=True))
+    case.sync.on_joined([A])
+    case.sync.on_exchange(A, SyncResult(ESTABLISHED, in_sync=True))
+    assert (case.sync.read_delay_reason(), case.sync.peers_to_join()) == (JOINS, [B])
+    case.fail(B, REFUSED)
+    assert case.sync.read_delay_reason() is None
+
+
+def test_nodes_that_start_together_are_ready_without_an_established_peer() -> None:
+    case = Case(A, B)
+    case.sync.on_message(ESTABLISHED._replace(joining=True), in_sync=True)  # it copied an empty map, and joins
+    case.exchange(A, SyncResult(STARTING, complete=True))
+    case.exchange(B, SyncResult(STARTING, complete=True))
+    assert case.sync.read_delay_reason() is None
+
+
+def test_joining_takes_ten_seconds_at_most() -> None:
+    case = Case(A, B)
+    case.sync.on_exchange(A, SyncResult(ESTABLISHED, in_sync=True))
+    assert (case.missing_after(0), case.missing_after(9.9), case.missing_after(10)) == (JOINS, JOINS, None)
+
+
+def test_peer_that_sends_nothing_useful_is_not_tried_again() -> None:
+    case = Case(A, B)
+    case.exchange(A, SyncResult(ESTABLISHED, merged=MergeResult(applied=3)))
+    assert {case.sync.next_peer() for _ in range(30)} == {A, B}
+    case.exchange(A, SyncResult(ESTABLISHED))
+    assert {case.sync.next_peer() for _ in range(30)} == {B}
+
+
+@pytest.mark.parametrize("fault", [REFUSED, OtherCluster("another")])
+def test_node_is_alone_if_no_peer_of_its_cluster_runs(fault: PeerFault) -> None:
+    case = Case(A, B)
+    case.fail(A, fault)
+    assert case.sync.read_delay_reason() == WAITS_FOR_AN_ANSWER
+    case.fail(B, fault)
+    assert case.sync.read_delay_reason() is None
+
+
+def test_pods_that_refuse_connections_get_ten_seconds_unless_as_many_new_ones_answer() -> None:
+    own = Address("10.0.0.9", 1)
+    case = Case(own, A, B, search_seconds=40)
+    case.pool.mark_self(own)
+    case.fail(A, REFUSED)
+    case.fail(B, REFUSED)
+    assert (case.missing_after(9.9), case.missing_after(10)) == (WAITS_FOR_OTHER_ADDRESSES, None)
+    case = Case(own, A, B, search_seconds=40)
+    case.pool.mark_self(own)
+    case.fail(A, REFUSED)
+    case.exchange(B, SyncResult(STARTING, in_sync=True))
+    assert case.sync.read_delay_reason() is None
+
+
+def test_node_is_alone_if_its_only_peer_is_itself() -> None:
+    case = Case(A, search_seconds=40)
+    case.pool.mark_self(A)
+    assert case.sync.read_delay_reason() is None
+
+
+@pytest.mark.parametrize("fault", [NO_ANSWER, PeerUnreachable("no route")])
+@pytest.mark.parametrize(("search_seconds", "patience"), [(0.0, 10.0), (40.0, 40.0)], ids=["fixed", "from DNS"])
+def test_silent_peers_are_waited_for(fault: PeerFault, search_seconds: float, patience: float) -> None:
+    case = Case(A, search_seconds=search_seconds)
+    case.fail(A, fault)
+    assert case.missing_after(patience - 0.1) == WAITS_FOR_AN_ANSWER
+    case.fail(A, fault)
+    assert case.missing_after(patience) is None
+
+
+def test_copy_may_take_as_long_as_the_map_grows() -> None:
+    case = Case(A)
+    for seconds in range(0, 3600, 30):
+        case.clock.now = case.started + seconds
+        case.receive(600_000)
+        assert case.missing_after(seconds + 29) == WAITS_FOR_THE_MAP
+    assert case.missing_after(3570 + 39.9) == WAITS_FOR_THE_MAP
+    case.fail(A, REFUSED)
+    assert case.missing_after(3570 + 40) is None
+
+
+def test_peer_that_sends_hardly_anything_does_not_keep_the_node_waiting() -> None:
+    case = Case(A)
+    for seconds in range(40):
+        case.clock.now = case.started + seconds
+        case.receive(10_000)
+        assert case.sync.read_delay_reason() == WAITS_FOR_THE_MAP
+    assert case.missing_after(41) == JOINS
+
+
+def test_new_peer_is_asked_again_when_the_peer_with_the_map_dies() -> None:
+    case = Case(A, B)
+    case.exchange(B, SyncResult(STARTING, complete=True))
+    case.receive(600_000)  # from A, as does B in the meantime
+    case.fail(A, REFUSED)
+    assert (case.sync.read_delay_reason(), case.sync.next_peer()) == (WAITS_FOR_THE_MAP, B)
+
+
+def test_new_nodes_that_get_many_writes_do_not_wait_for_each_other() -> None:
+    case = Case(A, B)
+    for peer in (A, B):
+        case.receive(600_000, STARTING)
+        case.exchange(peer, SyncResult(STARTING, complete=True, merged=MergeResult(applied=9)))
+    assert case.sync.read_delay_reason() is None
+
+
+def test_node_looks_for_more_peers_if_nobody_answers_at_the_known_addresses() -> None:
+    case = Case(A, search_seconds=40)
+    case.fail(A, REFUSED)
+    assert (case.sync.read_delay_reason(), case.sync.is_searching()) == (WAITS_FOR_OTHER_ADDRESSES, True)
+    case.found = [B]
+    assert (case.missing_after(39.9), case.sync.next_peer()) == (WAITS_FOR_AN_ANSWER, B)
+    case.exchange(B, SyncResult(ESTABLISHED, complete=True))
+    assert (case.sync.read_delay_reason(), case.sync.is_searching()) == (None, False)
+
+
+def test_search_for_peers_ends() -> None:
+    case = Case(search_seconds=10)
+    assert (case.missing_after(9.9), case.missing_after(10)) == (WAITS_FOR_DISCOVERY, None)
+
+
+@pytest.mark.parametrize(("silent", "patience"), [(2, 5.0), (3, 40.0)], ids=["as many as are new", "more"])
+def test_new_nodes_start_without_silent_ones_soon_unless_those_are_more(silent: int, patience: float) -> None:
+    case = Case(A, *(Address(f"10.0.0.{number}", 1) for number in range(10, 10 + silent)))
+    for address in case.found[1:]:
+        case.fail(address, PeerSilent("timed out"))
+    case.exchange(A, SyncResult(STARTING, complete=True))
+    assert (case.missing_after(patience - 0.1), case.sync.peers_to_join()) == (WAITS_FOR_SILENT_PEERS, [])
+    assert (case.missing_after(patience), case.sync.peers_to_join()) == (JOINS, [A])
+
+
+def test_log_says_what_a_node_waits_for_and_whether_it_came(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO, "gossipcar.gossip")
+    case = Case(A, search_seconds=40)
+    for seconds in (1, 3, 4):
+        case.missing_after(seconds)
+        case.sync.report()
+    case.fail(A, REFUSED)
+    for seconds in (5, 40, 41):
+        case.missing_after(seconds)
+        case.sync.report()
+    assert logged(caplog) == [
+        f'level=info logger=gossip msg="not ready yet" because="{WAITS_FOR_AN_ANSWER}"',
+        f'level=info logger=gossip msg="not ready yet" because="{WAITS_FOR_OTHER_ADDRESSES}"',
+        f'level=warning logger=gossip msg="ready, but the map may be incomplete" because="{WAITS_FOR_OTHER_ADDRESSES}"',
+    ]
+
+
+def test_log_is_silent_about_a_short_wait(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO, "gossipcar.gossip")
+    case = Case(A)
+    case.missing_after(1)
+    case.sync.report()
+    case.exchange(A, SyncResult(ESTABLISHED, in_sync=True))
+    case.sync.report()
+    assert logged(caplog) == []
+
+
+def test_addresses_are_right_if_another_new_node_answers_there() -> None:
+    case = Case(A, B, search_seconds=40)
+    case.fail(A, REFUSED)
+    case.exchange(B, SyncResult(STARTING, in_sync=True))
+    assert case.sync.read_delay_reason() is None
+
+
+def test_all_peers_are_tried_at_once_and_failed_ones_again_after_an_interval() -> None:
+    case = Case(A, B, C)
+    tried = []
+    while case.sync.pause():
+        tried.append(case.sync.next_peer())
+        assert tried[-1]
+        case.fail(tried[-1], NO_ANSWER)
+    assert sorted(map(str, tried)) == ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"]
+    assert case.sync.next_peer()
+
+
+def test_node_that_knows_no_address_often_asks_whether_there_is_one() -> None:
+    case = Case(search_seconds=40)
+    assert case.sync.pause() == 0.02
+    case.found = [A]
+    case.fail(A, REFUSED)
+    assert (case.sync.next_peer(), case.sync.pause()) == (None, None)
+
+
+def test_stale_node_syncs_again_like_a_new_one() -> None:
+    case = Case(A)
+    case.exchange(A, SyncResult(ESTABLISHED, in_sync=True))
+    assert case.missing_after(100) is None
+    case.sync.restart()
+    assert case.sync.read_delay_reason() == WAITS_FOR_AN_ANSWER
+    assert case.sync.next_peer() == A
+    case.exchange(A, SyncResult(ESTABLISHED, in_sync=True))
+    assert case.sync.read_delay_reason() is None
+
+
+# After a pause
+
+CATCHES_UP = "this node was paused, and is catching up with its peers"
+
+
+def test_reads_are_held_until_they_are_released_but_the_node_stays_ready() -> None:
+    sync = Case().sync
+    sync.cached_requests = [routes := {b"GET /map/a": "served at once"}]
+    hold = sync.hold_reads()
+    assert (sync.serves_reads, sync.read_delay_reason(), routes) == (False, CATCHES_UP, {})
+    assert (sync.is_ready, sync.not_ready_reason()) == (True, None)
+    sync.release_reads(hold)
+    assert (sync.serves_reads, sync.wait()) == (True, None)
+
+
+def test_reads_are_held_for_two_seconds_at_most_and_then_not_at_all_for_ten() -> None:
+    case = Case()
+    case.sync.hold_reads()
+    assert (case.missing_after(1.9), case.missing_after(2), case.sync.serves_reads) == (CATCHES_UP, None, True)
+    case.missing_after(11.9)
+    case.sync.hold_reads()
+    assert case.missing_after(12) is None
+    case.sync.hold_reads()
+    assert case.missing_after(12) == CATCHES_UP
+
+
+def test_catch_up_from_before_the_latest_pause_releases_no_reads() -> None:
+    sync = Case().sync
+    earlier = sync.hold_reads()
+    sync.hold_reads()
+    sync.release_reads(earlier)
+    assert sync.read_delay_reason() == CATCHES_UP
+
+
+def test_held_read_is_served_rather_than_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gossip.sync.bootstrap.REQUEST_SECONDS", 0.01)
+    sync = Case().sync
+    sync.hold_reads()
+    assert sync.wait() is None
+
+
+def test_node_that_finds_itself_stale_while_it_catches_up_serves_no_reads() -> None:
+    case = Case()
+    hold = case.sync.hold_reads()
+    case.found = [A]
+    case.sync.restart()
+    case.sync.release_reads(hold)
+    assert (case.sync.serves_reads, case.missing_after(3)) == (False, WAITS_FOR_AN_ANSWER)
