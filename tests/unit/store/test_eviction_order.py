@@ -3,6 +3,7 @@
 import pytest
 
 from gossip.clock import MICROS
+from gossip.pubsub.broker import Broker
 from gossip.store.entry import Entry, encode_attributes, renew_use
 from gossip.store.errors import StoreFull
 from gossip.store.store import Store
@@ -158,6 +159,7 @@ def test_accepted_write_that_fills_the_last_room_stays() -> None:
 
 def test_messages_of_peers_evict_nothing() -> None:
     store = make_store(1, SMALL)
+    Broker(store)  # attaches itself, and gives pub/sub batches a quota of their own
     sessions = write(store, b"session", 100, bytes(600))
     batch = Entry(store.clock.wall(), 9, bytes(3_000), encode_attributes(NOON + 60 * MICROS))
     assert store.merge((b"\0~%016x:1" % node, batch) for node in range(10)).applied == 10
