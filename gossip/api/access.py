@@ -15,11 +15,11 @@ Rule 4: The server caches the endpoint for a request head, so a cached request i
 import hmac
 import logging
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
+from functools import lru_cache
 
 from gossip.address import is_ip
 from gossip.api.routes import failing_endpoint
-from gossip.bounded import BoundedDict
 from gossip.http.parser import RequestHead
 from gossip.http.request import Endpoint, Request, Router
 from gossip.http.response import Feed, Headers, Response, StreamResponse
@@ -27,8 +27,7 @@ from gossip.http.response import Feed, Headers, Response, StreamResponse
 ANY = "*"
 """Allows every Host."""
 
-_CACHE_SIZE = 256
-"""A full cache starts over."""
+_CACHED_HOSTS = 64
 
 _PORT = re.compile(r":[0-9]*\Z")
 _IPV6 = re.compile(r"\A\[(.*:.*)\]\Z")
@@ -73,9 +72,8 @@ class AccessControl:
         self._hosts = {"localhost", *hosts}
         self._origins = frozenset(origins)
         self._tokens = tokens
-        self._version: object = None
-        self._allowed: BoundedDict[int, Mapping[bytes, bytes]] = BoundedDict(_CACHE_SIZE)
-        """Headers that allow any request, by identity: equal heads share their headers (see `parse_head`)."""
+        self._serves_host = lru_cache(maxsize=_CACHED_HOSTS)(self._check_host)
+        """`_check_host`, memoized, because parsing an IP address takes as much CPU as a third of a request."""
         served = ", ".join(sorted(self._hosts))
         self._wrong_host = (
             f"this node serves {served} and IP addresses; to use another host name, add it to CLIENT_HOSTS"
@@ -83,32 +81,20 @@ class AccessControl:
 
     def version(self) -> object:
         """Returns what decisions depend on besides the request head. They have to be repeated when it changes."""
-        tokens = self._tokens()
-        if tokens != self._version:
-            self._version = tokens
-            self._allowed = BoundedDict(_CACHE_SIZE)  # a new one, because another thread may still fill the old one
-        return tokens
+        return self._tokens()
 
     def __call__(self, head: RequestHead) -> Endpoint:
-        headers, allowed = head.headers, self._allowed
-        if allowed.get(id(headers)) is headers:
-            return self._route_allowed(head)
-        origin = headers.get(b"origin", b"").decode("latin-1")
+        origin = head.headers.get(b"origin", b"").decode("latin-1")
         endpoint = self._override(head, origin)
-        if not (endpoint or origin or b"sec-fetch-mode" in headers):
-            allowed[id(headers)] = headers
-        endpoint = endpoint or self._route_allowed(head)
+        if endpoint is None:
+            endpoint = self._route(head)
+            if endpoint.blocks and self._tokens():  # only endpoints that block can stream
+                endpoint = _with_token_check(endpoint, self._tokens)
         return _with_cors(endpoint, origin) if origin in self._origins else endpoint
-
-    def _route_allowed(self, head: RequestHead) -> Endpoint:
-        endpoint = self._route(head)
-        if endpoint.blocks and self._tokens():  # only endpoints that block can stream
-            return _with_token_check(endpoint, self._tokens)
-        return endpoint
 
     def _override(self, head: RequestHead, origin: str) -> Endpoint | None:
         """Returns the endpoint for requests that are refused, and for CORS preflight requests. None allows the rest."""
-        if not self._serves_host(head):
+        if not self._serves_host(head.headers.get(b"host")):
             return failing_endpoint(421, self._wrong_host)
         if origin not in self._origins:
             if _is_foreign(head, origin):
@@ -122,8 +108,7 @@ class AccessControl:
             return self._route(head)  # the status page contains no data, and asks its reader for a token
         return failing_endpoint(401, _NO_TOKEN, _CHALLENGE)
 
-    def _serves_host(self, head: RequestHead) -> bool:
-        host = head.headers.get(b"host")
+    def _check_host(self, host: bytes | None) -> bool:
         if host is None or ANY in self._hosts:  # only HTTP/1.0 allows a missing Host, and no browser speaks it
             return True
         name = _PORT.sub("", host.decode("latin-1").lower()).removesuffix(".")

@@ -6,7 +6,7 @@ GET /map and PUT /map are the hot paths: an extra Python call costs about 1 perc
 import threading
 from collections.abc import Collection, Mapping
 
-from gossip.api.conditions import is_known, write_condition
+from gossip.api.conditions import has_condition, is_known, write_condition
 from gossip.api.parameters import parse_path_key, parse_query, parse_seconds
 from gossip.api.serialization import (
     MAX_ITEMS,
@@ -88,9 +88,7 @@ def write_key(services: ApiServices, request: Request) -> Response:
     keys, parameters = parse_query(request.head.query)
     if len(keys) != 1:
         raise HttpError(422, "name exactly one key to write: PUT /map?k=<key>")
-    headers = request.head.headers
-    # `has_condition`, inlined
-    if parameters or b"if-match" in headers or b"if-none-match" in headers or b"if-unmodified-since" in headers:
+    if parameters or has_condition(request.head.headers):
         return _write(services, request, keys[0], parameters)
     store = services.store
     if store.frozen:
@@ -145,11 +143,12 @@ def read_value(services: ApiServices, request: Request) -> Response:
     entry = keyspace.get(key)
     if entry is None:
         return ABSENT
-    headers = entry_headers(entry)
-    # A part of a counter may expire, and a seed file may change. The date of the value then stays what it was.
-    has_date = not keyspace.is_counter(key) and entry.stamp > REVISED_SEED_TIME
-    if is_known(request.head.headers, entry, has_date):
-        return Response(304, headers=headers)
+    headers = request.head.headers
+    if has_condition(headers) or b"if-modified-since" in headers:
+        # A value changes without a new date when a counter's shard expires, or when the seed file is edited.
+        has_date = not keyspace.is_counter(key) and entry.stamp > REVISED_SEED_TIME
+        if is_known(headers, entry, has_date):
+            return Response(304, headers=entry_headers(entry))
     return value_response(entry)
 
 

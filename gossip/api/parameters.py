@@ -17,6 +17,9 @@ T = TypeVar("T")
 _CACHED_BYTES = 128 * 1024
 """Limit for the queries in a cache. Their results take up to a hundred times as much memory."""
 
+_PERCENT = ord("%")
+"""The percent sign as an integer, for which `in` searches bytes several times as fast as for `b"%"`."""
+
 _BAD_PERCENT = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _SECONDS = re.compile(r"([0-9]{1,20}(\.[0-9]{0,20})?|\.[0-9]{1,20})([eE][+-]?[0-9]{1,3})?")
 
@@ -57,15 +60,15 @@ def _parse_query(query: bytes) -> Query:
     others: dict[str, str] = {}
     for parameter in query.split(b"&"):
         name, _, value = parameter.partition(b"=")
-        if name == b"k" or (b"%" in name and unquote_to_bytes(name) == b"k"):
-            keys.append(_parse_key(value.replace(b"+", b" ")))
+        if name == b"k" or (_PERCENT in name and unquote_to_bytes(name) == b"k"):
+            keys.append(parse_path_key(value.replace(b"+", b" ")))
         elif name:
             others[_decode(name)] = _decode(value)
     return Query(tuple(keys), others)
 
 
-def _parse_key(text: bytes) -> bytes:
-    if b"%" in text:
+def parse_path_key(text: bytes) -> bytes:
+    if _PERCENT in text:
         if _BAD_PERCENT.search(text):
             raise HttpError(422, "a key has a % without two hexadecimal digits after it; write % itself as %25")
         text = unquote_to_bytes(text)
@@ -74,9 +77,6 @@ def _parse_key(text: bytes) -> bytes:
 
 parse_query: Callable[[bytes], Query] = ParseCache(_parse_query).__getitem__
 """Parses a query. Raises HttpError 422 for an invalid key; other parameters are decoded as well as possible."""
-
-parse_path_key: Callable[[bytes], bytes] = ParseCache(_parse_key).__getitem__
-"""Decodes a key at the end of a path. Raises HttpError 422 for an invalid key."""
 
 
 def validate_key(key: bytes) -> bytes:
@@ -95,7 +95,11 @@ def all_values(query: bytes, name: str) -> tuple[str, ...]:
 
 def has_parameter(query: bytes, name: str) -> bool:
     """Returns whether a query has a parameter with this name. Raises nothing, also for invalid queries."""
-    return (name.encode() in query or b"%" in query) and bool(all_values(query, name))
+    if _PERCENT in query:  # The name may be percent-encoded.
+        return bool(all_values(query, name))
+    if query.find(name.encode()) < 0:
+        return False
+    return name.encode() in [parameter.partition(b"=")[0] for parameter in query.split(b"&")]
 
 
 def parse_seconds(text: str) -> float | None:

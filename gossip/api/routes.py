@@ -5,7 +5,7 @@ To add an endpoint, write its function, add its line here, and describe it in `o
 
 import re
 from collections.abc import Callable, Sequence
-from types import MethodType
+from functools import partial
 from typing import NamedTuple
 
 from gossip.api.conditions import has_condition
@@ -135,7 +135,7 @@ class Router:
         self._routes: dict[bytes, dict[str, tuple[Route, Endpoint]]] = {}
         for route in routes:
             endpoint = Endpoint(
-                MethodType(route.endpoint, services),  # faster to call than a `partial`
+                partial(route.endpoint, services),
                 blocks_now=_blocks_now(route, services),
                 limit=route.body(services) if route.body else NO_BODY,
             )
@@ -150,9 +150,7 @@ class Router:
 
     def __call__(self, head: RequestHead) -> Endpoint:
         """Returns the endpoint, or one that raises HttpError: 404 for unknown paths, 405 for other methods."""
-        methods = self._routes.get(head.path) or next(
-            (self._routes[prefix] for prefix in self._prefixes if head.path.startswith(prefix)), None
-        )
+        methods = self._find_methods(head.path)
         if methods is None:
             port = _PORTS.get(head.path.decode("latin-1"))
             return failing_endpoint(404, f"this path is on the port for {port}" if port else self._not_found)
@@ -164,20 +162,29 @@ class Router:
             return failing_endpoint(412, _NO_ETAG)
         if route.body and not route.decodes and (refusal := _refuse_body(head)):
             return refusal
-        if not self._services.bootstrap.serves_reads and (_holds(route.reads_map, head) or has_condition(head.headers)):
-            return _after_first_sync(self._services, endpoint)
-        if _holds(route.blocks, head) or has_parameter(head.query, "wait"):
+        if not self._services.bootstrap.serves_reads and (
+            _applies(route.reads_map, head) or has_condition(head.headers)
+        ):
+            return _after_bootstrap(self._services, endpoint)
+        if _applies(route.blocks, head) or has_parameter(head.query, "wait"):
             return endpoint._replace(blocks=True)
         return endpoint
+
+    def _find_methods(self, path: bytes) -> dict[str, tuple[Route, Endpoint]] | None:
+        """Returns the route and the endpoint for each method that a path supports; None if the path is unknown."""
+        if path in self._routes:
+            return self._routes[path]
+        for prefix in self._prefixes:
+            if path.startswith(prefix):
+                return self._routes[prefix]
+        return None
 
 
 def _refuse_body(head: RequestHead) -> Endpoint | None:
     """Returns the response to a body that would be stored as something else than the client means."""
-    if _CODINGS.search(head.headers.get(b"content-encoding", b"")):
-        sentence = (
-            "compressed bodies are not supported, because readers would get them as they are; send the plain data"
-        )
-        return failing_endpoint(415, sentence, (("Accept-Encoding", "identity"),))
+    if b"content-encoding" in head.headers and _CODINGS.search(head.headers[b"content-encoding"]):
+        message = "compressed bodies are not supported, because readers would get them as they are; send the plain data"
+        return failing_endpoint(415, message, (("Accept-Encoding", "identity"),))
     if b"content-range" in head.headers and not _is_whole(head.headers[b"content-range"], head.framing.length):
         return failing_endpoint(400, "a part of a value can't be written; send all of it, without Content-Range")
     return None
@@ -210,11 +217,11 @@ def _blocks_now(route: Route, services: ApiServices) -> Callable[[Request], bool
     return blocks_now
 
 
-def _holds(rule: bool | Callable[[RequestHead], bool], head: RequestHead) -> bool:
+def _applies(rule: bool | Callable[[RequestHead], bool], head: RequestHead) -> bool:
     return rule if isinstance(rule, bool) else rule(head)
 
 
-def _after_first_sync(services: ApiServices, endpoint: Endpoint) -> Endpoint:
+def _after_bootstrap(services: ApiServices, endpoint: Endpoint) -> Endpoint:
     """Holds requests back until the end of the first sync. Correct after it, too, because the server may cache it."""
 
     def answer(request: Request) -> Response:
@@ -225,10 +232,10 @@ def _after_first_sync(services: ApiServices, endpoint: Endpoint) -> Endpoint:
     return endpoint._replace(answer=answer, blocks=True)
 
 
-def failing_endpoint(status: int, sentence: str, headers: Headers = ()) -> Endpoint:
+def failing_endpoint(status: int, message: str, headers: Headers = ()) -> Endpoint:
     """Returns an endpoint that always raises this HttpError."""
 
     def fail(_: Request) -> Response:
-        raise HttpError(status, sentence, headers)
+        raise HttpError(status, message, headers)
 
     return Endpoint(fail)

@@ -8,7 +8,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from email.utils import formatdate
+from functools import lru_cache
 from itertools import accumulate
 from typing import Any
 
@@ -17,7 +17,7 @@ from gossip.api.text import ONE_OBJECT, explain_json_error, to_utf8
 from gossip.clock import MICROS, wall_micros
 from gossip.http.parser import RequestHead
 from gossip.http.request import Endpoint, Router
-from gossip.http.response import OCTETS, TEXT, Headers, HttpError, Response
+from gossip.http.response import OCTETS, TEXT, Headers, HttpError, Response, http_date
 from gossip.settings import SettingError, Settings
 from gossip.store.entry import (
     MAX_TYPE_BYTES,
@@ -131,15 +131,25 @@ def entry_to_json(entry: Entry) -> dict[str, Any]:
 
 def etag(entry: Entry) -> str:
     stamp, origin = write_of(entry)
-    return f'"{stamp}-{origin:016x}"'
+    return _format_etag(stamp, _format_origin(origin))
+
+
+def _format_etag(stamp: int, origin: str) -> str:
+    return f'"{stamp}-{origin}"'
+
+
+def _format_origin(node_id: int) -> str:
+    """Returns a node ID as 16 hexadecimal digits."""
+    return node_id.to_bytes(8, "big").hex()
 
 
 def entry_headers(entry: Entry) -> Headers:
-    stamp, origin = write_of(entry)
+    stamp, node_id = write_of(entry)
+    origin = _format_origin(node_id)
     headers = (
-        ("ETag", etag(entry)),
-        ("Last-Modified", formatdate(stamp // MICROS, usegmt=True)),
-        ("Gossip-Origin", f"{origin:016x}"),
+        ("ETag", _format_etag(stamp, origin)),
+        ("Last-Modified", http_date(stamp // MICROS)),
+        ("Gossip-Origin", origin),
         ("Cache-Control", "no-cache"),  # with Last-Modified alone, browsers guess how long they may reuse a value
     )
     expiry = expiry_of(entry.attributes)
@@ -153,7 +163,7 @@ def value_response(entry: Entry) -> Response:
 def _content_type(entry: Entry) -> str:
     """Returns the content type that the value was written with, or the one for arbitrary bytes."""
     content_type = content_type_of(entry.attributes)
-    return content_type.decode("latin-1") if _CONTENT_TYPE.fullmatch(content_type) else OCTETS
+    return content_type.decode("latin-1") if content_type and _CONTENT_TYPE.fullmatch(content_type) else OCTETS
 
 
 def validate_content_type(content_type: bytes) -> bytes:
@@ -168,9 +178,12 @@ def validate_content_type(content_type: bytes) -> bytes:
 
 def asks_for_json(head: RequestHead) -> bool:
     """Returns whether the URL or the Accept header of a request asks for JSON."""
-    return _JSON_IN_URL.search(head.query) is not None or wants_json(head.headers.get(b"accept", b""))
+    if head.query and _JSON_IN_URL.search(head.query):
+        return True
+    return wants_json(head.headers.get(b"accept", b""))
 
 
+@lru_cache(maxsize=32)
 def wants_json(accept: bytes) -> bool:
     """Returns whether an Accept header asks for JSON (RFC 9110, section 12.5.1)."""
     accept = accept.lower()
@@ -188,9 +201,11 @@ def with_json_errors(route: Router) -> Router:
 
     def find(head: RequestHead) -> Endpoint:
         endpoint = route(head)
-        # The Python client accepts JSON when it reads values, but expects a sentence in a 404. It has no User-Agent.
+        if not asks_for_json(head):
+            return endpoint
+        # The Python client, which sends no User-Agent, accepts JSON when it reads values but expects text in a 404.
         is_python = head.path == b"/map" and b"user-agent" not in head.headers and b"format=json" not in head.query
-        return endpoint.changed_by(_to_json) if asks_for_json(head) and not is_python else endpoint
+        return endpoint if is_python else endpoint.changed_by(_to_json)
 
     return find
 
@@ -198,8 +213,8 @@ def with_json_errors(route: Router) -> Router:
 def _to_json(response: Response) -> Response:
     if response.status < 400 or response.content_type != TEXT:
         return response
-    sentence = b"".join(response.body).decode().rstrip("\n")
-    body = json.dumps({"error": sentence, "status": response.status}).encode() + b"\n"
+    message = b"".join(response.body).decode().rstrip("\n")
+    body = json.dumps({"error": message, "status": response.status}).encode() + b"\n"
     return response._replace(body=(body,), content_type=JSON)
 
 

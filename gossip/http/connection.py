@@ -16,10 +16,11 @@ from gossip.address import Address
 from gossip.http.parser import RequestHead, parse_head
 from gossip.http.pipelining import PipelinedConnection
 from gossip.http.reader import Incomplete, too_slow
-from gossip.http.request import CachedRequest, Endpoint, Request, RequestCache, Router
+from gossip.http.request import Endpoint, Request, Router
+from gossip.http.request_cache import RequestCache, RoutedHead
 from gossip.http.response import HttpError, Response, StreamResponse, encode_head, text_response
 from gossip.metrics import OTHER_METHOD
-from gossip.net.connection import COPIED_BYTES, Host
+from gossip.net.connection import COPIED_BYTES, TURN_SECONDS, Host
 from gossip.net.errors import ClientGone, NeedsThread
 
 _MAX_LOGGED_CHARACTERS = 200
@@ -43,52 +44,83 @@ class Connection(PipelinedConnection):
 
     def __init__(self, client: socket.socket, address: Any, server: HttpHost) -> None:
         super().__init__(client, address, server)
-        self._find_cached = server.request_cache.get
-        self._count = server.requests.of_this_thread.count
+        self._loop_tally = server.requests.of_this_thread
+        """The request counters of the event loop's thread, which creates all connections and runs the fast path."""
 
     def _serve_at_once(self, received: bytes) -> bytes:
-        """Answer whole requests whose heads are cached, or keep one until its body is there. Returns the rest.
+        """Answers the simple requests at the start of `received`, and returns the bytes that are left for the reader.
 
-        This is the hot path. It serves a GET about as fast as a bare loop of recv and send.
+        This is the fast path, which runs on the event loop. If only the body of a simple request is incomplete, the
+        request is kept until more bytes arrive.
         """
-        while True:
-            cached, body, rest = self._find_cached(received), None, b""
-            if cached is None or cached.body_length != 0:
-                start = received.find(b"\r\n\r\n") + 4
-                cached = self._find_cached(received[:start])
-                end = start + cached.body_length if cached else 0
-                if cached is None or end < start or (end > len(received) and self.partial):
-                    return received
-                if end > len(received):
-                    self._keep(Incomplete(received, end, "body"))
-                    return b""
-                body, rest = received[start:end], received[end:]
-            endpoint = cached.endpoint
+        start, turn_ends = 0, 0.0
+        while found := self._find_simple_request(received, start):
+            routed, body_start = found
+            end = body_start + routed.body_length
+            if end > len(received):
+                if self.partial:
+                    break
+                self._keep(Incomplete(received[start:], end - start, "body"))
+                return b""
+            head, endpoint = routed.head, routed.endpoint
+            body = None if head.framing.length is None else received[body_start:end]
+            request = Request(head, self.reader, received_body=body)
             try:
-                request = cached.request if body is None else Request(cached.head, self.reader, received_body=body)
                 if endpoint.blocks_now and endpoint.blocks_now(request):
-                    return received
+                    break
                 response = endpoint.answer(request)
             except HttpError as error:
                 response, self.lingering = error.response, error.close
             except Exception:
                 response, self.lingering = _internal_error(), True
-            self._count(cached.method_label, response.status)
-            self._send(response, "close" if self.lingering else "")
-            if not rest or self.lingering or self._unsent_bytes > COPIED_BYTES:
-                return rest
-            received = rest
+            self._loop_tally.count(routed.method_label, response.status)
+            self._send(response, head, "close" if self.lingering else "")
+            start = end
+            if end == len(received) or self.lingering or self._unsent_bytes > COPIED_BYTES:
+                break
+            now = time.monotonic()
+            turn_ends = turn_ends or now + TURN_SECONDS
+            if now > turn_ends:
+                break  # The general path continues a long pipeline, because it takes turns with other connections.
+        return received[start:]
+
+    def _find_simple_request(self, received: bytes, start: int) -> tuple[RoutedHead, int] | None:
+        """Returns the request head that begins at offset `start`, and the offset of its body.
+
+        Returns None if the head is incomplete or invalid, or if the fast path cannot serve the request.
+        """
+        blank_line = received.find(b"\r\n\r\n", start, start + self.server.limits.head_bytes)
+        if blank_line < 0:
+            return None
+        body_start = blank_line + 4
+        raw, cache = received[start:body_start], self.server.request_cache
+        routed = cache.get(raw)
+        if routed is None:
+            version = cache.version
+            try:
+                routed = self._parse_and_route(raw)
+            except Exception:
+                return None  # The general path parses the head again, and turns the exception into a response.
+            # A request that cannot be answered right now is looked up again, so its head is cached at first sight.
+            is_deferred = not routed.is_simple or body_start + routed.body_length > len(received)
+            if is_deferred or cache.record_miss(raw):
+                cache.add(raw, routed, version)
+        return (routed, body_start) if routed.is_simple else None
+
+    def _parse_and_route(self, raw: bytes) -> RoutedHead:
+        head = parse_head(raw, self.server.limits)
+        return RoutedHead(head, self.server.route(head))
 
     def _serve_one(self) -> None:
         raw, request, method_label = b"", None, OTHER_METHOD
         try:
             raw = self.reader.read_head()
-            cached = self._find_cached(raw) or self._parse(raw)
-            method_label = cached.method_label
-            request = Request(cached.head, self.reader, self._send_continue, cached.endpoint.limit)
+            routed = self.server.request_cache.get(raw) or self._parse_and_route(raw)
+            method_label = routed.method_label
+            request = Request(routed.head, self.reader, self._send_continue, routed.endpoint.limit)
             if not self.reader.may_block:
-                self._prepare(cached.endpoint, request)
-            response, close = cached.endpoint.answer(request), False
+                self._prepare(routed.endpoint, request)
+            response, close = routed.endpoint.answer(request), False
         except HttpError as error:
             response, close = error.response, error.close
         except Incomplete as rest:
@@ -113,17 +145,20 @@ class Connection(PipelinedConnection):
         # a client that reads slowly keeps no more of the budget than its response needs
         self.reader.release_memory(keep=sum(map(len, response.body)))
         connection = "close" if self.lingering else "keep-alive" if b" HTTP/1.0\r\n" in raw else ""
-        self._send(response, connection, without_body=raw.startswith(b"HEAD "))
+        self._send(response, request.head if request else None, connection, without_body=raw.startswith(b"HEAD "))
 
     def _prepare(self, endpoint: Endpoint, request: Request) -> None:
         """Receive a small body, and find out whether the endpoint may start on the event loop.
 
         Raises Incomplete or NeedsThread if the request has to be read again, later or on a worker thread.
         """
-        early_body = endpoint.early_body(request.head.framing)
-        if early_body > 0:
+        framing, limit = request.head.framing, endpoint.limit
+        length = framing.length or 0
+        # A body over the limit needs no thread, because the request is answered without reading the body.
+        body_needs_thread = limit.bytes > 0 if framing.chunked else limit.early_bytes < length <= limit.bytes
+        if length and limit.is_buffered(length):
             request.receive_body()
-        if early_body < 0 or endpoint.blocks or (endpoint.blocks_now and endpoint.blocks_now(request)):
+        if body_needs_thread or endpoint.blocks or (endpoint.blocks_now and endpoint.blocks_now(request)):
             self.reader.restart_in_thread()
 
     def _begin_stream(self, stream: StreamResponse, request: Request, method_label: str) -> None:
@@ -141,23 +176,24 @@ class Connection(PipelinedConnection):
             raise stream
         self._respond((stream.head,))
 
-    def _parse(self, raw: bytes) -> CachedRequest:
-        version = self.server.request_cache.version
-        head = parse_head(raw, self.server.limits)
-        return self.server.request_cache.add(raw, head, self.server.route(head), version)
+    def _send(self, response: Response, head: RequestHead | None, connection: str, without_body: bool = False) -> None:
+        """Queues a response, and sends it at once on a worker thread.
 
-    def _send(self, response: Response, connection: str = "", without_body: bool = False) -> None:
-        """Send a response. `connection` is the value of the Connection header, if any."""
+        `head` is the request's head for the access log, or None if it is unknown. `connection` is the value of the
+        response's Connection header, or empty for no such header.
+        """
         body = response.body
         length = len(body[0]) if len(body) == 1 else sum(map(len, body))
-        head = encode_head(response, length, connection)
-        self._unsent += (head,) if without_body else (head, *body)
-        self._unsent_bytes += len(head) + length
+        encoded_head = encode_head(response, length, connection)
+        self._unsent.append(encoded_head)
+        if not without_body:
+            self._unsent += body
+        self._unsent_bytes += len(encoded_head) + length
         if self.reader.may_block:
             self.flush()
 
     def _send_overloaded(self, message: str) -> None:
-        self._send(text_response(503, message, (("Retry-After", "1"),)), "close")
+        self._send(text_response(503, message, (("Retry-After", "1"),)), head=None, connection="close")
 
     def _send_continue(self) -> None:
         if self.partial and self.partial.what == "body":
@@ -179,9 +215,6 @@ class LoggedConnection(Connection):
 
     def __init__(self, client: socket.socket, address: Any, server: HttpHost) -> None:
         super().__init__(client, address, server)
-        del self._find_cached  # so that the method below is used
-        self._head: RequestHead | None = None
-        """The head of the current request, once it is known."""
         self._started = time.monotonic()
         """When the current request began to arrive."""
 
@@ -190,33 +223,23 @@ class LoggedConnection(Connection):
             self._started = time.monotonic()
         super().serve_ready()
 
-    def _find_cached(self, raw: bytes) -> CachedRequest | None:  # type: ignore[override]
-        if cached := self.server.request_cache.get(raw):
-            self._head = cached.head
-        return cached
-
-    def _parse(self, raw: bytes) -> CachedRequest:
-        cached = super()._parse(raw)
-        self._head = cached.head
-        return cached
-
-    def _send(self, response: Response, connection: str = "", without_body: bool = False) -> None:
-        self._log(response.status, bytes=0 if without_body else sum(map(len, response.body)))
-        super()._send(response, connection, without_body)
+    def _send(self, response: Response, head: RequestHead | None, connection: str, without_body: bool = False) -> None:
+        self._log(head, response.status, bytes=0 if without_body else sum(map(len, response.body)))
+        super()._send(response, head, connection, without_body)
 
     def _begin_stream(self, stream: StreamResponse, request: Request, method_label: str) -> None:
-        self._log(stream.response.status)
+        self._log(request.head, stream.response.status)
         super()._begin_stream(stream, request, method_label)
 
-    def _log(self, status: int, **size: int) -> None:
-        now, head = time.monotonic(), self._head
+    def _log(self, head: RequestHead | None, status: int, **size: int) -> None:
+        now = time.monotonic()
         milliseconds = round((now - self._started) * 1000, 3)
         target = {"method": head.method, "path": _truncate(head.path)} if head else {}
         if head and head.query:
             target["query"] = _truncate(head.query)
         fields = {**target, "status": status, **size, "ms": milliseconds}
         access_log.info("request", extra={**fields, "client": str(Address(*self.address[:2]))})
-        self._started, self._head = now, None
+        self._started = now
 
 
 def _truncate(target: bytes) -> str:

@@ -4,7 +4,7 @@ Whatever could be read in two ways is refused, never guessed, because that is ho
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from typing import NamedTuple, NoReturn
 
@@ -20,6 +20,9 @@ _HOST = re.compile(  # uri-host [ ":" port ] (RFC 3986, section 3.2), and IPv6 z
     rb"(\[[0-9A-Fa-f:.]+(%[0-9A-Za-z\-._~%]+)?\]|([0-9A-Za-z\-._~!$&'()*+;=]|%[0-9A-Fa-f]{2})*)(:[0-9]*)?"
 )
 _AUTHORITY = re.compile(rb"https?://([^/?#]*)", re.IGNORECASE)
+
+_MAX_CACHED_HEADERS_BYTES = 2048
+"""Header blocks over this many bytes are parsed without memoization, which bounds the parser's caches to 3 MiB."""
 
 
 class Framing(NamedTuple):
@@ -60,12 +63,12 @@ def parse_head(head: bytes, limits: Limits) -> RequestHead:
         raise HttpError(505, "the HTTP version is not supported; use HTTP/1.1 or HTTP/1.0", close=True)
     if len(target) > limits.target_bytes:
         raise target_too_long(limits)
-    parse = _parse_headers_cached if len(block) <= _MAX_CACHED_HEADERS_BYTES else _parse_headers
-    headers, framing = parse(block, int(minor), limits.fields)
+    minor_version = int(minor)
+    headers, framing = _parse_headers(block, minor_version, limits.fields)
     if not target.startswith(b"/") and target != b"*":
         target, headers = _origin_form(target, headers)
     path, _, query = target.partition(b"?")
-    return RequestHead(method.decode(), path, query, int(minor), headers, framing)
+    return RequestHead(method.decode(), path, query, minor_version, headers, framing)
 
 
 def check_partial_head(received: bytes) -> None:
@@ -91,52 +94,83 @@ def _refuse_stray_breaks(lines: bytes) -> None:
         _refuse("a line ends with a bare CR or LF; end lines with CRLF")
 
 
-def _refuse(sentence: str) -> NoReturn:
-    raise HttpError(400, sentence, close=True)
+def _refuse(message: str) -> NoReturn:
+    raise HttpError(400, message, close=True)
 
 
 def _parse_headers(block: bytes, minor: int, max_lines: int) -> tuple[Mapping[bytes, bytes], Framing]:
-    """Parse what follows the request line: header lines, each with its CRLF, and the empty line."""
-    _refuse_stray_breaks(block)
+    """Returns the headers by lower-case name, and the framing that they declare. Raises HttpError.
+
+    `block` is the part of a head after the request line: header lines, each with its CRLF, and the empty line.
+    """
     lines = block[:-4].split(b"\r\n") if len(block) > 2 else []
     if len(lines) > max_lines:
+        _refuse_stray_breaks(block)
         raise HttpError(431, f"too many headers (limit {max_lines}); send fewer", close=True)
+    is_cacheable = len(block) <= _MAX_CACHED_HEADERS_BYTES
+    parse_field = _parse_field_cached if is_cacheable else _parse_field
+    headers = dict(map(parse_field, lines))
+    if len(headers) < len(lines):
+        headers = _join_repeated(map(parse_field, lines))
+    check_headers = _check_headers_cached if is_cacheable else _check_headers
+    return headers, check_headers(
+        minor,
+        headers.get(b"host"),
+        headers.get(b"transfer-encoding"),
+        headers.get(b"content-length"),
+        headers.get(b"expect", b""),
+        headers.get(b"connection", b""),
+    )
+
+
+def _parse_field(line: bytes) -> tuple[bytes, bytes]:
+    """Returns the lower-case name and the value of one header line. Raises HttpError 400 if the line is malformed."""
+    match = FIELD_LINE.fullmatch(line)
+    if not match:
+        _refuse_stray_breaks(line)
+        _refuse("a header is not of the form NAME: VALUE")
+    return match[1].lower(), match[2].strip(b" \t")
+
+
+def _join_repeated(fields: Iterable[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
+    """Returns header values by name, with the values of a repeated header joined by commas (RFC 9110, section 5.3)."""
     headers: dict[bytes, bytes] = {}
-    for line in lines:
-        match = FIELD_LINE.fullmatch(line)
-        if not match:
-            _refuse("a header is not of the form NAME: VALUE")
-        name, value = match[1].lower(), match[2].strip(b" \t")
+    for name, value in fields:
         headers[name] = headers[name] + b"," + value if name in headers else value
-    if not _HOST.fullmatch(headers.get(b"host", b"," if minor >= 1 else b"")):
+    return headers
+
+
+def _check_headers(
+    minor: int, host: bytes | None, coding: bytes | None, length: bytes | None, expect: bytes, connection: bytes
+) -> Framing:
+    """Validates the headers that HTTP itself depends on, and returns the framing of the request. Raises HttpError.
+
+    The arguments are the minor HTTP version and the values of Host, Transfer-Encoding, Content-Length, Expect and
+    Connection. RFC 9112 says where a message ends (section 6.3), and whether the connection stays open (section 9.3).
+    """
+    if (host is None and minor >= 1) or (host is not None and not _HOST.fullmatch(host)):
         _refuse("the request must have one Host header, with a host and optionally a port")
-    return headers, _parse_framing(headers, minor)
-
-
-_MAX_CACHED_HEADERS_BYTES = 1024
-_parse_headers_cached = lru_cache(maxsize=1024)(_parse_headers)
-"""Clients send the same headers with each request, so short ones are parsed once."""
-
-
-def _parse_framing(headers: dict[bytes, bytes], minor: int) -> Framing:
-    """Find where the message ends (RFC 9112, section 6.3), and whether the connection stays open (section 9.3)."""
-    coding = headers.get(b"transfer-encoding")
-    length = headers.get(b"content-length")
     if coding is not None:
         if length is not None or minor == 0:
             _refuse("Transfer-Encoding can't be combined with Content-Length or HTTP/1.0")
         if coding.lower() != b"chunked":
             raise HttpError(501, "the transfer encoding is not supported; use chunked", close=True)
-    expect = headers.get(b"expect", b"").lower() if minor >= 1 else b""
+    expect = expect.lower() if minor >= 1 else b""
     if expect not in (b"", b"100-continue"):
         raise HttpError(417, "the expectation is not supported; use 100-continue or none", close=True)
-    options = [option.strip().lower() for option in headers.get(b"connection", b"").split(b",")]
+    options = [option.strip().lower() for option in connection.split(b",")]
     return Framing(
         length=None if length is None else _parse_length(length),
         chunked=coding is not None,
         keep_alive=b"close" not in options and (minor >= 1 or b"keep-alive" in options),
         expects_continue=bool(expect),
     )
+
+
+# Clients repeat most header lines in each request, so the results are memoized. The unit is a line, not the block of
+# all headers, because a tracing header or a signature makes each block unique.
+_parse_field_cached = lru_cache(maxsize=512)(_parse_field)
+_check_headers_cached = lru_cache(maxsize=512)(_check_headers)
 
 
 def _parse_length(text: bytes) -> int:

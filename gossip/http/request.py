@@ -6,11 +6,9 @@ Requests are cached by the bytes of their heads, so that most are not parsed at 
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
-from gossip.bounded import BoundedDict
-from gossip.http.parser import Framing, RequestHead
+from gossip.http.parser import RequestHead
 from gossip.http.reader import Reader
 from gossip.http.response import HttpError, Response, StreamResponse
-from gossip.metrics import method_label
 from gossip.net.limits import SMALL_BODY_BYTES
 
 T = TypeVar("T")
@@ -25,6 +23,10 @@ class BodyLimit(NamedTuple):
     early_bytes: int = SMALL_BODY_BYTES
     """Bodies up to this length are received before the endpoint starts. For others it starts on a worker thread, and
     may refuse the request before it receives the body."""
+
+    def is_buffered(self, length: int) -> bool:
+        """Returns whether the event loop receives a body of `length` bytes completely before it calls the endpoint."""
+        return length <= self.bytes and length <= self.early_bytes
 
 
 NO_BODY = BodyLimit(0, "this request has no use for a body; leave it out")
@@ -132,18 +134,6 @@ class Endpoint(NamedTuple):
     """Says so for a request that has arrived, if the head doesn't tell."""
     limit: BodyLimit = NO_BODY
 
-    def early_body(self, framing: Framing) -> int:
-        """Returns the length of the body to receive before the start; -1 if a worker thread receives it.
-
-        A body that is refused or has no use is not waited for.
-        """
-        length = framing.length or 0
-        if framing.chunked:
-            return -1 if self.limit.bytes else 0  # nobody knows how much is missing
-        if length > self.limit.bytes:
-            return 0
-        return length if length <= self.limit.early_bytes else -1
-
     def changed_by(self, change: Callable[[Response], Response]) -> "Endpoint":
         """Returns an endpoint whose responses, also errors and streams, are those of this one after a change."""
 
@@ -159,61 +149,3 @@ class Endpoint(NamedTuple):
 
 Router = Callable[[RequestHead], Endpoint]
 """Finds the endpoint for a request. For requests that it refuses, that is an endpoint which raises HttpError."""
-
-
-_MAX_CACHED_REQUESTS = 1024
-_MAX_CACHED_HEAD_BYTES = 1024
-"""Together these bound the request cache to a few MiB, and to 20 MiB in the worst case."""
-
-
-class CachedRequest(NamedTuple):
-    """What is known about a request head."""
-
-    head: RequestHead
-    endpoint: Endpoint
-    body_length: int
-    """The length of the body; -1 if the request cannot be answered from the cache alone."""
-    request: Request
-    """What the endpoint is given if there is no body."""
-    method_label: str
-    """The method as the metrics name it."""
-
-
-class RequestCache(BoundedDict[bytes, CachedRequest]):
-    """Parsed and routed requests by the bytes of their heads."""
-
-    def __init__(
-        self, get_version: Callable[[], object] = lambda: None, max_head_bytes: int = _MAX_CACHED_HEAD_BYTES
-    ) -> None:
-        """`get_version` returns what routes depend on besides the head. Longer heads than the limit are not cached."""
-        super().__init__(_MAX_CACHED_REQUESTS)
-        self._get_version = get_version
-        self._max_head_bytes = max_head_bytes
-        self.version: object = None
-        """The version that the cached routes belong to."""
-
-    def refresh(self) -> None:
-        """Clear the cache if routes have changed. Only the event loop calls this."""
-        version = self._get_version()
-        if version != self.version:
-            self.version = version  # before clearing, so that `add` notices routes that are outdated
-            self.clear()
-
-    def add(self, raw: bytes, head: RequestHead, endpoint: Endpoint, version: object = None) -> CachedRequest:
-        """Returns the cache entry for a head. `version` is what `self.version` was before the endpoint was found."""
-        framing = head.framing
-        length = framing.length or 0
-        cacheable = head.method != "HEAD" and head.minor >= 1 and framing.keep_alive and not endpoint.blocks
-        arrives_early = endpoint.early_body(framing) == length and not (framing.chunked or framing.expects_continue)
-        cached = CachedRequest(
-            head,
-            endpoint,
-            body_length=length if cacheable and arrives_early else -1,
-            request=Request(head, received_body=b"" if framing.length == 0 else None),
-            method_label=method_label(head.method),
-        )
-        if len(raw) <= self._max_head_bytes:
-            self[raw] = cached
-            if version is not self.version:
-                self.pop(raw, None)
-        return cached

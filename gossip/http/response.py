@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 from email.utils import formatdate
 from functools import lru_cache
 from http import HTTPStatus
-from time import monotonic
 from typing import NamedTuple, Protocol
 
 from gossip.clock import MICROS, wall_micros
@@ -16,6 +15,11 @@ from gossip.net.errors import Takeover
 
 OCTETS = "application/octet-stream"
 TEXT = "text/plain; charset=UTF-8"
+
+_STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}" for status in HTTPStatus}
+
+_DAY_SECONDS = 24 * 60 * 60
+_TWO_DIGITS = [f"{number:02}" for number in range(60)]
 
 Headers = tuple[tuple[str, str], ...]
 
@@ -37,12 +41,12 @@ def text_response(status: int, line: str, headers: Headers = ()) -> Response:
 
 
 class HttpError(Exception):
-    """A request that gets an error response: a status, and one sentence that says how to fix it."""
+    """A request that gets an error response: a status, and one message that says how to fix it."""
 
-    def __init__(self, status: int, sentence: str, headers: Headers = (), close: bool = False) -> None:
+    def __init__(self, status: int, message: str, headers: Headers = (), close: bool = False) -> None:
         """`close` ends the connection, because nobody knows where the next request begins."""
-        super().__init__(sentence)
-        self.response = text_response(status, sentence, headers)
+        super().__init__(message)
+        self.response = text_response(status, message, headers)
         self.close = close
 
 
@@ -94,38 +98,35 @@ def encode_head(response: Response, length: int | None, connection: str = "") ->
     would be that of the 200 (section 8.6).
     """
     status, _, content_type, headers = response
-    date = _date if monotonic() < _date[0] else _refresh_date()
-    constant = _encode_constant_lines(status, content_type, headers, connection)
-    if length is None or status == 304:
-        return constant + date[1]
-    return b"%bContent-Length: %d\r\n%b" % (constant, length, date[1])
-
-
-_STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n" for status in HTTPStatus}
-
-
-@lru_cache(maxsize=128)
-def _encode_constant_lines(status: int, content_type: str, headers: Headers, connection: str) -> bytes:
-    lines = _STATUS_LINES[status]
+    lines = [_STATUS_LINES[status]]
     if content_type:
-        lines += f"Content-Type: {content_type}\r\n"
+        lines.append(f"Content-Type: {content_type}")
     for name, value in headers:
-        lines += f"{name}: {value}\r\n"
+        lines.append(f"{name}: {value}")
     if connection:
-        lines += f"Connection: {connection}\r\n"
-    return lines.encode("latin-1")
+        lines.append(f"Connection: {connection}")
+    if length is not None and status != 304:
+        lines.append(f"Content-Length: {length}")
+    lines.append(_date_header(wall_micros() // MICROS))
+    return "\r\n".join(lines).encode("latin-1")
 
 
-_date = (0.0, b"")
-"""When the Date header expires, on the monotonic clock; and that header with the empty line that ends the head.
+@lru_cache(maxsize=1)
+def _date_header(seconds: int) -> str:
+    """Returns the Date header for a Unix time, followed by the empty line that ends a response head."""
+    return f"Date: {http_date(seconds)}\r\n\r\n"
 
-One tuple, so that threads never see half of an update.
-"""
+
+def http_date(seconds: int) -> str:
+    """Formats a Unix time for HTTP headers, such as `Sun, 06 Nov 1994 08:49:37 GMT`.
+
+    Only the day is formatted by `email.utils.formatdate`, which takes as much CPU as a third of a request.
+    """
+    day = _format_day(seconds // _DAY_SECONDS)
+    hour, minute, second = seconds // 3600 % 24, seconds // 60 % 60, seconds % 60
+    return f"{day} {_TWO_DIGITS[hour]}:{_TWO_DIGITS[minute]}:{_TWO_DIGITS[second]} GMT"
 
 
-def _refresh_date() -> tuple[float, bytes]:
-    global _date
-    second, micros = divmod(wall_micros(), MICROS)
-    line = f"Date: {formatdate(second, usegmt=True)}\r\n\r\n".encode()
-    _date = (monotonic() + 1 - micros / MICROS, line)
-    return _date
+@lru_cache(maxsize=512)
+def _format_day(days_since_epoch: int) -> str:
+    return formatdate(days_since_epoch * _DAY_SECONDS, usegmt=True).removesuffix(" 00:00:00 GMT")

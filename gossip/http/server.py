@@ -8,7 +8,8 @@ from collections.abc import Callable
 from http.server import ThreadingHTTPServer
 
 from gossip.http.connection import Connection
-from gossip.http.request import RequestCache, Router
+from gossip.http.request import Router
+from gossip.http.request_cache import RequestCache
 from gossip.metrics import RequestMetrics
 from gossip.net.limits import Limits
 from gossip.net.server import ConnectionClass, Server
