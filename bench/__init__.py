@@ -1,0 +1,1 @@
+"""Benchmarks, for Linux. `python -m bench --help` lists them."""

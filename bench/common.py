@@ -1,12 +1,59 @@
-"""Table rows and loads that the benchmarks share."""
+"""Helpers that the benchmarks share: command-line options, Markdown tables, percentiles and background writes."""
 
+import argparse
+import os
+import platform
+import re
 import threading
 import time
+from collections.abc import Sequence
+from pathlib import Path
 
 from tests.support.load import Client
 
 
+def argument_parser(subcommand: str, description: str | None) -> argparse.ArgumentParser:
+    """Returns the parser for a subcommand's options. Its `--help` shows the description with its line breaks."""
+    return argparse.ArgumentParser(
+        prog=f"python -m bench {subcommand}",
+        description=description,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+
+
+def add_run_options(parser: argparse.ArgumentParser, runs: int, seconds: float) -> None:
+    """Adds the options `--runs` and `--seconds` to a parser, with the given defaults."""
+
+    def positive_integer(text: str) -> int:
+        if int(text) < 1:
+            raise ValueError(text)
+        return int(text)
+
+    parser.add_argument("--runs", type=positive_integer, default=runs, help=f"runs for each row; default {runs}")
+    parser.add_argument("--seconds", type=float, default=seconds, help=f"duration of a run; default {seconds:g}")
+
+
+def machine() -> str:
+    """Returns a line with this machine's CPU model, the number of usable cores, and the Python version."""
+    model = re.search(r"^model name\s*: (.+)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    cores = len(os.sched_getaffinity(0))
+    return f"{model[1] if model else platform.machine()}, {cores} cores, Python {platform.python_version()}"
+
+
+def print_cells(*cells: object) -> None:
+    """Prints one row of a Markdown table."""
+    print(f"| {' | '.join(map(str, cells))} |", flush=True)
+
+
+def print_table_head(text_columns: Sequence[str], number_columns: Sequence[str]) -> None:
+    """Prints a blank line and the head of a Markdown table: left-aligned text columns, then right-aligned numbers."""
+    print()
+    print_cells(*text_columns, *number_columns)
+    print_cells(*["---"] * len(text_columns), *["---:"] * len(number_columns))
+
+
 def verdict(met: bool) -> str:
+    """Returns the word that tables show for a target that was met or missed."""
     return "met" if met else "MISSED"
 
 

@@ -1,0 +1,123 @@
+"""The load generator: sends a workload's requests over TCP, checks each reply, and records each latency.
+
+Invariants:
+- Cheap: the generator shares its cores with the servers, so it uses one thread, raw sockets and prepared requests.
+- Checked: a reply that is wrong or missing raises `BadReply`, so that no failure counts as a fast success.
+"""
+
+import itertools
+import select
+import socket
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
+from typing import NamedTuple
+
+REPLY_TIMEOUT_SECONDS = 30
+RECEIVE_BYTES = 65_536
+
+
+class BadReply(Exception):
+    """A server failed a request, so the figures of the run are invalid."""
+
+
+class Workload(NamedTuple):
+    """An endless stream of requests of one kind, with the check for their replies."""
+
+    protocol: str
+    """Selects the server's port: `http`, `redis` or `memcached`."""
+    requests: Iterator[bytes]
+    is_complete: Callable[[bytes], bool]
+    """Returns whether the bytes received so far are a whole reply. Raises `BadReply` if they are a wrong reply."""
+    is_write: bool = False
+
+
+class Run(NamedTuple):
+    """The timing of one run of the load generator."""
+
+    latencies: list[float]
+    """Seconds from sending each request to receiving its whole reply."""
+    seconds: float
+    """Duration of the run, up to the last reply."""
+
+
+class Connection:
+    """A client connection to a loopback port, with at most one request in flight. A context manager."""
+
+    def __init__(self, port: int, workload: Workload) -> None:
+        self.socket = socket.create_connection(("127.0.0.1", port))
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._workload = workload
+        self._reply = b""
+        self._sent_at = 0.0
+
+    def __enter__(self) -> "Connection":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.socket.close()
+
+    def send(self) -> None:
+        """Sends the workload's next request."""
+        request = next(self._workload.requests)
+        self._reply = b""
+        self._sent_at = time.perf_counter()
+        self.socket.sendall(request)
+
+    def receive(self) -> float | None:
+        """Reads one chunk of the reply. Returns the request's latency in seconds, or None if more chunks are due."""
+        chunk = self.socket.recv(RECEIVE_BYTES)
+        if not chunk:
+            raise BadReply("the server closed the connection")
+        self._reply += chunk
+        return time.perf_counter() - self._sent_at if self._workload.is_complete(self._reply) else None
+
+    def round_trip(self) -> float:
+        """Sends the workload's next request, waits for the whole reply, and returns the latency in seconds."""
+        self.send()
+        while True:
+            if not select.select([self.socket], [], [], REPLY_TIMEOUT_SECONDS)[0]:
+                raise BadReply(f"no reply within {REPLY_TIMEOUT_SECONDS} s")
+            if (latency := self.receive()) is not None:
+                return latency
+
+
+def run_closed_loop(port: int, workload: Workload, clients: int, seconds: float) -> Run:
+    """Runs `clients` connections to one port. Each sends its next request as soon as it has the previous reply."""
+    latencies = []
+    with ExitStack() as stack:
+        connections = [stack.enter_context(Connection(port, workload)) for _ in range(clients)]
+        in_flight = {connection.socket.fileno(): connection for connection in connections}
+        poller = select.poll()
+        start = time.perf_counter()
+        for connection in connections:
+            poller.register(connection.socket, select.POLLIN)
+            connection.send()
+        while in_flight:
+            events = poller.poll(REPLY_TIMEOUT_SECONDS * 1000)
+            if not events:
+                raise BadReply(f"no reply within {REPLY_TIMEOUT_SECONDS} s")
+            for descriptor, _ in events:
+                connection = in_flight[descriptor]
+                if (latency := connection.receive()) is None:
+                    continue
+                latencies.append(latency)
+                if time.perf_counter() - start < seconds:
+                    connection.send()
+                else:
+                    poller.unregister(descriptor)
+                    del in_flight[descriptor]
+        return Run(latencies, time.perf_counter() - start)
+
+
+def run_paced(ports: Sequence[int], workload: Workload, per_second: float, seconds: float) -> Run:
+    """Sends `per_second` evenly spaced requests per second, to the ports in turn. A slow reply delays the next one."""
+    latencies: list[float] = []
+    with ExitStack() as stack:
+        connections = itertools.cycle([stack.enter_context(Connection(port, workload)) for port in ports])
+        start = time.perf_counter()
+        while not latencies or time.perf_counter() - start < seconds:
+            latencies.append(next(connections).round_trip())
+            next_due = start + len(latencies) / per_second
+            time.sleep(max(0.0, next_due - time.perf_counter()))
+        return Run(latencies, time.perf_counter() - start)

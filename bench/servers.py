@@ -1,0 +1,176 @@
+"""The servers that benchmarks measure: clusters of real nodes, Redis with replicas, and memcached.
+
+Each server is a process on this machine, with free ports. Leaving the server's `with` block stops the process.
+"""
+
+import re
+import socket
+import subprocess
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import requests
+
+from bench import workloads
+from bench.load import Connection
+from gossip.commands.demo.nodes import free_ports
+from tests.support.cluster import peers_flag
+from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.resp import connected
+
+SETTLE_SECONDS = 120
+"""Time limit for a cluster to form, and for its nodes to catch up with a run's writes."""
+
+_UNACKED_WRITES = re.compile(r"^gossipcar_writes_unacked_total\S* (\S+)$", re.MULTILINE)
+
+
+class Service:
+    """Server processes that hold one data set. Closed-loop clients connect to the first process."""
+
+    def __init__(self, pids: list[int], ports: dict[str, list[int]]) -> None:
+        self.pids = pids
+        self.ports = ports
+        """For each protocol, the ports of the processes that accept clients."""
+        self._preloaded_protocol: str | None = None
+
+    def preload(self, protocol: str) -> None:
+        """Writes all keys of the workloads over this protocol, unless the previous preload used the same protocol.
+
+        A node stores different attributes for each protocol, so reads should find entries of their own protocol.
+        """
+        if protocol == self._preloaded_protocol:
+            return
+        workload, request_count = workloads.preload(protocol)
+        with Connection(self.ports[protocol][0], workload) as connection:
+            for _ in range(request_count):
+                connection.round_trip()
+        self.wait_until_replicated()
+        self._preloaded_protocol = protocol
+
+    def wait_until_replicated(self) -> None:
+        """Returns when all processes have all writes. Only a cluster of nodes needs to wait."""
+
+    def unacked_writes(self) -> float:
+        """Returns the number of writes that were reported as successful although too few peers acked them."""
+        return 0
+
+
+class Cluster(Service):
+    """Nodes that list each other as peers."""
+
+    def __init__(self, nodes: list[RunningNode]) -> None:
+        ports = {
+            "http": [node.client_port for node in nodes],
+            "redis": [node.redis_port for node in nodes],
+            "memcached": [node.memcached_port for node in nodes],
+        }
+        super().__init__([node.process.pid for node in nodes], ports)
+        self.nodes = nodes
+
+    def wait_until_replicated(self) -> None:
+        """Returns when the stores of all nodes have the same fingerprint."""
+
+        def have_same_fingerprint() -> bool:
+            fingerprint = self.nodes[0].stats()["fingerprint"]
+            return all(node.stats()["fingerprint"] == fingerprint for node in self.nodes[1:])
+
+        # Each poll costs the nodes CPU time that counts towards the run, so polls are infrequent.
+        wait_until(have_same_fingerprint, SETTLE_SECONDS, what="all nodes to catch up", pause=0.1)
+
+    def unacked_writes(self) -> float:
+        """Returns the first node's count of writes that timed out waiting for acks; 0 if it lacks that metric."""
+        metrics = requests.get(f"{self.nodes[0].health_url}/metrics", timeout=10).text
+        return sum(float(count) for count in _UNACKED_WRITES.findall(metrics))
+
+    def wait_until_formed(self, writers: int) -> None:
+        """Returns when all nodes are ready, and each of the first `writers` nodes gets acks from all other nodes.
+
+        Before that, a write with `wait=all` would wait for fewer peers, and seem faster than it is.
+        """
+
+        def is_ready(node: RunningNode) -> bool:
+            return requests.get(f"{node.health_url}/readyz", timeout=10).ok
+
+        def is_acked_by_all(node: RunningNode) -> bool:
+            response = requests.put(f"{node.url}/map/probe?wait=all", data=b"v", timeout=10)
+            return response.headers.get("Gossip-Confirmed") == str(len(self.nodes) - 1)
+
+        wait_until(lambda: all(map(is_ready, self.nodes)), SETTLE_SECONDS, what="all nodes to be ready", pause=0.2)
+        if len(self.nodes) > 1:
+            writing = self.nodes[:writers]
+            wait_until(lambda: all(map(is_acked_by_all, writing)), SETTLE_SECONDS, "acks of all peers", pause=0.2)
+
+
+@contextmanager
+def cluster(
+    size: int, *flags: str, root: Path = ROOT, writers: int | None = None, first_python_flags: Sequence[str] = ()
+) -> Iterator[Cluster]:
+    """Runs `size` nodes from the code in `root`, with the Redis port open and otherwise only the given flags.
+
+    `writers` is the number of nodes, from the first on, that will get writes; by default all. `first_python_flags` are
+    arguments for the Python interpreter of the first node.
+    """
+    ports = free_ports(size)
+    if size > 1:
+        flags = (peers_flag(ports), *flags)
+    with ExitStack() as stack:
+        nodes = []
+        for port in ports:
+            python_flags = () if nodes else first_python_flags
+            node = RunningNode("--redis-port=0", *flags, peer_port=port, root=root, python_flags=python_flags)
+            nodes.append(stack.enter_context(node))
+        running = Cluster(nodes)
+        running.wait_until_formed(writers or size)
+        yield running
+
+
+def is_listening(port: int) -> bool:
+    """Returns whether a loopback port accepts connections."""
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextmanager
+def _process(command: list[str], port: int) -> Iterator[int]:
+    """Runs a server program, and yields its process ID once it listens on the port."""
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+        try:
+            wait_until(lambda: is_listening(port), what=command[0])
+            yield process.pid
+        finally:
+            process.kill()
+
+
+@contextmanager
+def redis(replicas: int) -> Iterator[Service]:
+    """Runs a `redis-server` primary with this many replicas, without persistence."""
+    ports = free_ports(1 + replicas)
+    primary = ports[0]
+    with ExitStack() as stack:
+        pids = []
+        for port in ports:
+            folder = stack.enter_context(tempfile.TemporaryDirectory())  # A replica saves the primary's snapshot.
+            command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--dir", folder, "--save", ""]
+            command += ["--repl-diskless-sync-delay", "0"]
+            if port != primary:
+                command += ["--replicaof", "127.0.0.1", str(primary)]
+            pids.append(stack.enter_context(_process(command, port)))
+        with connected(primary) as client:
+
+            def is_acked_by_all() -> bool:
+                client.ask("SET", "probe", "v")
+                return client.ask("WAIT", replicas, 100) == replicas
+
+            wait_until(is_acked_by_all, SETTLE_SECONDS, what="the replicas of Redis")
+        yield Service(pids, {"redis": [primary]})
+
+
+@contextmanager
+def memcached(megabytes: int = 64) -> Iterator[Service]:
+    """Runs `memcached` with one worker thread and this much memory for items."""
+    (port,) = free_ports(1)
+    command = ["memcached", "-l", "127.0.0.1", "-p", str(port), "-m", str(megabytes), "-t", "1", "-u", "nobody"]
+    with _process(command, port) as pid:
+        yield Service([pid], {"memcached": [port]})
