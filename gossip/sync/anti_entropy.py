@@ -1,13 +1,15 @@
-"""Anti-entropy: two nodes compare their hash trees and send each other the entries that differ.
+"""Anti-entropy: two nodes compare their Merkle trees and send each other the entries that differ.
 
-The section "Exchange" of `docs/protocol.md` has the rules by which both nodes answer each message, until neither has
-anything left to say. Each answer leads one level down the tree. The node that answers keeps no state between messages.
+An *exchange* consists of one or more *comparisons*. A comparison starts at the root of the tree, and each answer
+descends one level, until a node has nothing to add. Both nodes answer by the same rules, which `MessageBuilder`
+implements and the section "Exchange" of `docs/protocol.md` specifies. This module does no I/O.
 
-**Invariant:** after an undisturbed exchange, both stores have the same fingerprint.
+Invariants:
 
-A message that is full leaves something out, and is marked as truncated. It still makes progress, because its first item
-always fits. So an exchange repeats the comparison, and finds less each time. Each list begins at a random item.
-Otherwise, entries that a peer keeps refusing could block others.
+- Convergence: after an exchange without concurrent writes or faults, both stores have the same fingerprint.
+- Stateless responder: the node that answers keeps no state between the messages of an exchange.
+- Progress: a full message is flagged as truncated, but always has its first item. The exchange then repeats the
+  comparison, and finds fewer differences each time.
 """
 
 import random
@@ -15,48 +17,39 @@ import time
 from collections import deque
 from collections.abc import Callable, Generator
 from functools import lru_cache
-from itertools import islice
-from typing import TypeVar
 
 from gossip import __version__
 from gossip.clock import MICROS
-from gossip.store.entry import NEVER, Entry, entry_size
+from gossip.store.entry import NEVER, Entry
 from gossip.store.merge import MergeResult
-from gossip.store.merkle import ROOT, children, fingerprint, is_leaf
+from gossip.store.merkle import ROOT
 from gossip.store.store import Store
 from gossip.sync.bootstrap import Bootstrap
+from gossip.sync.message_builder import MessageBuilder
 from gossip.sync.staleness import StalenessGuard
-from gossip.sync.wire.codec import ENTRY_BYTES, LISTED_KEY_BYTES, LISTING_BYTES, SUMMARY_BYTES, WANT_BYTES, encode
+from gossip.sync.wire.codec import (
+    encode,
+)
 from gossip.sync.wire.messages import (
     MESSAGE_BUDGET,
-    ChildHashes,
     EvictionWatermark,
     GcWatermark,
-    KeyDigest,
-    KeyVersion,
     Message,
     NodeMeta,
     OtherCluster,
     SyncResult,
 )
 
-T = TypeVar("T")
-
 MAX_REQUESTS = 12
-"""Requests in one comparison. The tree is four levels deep, so an honest peer needs at most five."""
+"""Limit on the requests in one comparison of Merkle trees. The tree is four levels deep, so a correct peer needs at
+most five."""
 
-SMALL_SUBTREE = 8
-"""Keys up to which a subtree is listed. The listing is about as long as a summary, and saves a request."""
-
-MAX_LISTED_KEYS = 1_000
-"""Keys in one listing. Leaves have about 15 keys at a million; only keys that were chosen to collide fill one more."""
-
-REPEAT_MICROS = 5 * MICROS
-"""For how long pushes repeat what a node says about itself."""
+PUSH_META_TTL_MICROS = 5 * MICROS
+"""Microseconds for which pushes reuse the same `NodeMeta`, so that receivers can skip decoding it again."""
 
 
 class Exchange:
-    """An exchange that this node begins. The caller sends its messages, and hands over the answers:
+    """An exchange that this node begins. The caller does the I/O: it sends each message and passes the answer back:
 
     while exchange.message:
         exchange.receive(send(exchange.message))
@@ -64,13 +57,15 @@ class Exchange:
 
     def __init__(self, messages: Generator[Message, Message, None], result: SyncResult) -> None:
         self.result = result
-        """What the exchange has done so far."""
+        """The counters and outcome of the exchange so far; updated with each answer."""
         self.message: Message | None = next(messages)
-        """What to send next; None at the end. Where it begins another comparison, the caller may also end."""
+        """The next request to send; None once the exchange is over. The caller may also stop early at a request that is
+        flagged `opening`, because that request begins a new comparison."""
         self._messages = messages
 
     def receive(self, answer: Message) -> None:
-        """Takes the answer to the last message. Raises OtherCluster."""
+        """Processes the peer's answer to `self.message`, and replaces `self.message` by the next request. Raises
+        OtherCluster."""
         try:
             self.message = self._messages.send(answer)
         except StopIteration:
@@ -78,7 +73,8 @@ class Exchange:
 
 
 class AntiEntropy:
-    """Exchanges entries with peers, on either side. Safe to use from any thread."""
+    """Builds this node's messages to peers, and merges and answers the messages of peers. Safe to use from any
+    thread."""
 
     def __init__(
         self,
@@ -90,7 +86,7 @@ class AntiEntropy:
         now: Callable[[], float] = time.monotonic,
         name: str = "",
     ) -> None:
-        """`name` is that of this node, for people."""
+        """`budget` limits the content of each message, in bytes. `name` is this node's name, which peers display."""
         self.staleness = StalenessGuard(store, bootstrap, now)
         self._store = store
         self._bootstrap = bootstrap
@@ -98,19 +94,21 @@ class AntiEntropy:
         self._name = name
         self._rng = rng
         self._budget = budget
-        self._confirmation = lru_cache(maxsize=16)(self._make_confirmation)
-        self._repeated: NodeMeta | None = None
-        """What this node says about itself in pushes."""
+        self._cached_ack = lru_cache(maxsize=16)(self._make_ack)
+        self._push_meta: NodeMeta | None = None
+        """This node's metadata as sent in its latest push; reused for up to `PUSH_META_TTL_MICROS`."""
 
     def begin(self, leaving: bool = False) -> Exchange:
-        """Returns an exchange that goes on until both nodes are in sync, or nothing moves any more.
+        """Returns a new exchange, which runs until both nodes are in sync or a comparison makes no progress.
 
-        A node that is `leaving` may run out of time, so it first sends the latest writes made here.
+        A `leaving` node may run out of time, so its exchange sends the node's most recent writes first.
         """
         result = SyncResult()
-        return Exchange(self._hand_over(result) if leaving else self._sync(result), result)
+        return Exchange(self._hand_off(result) if leaving else self._sync(result), result)
 
     def _sync(self, result: SyncResult) -> Generator[Message, Message, None]:
+        """Yields the requests of one comparison after another while they make progress. Extends the sync window if the
+        last comparison was complete."""
         again = True
         while again:
             started = self._store.clock.latest
@@ -118,7 +116,9 @@ class AntiEntropy:
         if result.peer and (result.in_sync or result.complete):
             self.staleness.on_in_sync(result.peer.sync_window, started)
 
-    def _hand_over(self, result: SyncResult) -> Generator[Message, Message, None]:
+    def _hand_off(self, result: SyncResult) -> Generator[Message, Message, None]:
+        """Yields the requests of a leaving node: a ping, its recent writes unless the peer is in sync, then a full
+        sync."""
         recent = deque(dict.fromkeys((*self._store.recent_writes(), *self._store.outbox)))
         answer = yield self.greeting()
         in_sync = answer.sender.fingerprint == self._store.fingerprint()
@@ -130,10 +130,11 @@ class AntiEntropy:
         yield from self._sync(result)
 
     def _compare(self, message: Message, result: SyncResult) -> Generator[Message, Message, bool]:
-        """Runs one comparison, from the root down. Returns whether another one would get further.
+        """Yields the requests of one comparison of the Merkle trees. Returns whether to run another comparison.
 
-        It would if something was left out, unless more entries were refused than transferred: the next comparison would
-        only send them again. It also would if this node was stale, because then it has dropped what it described.
+        Another comparison is needed after a truncated message, unless this one refused at least as many entries as it
+        transferred: the next would only resend them. It is also needed if this node turned out to be stale, because the
+        node has then dropped the entries that it described to the peer.
         """
         progress_before = result.transferred - result.refused
         result.complete = truncated = False
@@ -144,11 +145,11 @@ class AntiEntropy:
             result.peer = reply.sender
             result.refused_by_peer += reply.refused
             self._store.clock_repair.correct(reply.sender.time)
-            if self._compare_memory(reply.sender):
+            if self._merge_watermarks(reply.sender):
                 return True
             merged, is_stale = self._merge(reply)
             result.merged += merged
-            # Usually, nothing differs. Then there is nothing to answer.
+            # An empty reply ends the comparison, so no answer to it is built. This is the common case.
             message = reply if reply.is_empty else self._answer(reply, merged, is_stale)
             result.withheld += message.withheld
             truncated = truncated or message.truncated or reply.truncated
@@ -159,10 +160,11 @@ class AntiEntropy:
         return truncated and result.transferred - result.refused > progress_before
 
     def answer(self, message: Message) -> tuple[Message, MergeResult]:
-        """Merges the entries of a message and answers the rest of it. Raises OtherCluster."""
+        """Merges the entries of a peer's request. Returns the reply and the result of the merge. Raises
+        OtherCluster."""
         sender = message.sender
         self._store.clock_repair.correct(sender.time)
-        self._compare_memory(sender)
+        self._merge_watermarks(sender)
         merged, is_stale = self._merge(message)
         started = self._store.clock.latest
         reply = self._answer(message, merged, is_stale)
@@ -171,78 +173,99 @@ class AntiEntropy:
         return reply, merged
 
     def _answer(self, message: Message, merged: MergeResult, is_stale: bool) -> Message:
-        """Returns the answer to a message whose entries were merged. `is_stale` says whether its sender is stale."""
+        """Builds the answer to a message whose entries are already merged, with the result `merged`.
+
+        If the sender `is_stale`, its hashes, digests and wanted keys are ignored.
+        """
         builder = self._builder(message.sender.max_value_bytes)
         if not is_stale:
             builder.add_keys(deque(merged.changed))
             if message.sender.fingerprint != builder.message.sender.fingerprint:
                 builder.answer(message)
         builder.message.refused = sum(merged.refused.values())
-        builder.message.truncated |= is_stale  # because this node ignores what a stale peer describes
+        # A stale peer's hashes and digests were ignored, so the flag makes the peer compare again.
+        builder.message.truncated |= is_stale
         return builder.message
 
     def confirm(self, message: Message) -> tuple[Message, MergeResult]:
-        """Merges the entries of a push. The answer only says that they have arrived. Raises OtherCluster.
+        """Merges the entries of a push. Returns the ack and the result of the merge. Raises OtherCluster.
 
-        There are so many pushes that looking for differences, or hashing what was written, would take most of the time.
-        Gossip rounds do that.
+        The ack has no fingerprint and describes no differences. Pushes are so frequent that hashing and comparing would
+        take most of the CPU time, so that work is left to gossip rounds.
         """
-        self._compare_memory(message.sender)
+        self._merge_watermarks(message.sender)
         merged, _ = self._merge(message)
-        return self._confirmation(self._store.frozen, sum(merged.refused.values())), merged
+        return self._cached_ack(self._store.frozen, sum(merged.refused.values())), merged
 
     def confirm_again(self, entries: list[tuple[bytes, Entry]]) -> tuple[Message, MergeResult]:
-        """Does the same for a push whose sender says nothing new about itself."""
+        """Merges the entries of a push whose sender metadata is identical to that of an earlier push, and so needs no
+        processing. Returns the ack and the result of the merge."""
         merged = self._store.merge(entries)
-        return self._confirmation(self._store.frozen, sum(merged.refused.values())), merged
+        return self._cached_ack(self._store.frozen, sum(merged.refused.values())), merged
 
-    def _make_confirmation(self, leaving: bool, refused: int) -> Message:
-        """Returns a message without times and fingerprint, so that it can be sent again."""
-        max_value_bytes = self._store.limits.value_bytes
-        message = Message(
-            NodeMeta(self._cluster, self._store.node_id, 0, 0, 0, max_value_bytes, leaving), refused=refused
+    def _make_ack(self, leaving: bool, refused: int) -> Message:
+        """Returns an encoded ack for a push of which `refused` entries were refused. The ack has no times and no
+        fingerprint, so it can be cached and reused."""
+        sender = NodeMeta(
+            cluster=self._cluster,
+            node_id=self._store.node_id,
+            time=0,
+            latest_time=0,
+            fingerprint=0,
+            max_value_bytes=self._store.limits.value_bytes,
+            leaving=leaving,
         )
+        message = Message(sender, refused=refused)
         message.encoded = encode(message)
         return message
 
     def _merge(self, message: Message) -> tuple[MergeResult, bool]:
-        """Merges the entries of a message. Also returns whether its sender is stale."""
+        """Merges the entries of a message into the store. Returns the result, and whether the sender is stale.
+
+        From a stale sender, only the entries written after its last sync are merged.
+        """
         sender, entries = message.sender, message.entries
         is_stale = self.is_stale(sender)
         if is_stale:
-            entries = [item for item in entries if item[1].stamp > sender.sync_window.until]
+            entries = [(key, entry) for key, entry in entries if entry.stamp > sender.sync_window.until]
         merged = self._store.merge(entries)
         if sender.latest_time > self._store.clock.latest:
             self._store.observe_time(sender.latest_time)
         return merged, is_stale
 
     def is_stale(self, sender: NodeMeta) -> bool:
-        """Whether this node accepts only the latest entries of a peer (see `gossip.sync.staleness`)."""
-        # Nodes of earlier releases don't drop their entries because of what others have forgotten early.
+        """Returns whether a peer was disconnected for so long that it may hold deleted keys (see
+        `gossip.sync.staleness`)."""
+        # A peer that sends no GC watermark (release 0.2.0) would not drop its entries because of this node's watermark,
+        # so the watermark must not make that peer count as stale.
         gc_watermark = self._store.tombstones.gc_watermark if sender.forgotten else 0
         return self.staleness.is_stale(sender.sync_window, gc_watermark)
 
-    def _compare_memory(self, sender: NodeMeta) -> bool:
-        """Agrees with the sender on which deletes to remember, and on what is evicted. Returns whether this node was
-        stale. Raises OtherCluster."""
+    def _merge_watermarks(self, sender: NodeMeta) -> bool:
+        """Adopts the eviction and tombstone GC watermarks of a peer, and checks this node's staleness against the peer.
+
+        Returns whether this node was stale and has dropped its old entries. Raises OtherCluster.
+        """
         if sender.cluster != self._cluster:
             names = " and ".join(sorted((repr(sender.cluster), repr(self._cluster))))
             raise OtherCluster(f"the nodes belong to different clusters, {names}; use the same CLUSTER_NAME")
-        # Releases up to 0.3.0 don't say what is evicted. Nor do confirmations, which have no time, and senders that
-        # only ask who is there, which accept no values.
-        is_earlier = sender.time and sender.max_value_bytes
-        self._store.cache.adopt_watermark(
-            *(sender.evicted or EvictionWatermark(0, NEVER if is_earlier else 0)), sender.latest_time
-        )
-        forgotten = sender.forgotten or GcWatermark(0, 0)
-        was_stale = self.staleness.on_peer_window(sender.sync_window, forgotten.until)
-        if sender.sync_window.until and not sender.forgotten:  # it is of an earlier release
-            forgotten = GcWatermark(0, NEVER)
-        self._store.expiry.adopt_gc_watermark(*forgotten, self.staleness.own_until)
+        eviction = sender.evicted
+        if eviction is None:
+            # A node without an eviction watermark runs release 0.3.0 or earlier, which suspends eviction. Acks (no
+            # time) and identity probes (no size limit) also lack the watermark, but say nothing about the release.
+            lacks_eviction = sender.time != 0 and sender.max_value_bytes != 0
+            eviction = EvictionWatermark(until=0, legacy_until=NEVER if lacks_eviction else 0)
+        self._store.cache.adopt_watermark(eviction.until, eviction.legacy_until, sender.latest_time)
+        gc = sender.forgotten
+        if gc is None:
+            # A node that announces a sync but no GC watermark runs release 0.2.0, which suspends early tombstone GC.
+            gc = GcWatermark(until=0, legacy_until=NEVER if sender.sync_window.until else 0)
+        was_stale = self.staleness.on_peer_window(sender.sync_window, gc.until)
+        self._store.expiry.adopt_gc_watermark(gc.until, gc.legacy_until, self.staleness.own_until)
         return was_stale
 
     def opening_message(self) -> Message:
-        """Returns the message that begins a comparison."""
+        """Returns the first message of a comparison, which describes the root of this node's Merkle tree."""
         builder = self._builder(self._store.limits.value_bytes)
         if self._name:
             builder.message.sender = builder.message.sender._replace(name=self._name, version=__version__)
@@ -251,35 +274,42 @@ class AntiEntropy:
         return builder.message
 
     def push_message(self, keys: deque[bytes]) -> Message:
-        """Returns a message with the entries of as many keys as fit. Removes these keys from the queue.
+        """Returns a push with the entries for as many of `keys` as fit, and pops those keys from the queue.
 
-        It repeats what this node has said about itself, for some seconds, unless peers must know of a change at once.
-        So they see that there is nothing new but the entries.
+        Pushes reuse the same metadata for `PUSH_META_TTL_MICROS`, so that receivers need to decode only the entries.
+        The metadata is rebuilt at once when the lifecycle flags or the eviction watermark change.
         """
-        store, sender = self._store, self._repeated
+        store, sender = self._store, self._push_meta
         if not (
             sender
-            and 0 <= store.clock.wall() - sender.time < REPEAT_MICROS
+            and 0 <= store.clock.wall() - sender.time < PUSH_META_TTL_MICROS
             and (sender.leaving, sender.starting) == (store.frozen, not self._bootstrap.is_ready)
             and sender.evicted == (store.cache.watermark, store.cache.legacy_until)
         ):
-            sender = self._repeated = self._describe_node()
-        store.flush_counters()  # what was added to counters since
+            sender = self._push_meta = self._node_meta()
+        # Buffered counter increments become entries now, so that the push carries current values.
+        store.flush_counters()
         builder = self._builder(store.limits.value_bytes, sender)
         builder.add_keys(keys)
         return builder.message
 
     def greeting(self, joining: bool = False) -> Message:
-        """Returns a message that only shows that this node is there, that it joins its peers, or that it is leaving."""
-        return Message(self._describe_node()._replace(joining=joining))
+        """Returns a ping: a message with only this node's metadata, which shows that the node is alive or leaving.
 
-    def _builder(self, max_value_bytes: int, sender: NodeMeta | None = None) -> "MessageBuilder":
-        message = Message(sender or self._describe_node())
-        return MessageBuilder(message, self._store, self._rng, self._budget, max_value_bytes)
+        With `joining`, the ping asks the peer to include this node in its `wait=all` writes.
+        """
+        return Message(self._node_meta()._replace(joining=joining))
 
-    def _describe_node(self) -> NodeMeta:
+    def _builder(self, max_value_bytes: int, sender: NodeMeta | None = None) -> MessageBuilder:
+        message = Message(sender or self._node_meta())
+        return MessageBuilder(message, self._store, self._rng, budget=self._budget, max_value_bytes=max_value_bytes)
+
+    def _node_meta(self) -> NodeMeta:
+        """Returns this node's current metadata, for the header of an outgoing message."""
         store, tombstones = self._store, self._store.tombstones
-        sync_window = self.staleness.announced()  # before anything else, because entries may be dropped meanwhile
+        # The window is read first. If this node drops its entries as stale meanwhile, the message must not pair the new
+        # window with the old entries.
+        sync_window = self.staleness.announced()
         return NodeMeta(
             cluster=self._cluster,
             node_id=store.node_id,
@@ -293,117 +323,3 @@ class AntiEntropy:
             forgotten=GcWatermark(tombstones.gc_watermark, tombstones.legacy_until),
             evicted=EvictionWatermark(store.cache.watermark, store.cache.legacy_until),
         )
-
-
-class MessageBuilder:
-    """Fills a message from the store, up to its budget."""
-
-    def __init__(self, message: Message, store: Store, rng: random.Random, budget: int, max_value_bytes: int) -> None:
-        """`max_value_bytes` is the largest value that the peer accepts."""
-        self.message = message
-        self._store = store
-        self._rng = rng
-        self._budget = budget
-        self._max_value_bytes = max_value_bytes
-        self._used = 0
-        self._is_full = False
-
-    def answer(self, message: Message) -> None:
-        self.add_keys(deque(message.wants))
-        listings = {listing.subtree: listing for listing in message.listings}  # one each, as each may cost a long walk
-        for listing in self._rotate([*listings.values()]):
-            self._answer_listing(listing)
-        for subtree, summary in self._rotate([*message.summaries.items()]):
-            self._answer_summary(subtree, summary)
-
-    def _answer_summary(self, subtree: int, summary: ChildHashes) -> None:
-        pairs = zip(children(subtree), summary, self._store.summary(subtree), strict=True)
-        for child, theirs in self._rotate([(child, theirs) for child, theirs, mine in pairs if theirs != mine]):
-            if self._is_full:
-                return
-            if theirs:
-                self.describe(child)
-            else:
-                self._add_missing(child, {})
-
-    def _answer_listing(self, listing: KeyDigest) -> None:
-        used_before = self._used
-        for key, theirs in listing.keys.items():
-            mine = self._store.get_stored(key)
-            if mine is None or theirs.stamp > mine.stamp:
-                self._add_want(key)
-            elif theirs.stamp < mine.stamp:
-                self._add_entry(key, mine)
-            elif theirs.check != _check(key, mine):  # equal times, different entries: both nodes need both to decide
-                self._add_entry(key, mine)
-                self._add_want(key)
-        if not listing.partial:
-            self._add_missing(listing.subtree, listing.keys)
-        elif self._used == used_before:  # the difference may be in keys that only this node has
-            self._list(listing.subtree, [*self._store.items(listing.subtree)])
-
-    def describe(self, subtree: int) -> None:
-        """Adds a listing of a small subtree, or a summary of a large one."""
-        items = [*islice(self._store.items(subtree), None if is_leaf(subtree) else SMALL_SUBTREE + 1)]
-        if is_leaf(subtree) or len(items) <= SMALL_SUBTREE:
-            self._list(subtree, items)
-        elif self._reserve(SUMMARY_BYTES):
-            self.message.summaries[subtree] = self._store.summary(subtree)
-
-    def _list(self, subtree: int, items: list[tuple[bytes, Entry]]) -> None:
-        if not self._reserve(LISTING_BYTES):
-            return
-        some = self._rotate(items) if len(items) <= MAX_LISTED_KEYS else self._rng.sample(items, MAX_LISTED_KEYS)
-        listed: dict[bytes, KeyVersion] = {}
-        for key, entry in some:
-            if not self._reserve(LISTED_KEY_BYTES + len(key)):
-                break
-            listed[key] = KeyVersion(entry.stamp, _check(key, entry))
-        partial = len(listed) < len(items)
-        self.message.truncated |= partial
-        self.message.listings.append(KeyDigest(subtree, listed, partial))
-
-    def _add_missing(self, subtree: int, listed: dict[bytes, KeyVersion]) -> None:
-        """Adds the entries of a subtree that the peer has not listed."""
-        for key, entry in self._store.items(subtree, first=self._rng.getrandbits(16)):
-            if key not in listed and not self._add_entry(key, entry):
-                return
-
-    def add_keys(self, keys: deque[bytes]) -> None:
-        """Adds the entries of as many keys as fit. Removes these keys from the queue."""
-        while keys:
-            entry = self._store.get_stored(keys[0])
-            if entry and not self._add_entry(keys[0], entry):
-                return
-            keys.popleft()
-
-    def _add_entry(self, key: bytes, entry: Entry) -> bool:
-        """Returns False if the entry doesn't fit. One that is too large for the peer is skipped."""
-        if len(entry.value or b"") > self._max_value_bytes:
-            self.message.withheld += 1
-            return True
-        if not self._reserve(ENTRY_BYTES + entry_size(key, entry)):
-            return False
-        self.message.entries.append((key, entry))
-        return True
-
-    def _add_want(self, key: bytes) -> None:
-        if self._reserve(WANT_BYTES + len(key)):
-            self.message.wants.append(key)
-
-    def _reserve(self, size: int) -> bool:
-        """Takes some bytes of the budget. The first item always gets them."""
-        if self._used and self._used + size > self._budget:
-            self._is_full = self.message.truncated = True
-            return False
-        self._used += size
-        return True
-
-    def _rotate(self, items: list[T]) -> list[T]:
-        """Begins at a random item, so that each is in front one day. Shuffling would take ten times as long."""
-        start = self._rng.randrange(len(items)) if items else 0
-        return items[start:] + items[:start]
-
-
-def _check(key: bytes, entry: Entry) -> int:
-    return fingerprint(key, entry) & 0xFFFF_FFFF

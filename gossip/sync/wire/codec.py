@@ -1,8 +1,11 @@
-"""The wire format: messages to bytes and back. `docs/protocol.md` describes it, and changes together with this module.
+"""The wire format: encodes, decodes and compresses messages. `docs/protocol.md` specifies it and must change with it.
 
-Rule 1: every limit on bytes from peers is enforced here. A count is trusted only once the bytes that it promises are
-        there.
-Rule 2: a section with an unknown tag is skipped, so that later versions can add some. An unknown version is refused.
+Invariants:
+
+- Bounded input: every limit on bytes from peers is enforced here. A count or length is trusted only after checking that
+  the message has the bytes that it promises.
+- Forward compatibility: a section with an unknown tag is skipped, so that later releases can add sections. A message
+  with an unknown protocol version is refused.
 """
 
 import struct
@@ -10,6 +13,7 @@ import zlib
 from collections.abc import Iterator
 from functools import lru_cache
 from ipaddress import IPv6Address
+from typing import NamedTuple
 
 from gossip.store.entry import Entry, new_entry
 from gossip.store.merkle import FANOUT, FIRST_LEAF, SUBTREES
@@ -30,43 +34,67 @@ VERSION = 1
 CONTENT_TYPE = "application/vnd.gossipcar.exchange"
 
 MAX_ITEMS = 131_072
-"""Sections and items that one message may have. A message of 512 KiB never has more, but 10 kB of compressed data could
-hold a million, and each costs time."""
+"""Limit on the number of sections and items in one message. A valid message of 512 KiB never has more, but 10 kB of
+compressed data could hold a million items, and each item costs CPU time."""
 
 _MAGIC = b"GC"
 _HEADER = struct.Struct(">2sBBQQQQQIB")
+"""The fixed start of each message, with the fields of `_Header`. The cluster's name follows it."""
+
+# Bits of the `flags` field in the header.
 _OPENING, _TRUNCATED, _LEAVING, _STARTING, _JOINING = 1, 2, 4, 8, 16
 
 _SECTION = struct.Struct(">BI")
-_HEADER_BYTES, _SECTION_BYTES = _HEADER.size, _SECTION.size
-_SUMMARIES, _LISTINGS, _WANTS, _ENTRIES, _RELAY_TO = 1, 2, 3, 4, 5
-_SYNC_WINDOW, _FORGOTTEN, _EVICTED, _NEWCOMERS, _NAME = 7, 8, 9, 10, 11
-# Tag 6 is reserved. Version 0.2.0 asks for a full sync with it, and compares if the answer doesn't have it.
+"""The start of each section of a message: its tag, and the length of its content in bytes."""
 
-_SUMMARY = struct.Struct(f">I{FANOUT}Q")
-_LISTING = struct.Struct(">IBI")
-_LISTED_KEY = struct.Struct(">QIH")
-_WANT = struct.Struct(">H")
-_COUNT = struct.Struct(">I")
-_ENTRY = struct.Struct(">QQHIHB")
+# Section tags. Tag 6 is reserved: release 0.2.0 requests a full sync with it, and falls back to a comparison if the
+# answer lacks the tag.
+_TAG_CHILD_HASHES, _TAG_KEY_DIGESTS, _TAG_WANTS, _TAG_ENTRIES, _TAG_RELAY_TO = 1, 2, 3, 4, 5
+_TAG_SYNC_WINDOW, _TAG_GC_WATERMARK, _TAG_EVICTION_WATERMARK, _TAG_NEWCOMERS, _TAG_NAME = 7, 8, 9, 10, 11
+
+# Values of the `kind` field in the record of an entry.
 _VALUE, _TOMBSTONE = 0, 1
-_RANGE = struct.Struct(">QQQ")
-_WINDOW = struct.Struct(">QQ")
-_NEWCOMER = struct.Struct(">Q16s")
-_ITEM_BYTES = {_SUMMARIES: _SUMMARY.size, _NEWCOMERS: _NEWCOMER.size}
-"""Sections whose items all have the same length. Other sections count their items themselves."""
+
+# Layouts of the fixed-size records inside sections.
+_CHILD_HASHES = struct.Struct(f">I{FANOUT}Q")  # subtree number, fingerprint of each child
+_KEY_DIGEST = struct.Struct(">IBI")  # subtree number, partial flag, number of keys
+_KEY_VERSION = struct.Struct(">QIH")  # timestamp, checksum, length of the key
+_WANT = struct.Struct(">H")  # length of the wanted key
+_COUNT = struct.Struct(">I")  # number of entries that follow
+_ENTRY = struct.Struct(">QQHIHB")  # timestamp, node ID, lengths of key, value and attributes, kind
+_RANGE = struct.Struct(">QQQ")  # the three fields of a BroadcastRange
+_TWO_TIMES = struct.Struct(">QQ")  # the two times of a sync window or a watermark
+_NEWCOMER = struct.Struct(">Q16s")  # node ID, IPv6 address
+
+_ITEM_BYTES = {_TAG_CHILD_HASHES: _CHILD_HASHES.size, _TAG_NEWCOMERS: _NEWCOMER.size}
+"""Bytes per item by section tag, for sections of fixed-size items, whose item count follows from their length."""
 _MAX_NAME_BYTES = 1000
 
-SUMMARY_BYTES = _SUMMARY.size
-LISTING_BYTES = _LISTING.size
-LISTED_KEY_BYTES = _LISTED_KEY.size
+# Bytes that each kind of item takes in a message, without its variable-length key, value and attributes.
+CHILD_HASHES_BYTES = _CHILD_HASHES.size
+KEY_DIGEST_BYTES = _KEY_DIGEST.size
+KEY_VERSION_BYTES = _KEY_VERSION.size
 WANT_BYTES = _WANT.size
 ENTRY_BYTES = _ENTRY.size
-"""What each item takes in a message, without its keys, value and attributes."""
+
+
+class _Header(NamedTuple):
+    """The fixed-size fields at the start of each message, in wire order."""
+
+    magic: bytes
+    version: int
+    flags: int
+    node_id: int
+    time: int
+    latest_time: int
+    fingerprint: int
+    max_value_bytes: int
+    refused: int
+    cluster_length: int
 
 
 class MalformedMessage(PeerFault):
-    """The bytes are not a message."""
+    """The bytes from a peer violate the wire format or one of its limits."""
 
     kind = "malformed message"
 
@@ -78,52 +106,73 @@ class UnknownVersion(PeerFault):
 
 
 def to_branch(message: Message, relay_to: BroadcastRange) -> Message:
-    """Returns an encoded push for one of its receivers."""
-    encoded = message.encoded + _SECTION.pack(_RELAY_TO, _RANGE.size) + _RANGE.pack(*relay_to)
+    """Returns a copy of an already encoded push with `relay_to` appended: the peers to which one receiver relays it.
+
+    The entries are not encoded again for each receiver.
+    """
+    encoded = message.encoded + _SECTION.pack(_TAG_RELAY_TO, _RANGE.size) + _RANGE.pack(*relay_to)
     return Message(
         message.sender, truncated=message.truncated, entries=message.entries, relay_to=relay_to, encoded=encoded
     )
 
 
 def encode(message: Message) -> bytes:
+    """Returns a message in the wire format. Uses `message.encoded` if the encoding is cached there."""
     if message.encoded:
         return message.encoded
     sender = message.sender
-    flags = _OPENING * message.opening | _TRUNCATED * message.truncated
-    flags |= _LEAVING * sender.leaving | _STARTING * sender.starting | _JOINING * sender.joining
+    flags = (
+        (_OPENING if message.opening else 0)
+        | (_TRUNCATED if message.truncated else 0)
+        | (_LEAVING if sender.leaving else 0)
+        | (_STARTING if sender.starting else 0)
+        | (_JOINING if sender.joining else 0)
+    )
     cluster = sender.cluster.encode()
-    numbers = sender[1:6]  # from `node_id` to `max_value_bytes`
-    header = _HEADER.pack(_MAGIC, VERSION, flags, *numbers, message.refused, len(cluster))
+    header = _HEADER.pack(
+        _MAGIC,
+        VERSION,
+        flags,
+        sender.node_id,
+        sender.time,
+        sender.latest_time,
+        sender.fingerprint,
+        sender.max_value_bytes,
+        message.refused,
+        len(cluster),
+    )
     sections: dict[int, list[bytes]] = {}
     if message.summaries:
-        sections[_SUMMARIES] = [_SUMMARY.pack(subtree, *summary) for subtree, summary in message.summaries.items()]
+        sections[_TAG_CHILD_HASHES] = [
+            _CHILD_HASHES.pack(subtree, *hashes) for subtree, hashes in message.summaries.items()
+        ]
     if message.listings:
-        sections[_LISTINGS] = [piece for listing in message.listings for piece in _encode_listing(listing)]
+        sections[_TAG_KEY_DIGESTS] = [chunk for digest in message.listings for chunk in _encode_key_digest(digest)]
     if message.wants:
-        sections[_WANTS] = [piece for key in message.wants for piece in (_WANT.pack(len(key)), key)]
+        sections[_TAG_WANTS] = [chunk for key in message.wants for chunk in (_WANT.pack(len(key)), key)]
     if message.entries:
-        sections[_ENTRIES] = _encode_entries(message.entries)
+        sections[_TAG_ENTRIES] = _encode_entries(message.entries)
     if sender.sync_window != (0, 0):
-        sections[_SYNC_WINDOW] = [_WINDOW.pack(*sender.sync_window)]
+        sections[_TAG_SYNC_WINDOW] = [_TWO_TIMES.pack(*sender.sync_window)]
     if sender.forgotten:
-        sections[_FORGOTTEN] = [_WINDOW.pack(*sender.forgotten)]
+        sections[_TAG_GC_WATERMARK] = [_TWO_TIMES.pack(*sender.forgotten)]
     if sender.evicted:
-        sections[_EVICTED] = [_WINDOW.pack(*sender.evicted)]
+        sections[_TAG_EVICTION_WATERMARK] = [_TWO_TIMES.pack(*sender.evicted)]
     if sender.name or sender.version:
-        sections[_NAME] = [f"{sender.version}\n{sender.name}".encode()]
+        sections[_TAG_NAME] = [f"{sender.version}\n{sender.name}".encode()]
     if message.newcomers:
-        sections[_NEWCOMERS] = [_NEWCOMER.pack(node_id, _pack_ip(host)) for node_id, host in message.newcomers]
+        sections[_TAG_NEWCOMERS] = [_NEWCOMER.pack(node_id, _pack_ip(host)) for node_id, host in message.newcomers]
     if message.relay_to:
-        sections[_RELAY_TO] = [_RANGE.pack(*message.relay_to)]
+        sections[_TAG_RELAY_TO] = [_RANGE.pack(*message.relay_to)]
     encoded = [header, cluster]
-    for tag, pieces in sections.items():
-        encoded.append(_SECTION.pack(tag, sum(map(len, pieces))))
-        encoded += pieces
+    for tag, chunks in sections.items():
+        encoded.append(_SECTION.pack(tag, sum(map(len, chunks))))
+        encoded += chunks
     return b"".join(encoded)
 
 
 def _pack_ip(host: str) -> bytes:
-    """Returns the 16 bytes of an IPv6 address. Those of IPv4 are mapped (RFC 4291, section 2.5.5.2)."""
+    """Returns an IP address as 16 bytes. An IPv4 address becomes IPv4-mapped IPv6 (RFC 4291, section 2.5.5.2)."""
     return IPv6Address(host if ":" in host else f"::ffff:{host}").packed
 
 
@@ -132,15 +181,19 @@ def _unpack_ip(packed: bytes) -> str:
     return str(address.ipv4_mapped or address)
 
 
-def _encode_listing(listing: KeyDigest) -> Iterator[bytes]:
-    yield _LISTING.pack(listing.subtree, listing.partial, len(listing.keys))
-    for key, listed in listing.keys.items():
-        yield _LISTED_KEY.pack(listed.stamp, listed.check, len(key))
-    yield from listing.keys
+def _encode_key_digest(digest: KeyDigest) -> Iterator[bytes]:
+    yield _KEY_DIGEST.pack(digest.subtree, digest.partial, len(digest.keys))
+    for key, version in digest.keys.items():
+        yield _KEY_VERSION.pack(version.stamp, version.check, len(key))
+    yield from digest.keys
 
 
 def _encode_entries(entries: list[tuple[bytes, Entry]]) -> list[bytes]:
-    """The fixed-size records come first, so that the receiver can decode them in one go."""
+    """Returns the chunks of an entries section: the count, a fixed-size record per entry, then keys, values and
+    attributes.
+
+    The records are contiguous so that the receiver can unpack all of them with one call.
+    """
     records = [_COUNT.pack(len(entries))]
     contents: list[bytes] = []
     for key, (time, node_id, value, attributes) in entries:
@@ -152,7 +205,7 @@ def _encode_entries(entries: list[tuple[bytes, Entry]]) -> list[bytes]:
 
 
 def decode(data: bytes) -> Message:
-    """Raises MalformedMessage or UnknownVersion, each with a sentence that says why."""
+    """Returns the message that the bytes encode. Raises MalformedMessage or UnknownVersion."""
     try:
         return _decode(data)
     except (struct.error, UnicodeDecodeError) as error:
@@ -160,7 +213,8 @@ def decode(data: bytes) -> Message:
 
 
 def decode_entries(data: bytes) -> list[tuple[bytes, Entry]]:
-    """Returns the entries that `split_push` has found. Raises MalformedMessage."""
+    """Returns the (key, entry) pairs in a push's entries section, as cut out by `split_push`. Raises
+    MalformedMessage."""
     entries: list[tuple[bytes, Entry]] = []
     try:
         _read_entries(data, entries, items=1)
@@ -170,106 +224,148 @@ def decode_entries(data: bytes) -> list[tuple[bytes, Entry]]:
 
 
 def split_push(data: bytes) -> tuple[bytes, bytes]:
-    """Returns the entries with which a push begins, still encoded, and all else that it says."""
+    """Splits an encoded push, without decoding it, into the content of its entries section and the remaining bytes.
+
+    The remaining bytes are the sender's metadata and the broadcast range. If the message's first section is not an
+    entries section, returns `(b"", data)`.
+    """
     try:
-        start = _HEADER_BYTES + data[_HEADER_BYTES - 1]
+        start = _first_section_offset(data)
         tag, length = _SECTION.unpack_from(data, start)
     except (IndexError, struct.error):
         return b"", data
-    if tag != _ENTRIES:
+    if tag != _TAG_ENTRIES:
         return b"", data
-    content = start + _SECTION_BYTES
+    content = start + _SECTION.size
     end = content + length
     return data[content:end], data[:start] + data[end:]
 
 
+def _first_section_offset(data: bytes) -> int:
+    """Returns the offset in an encoded message after the header and the cluster's name. Raises IndexError."""
+    cluster_length = data[_HEADER.size - 1]  # the header's last byte is the length of the cluster's name
+    return _HEADER.size + cluster_length
+
+
 def asks_for_nothing(data: bytes) -> bool:
-    """Returns whether a message only brings entries, or none. If not, or if it is malformed, answering takes longer."""
-    return _says_only_who_sends(split_push(data)[1])
+    """Returns whether an encoded message is cheap to answer: it may carry entries, but no hashes, digests or wanted
+    keys.
+
+    Returns False if the lengths of the sections don't add up.
+    """
+    _, metadata = split_push(data)
+    return _has_no_anti_entropy_sections(metadata)
 
 
-@lru_cache(maxsize=64)  # pushes repeat what their sender says
-def _says_only_who_sends(data: bytes) -> bool:
-    position = _HEADER_BYTES + data[_HEADER_BYTES - 1] if len(data) >= _HEADER_BYTES else -1
-    while 0 <= position <= len(data) - _SECTION_BYTES:
+# Consecutive pushes of a peer carry identical metadata, so the result is cached.
+@lru_cache(maxsize=64)
+def _has_no_anti_entropy_sections(data: bytes) -> bool:
+    """Returns whether an encoded message has only complete sections, and none with hashes, digests or wanted keys."""
+    if len(data) < _HEADER.size:
+        return False
+    position = _first_section_offset(data)
+    while position <= len(data) - _SECTION.size:
         tag, length = _SECTION.unpack_from(data, position)
-        if tag in (_SUMMARIES, _LISTINGS, _WANTS):
+        if tag in (_TAG_CHILD_HASHES, _TAG_KEY_DIGESTS, _TAG_WANTS):
             return False
-        position += _SECTION_BYTES + length
+        position += _SECTION.size + length
     return position == len(data)
 
 
 def sent_fingerprint(data: bytes) -> int | None:
-    """Returns the fingerprint of the sender's store; None if the message is too short."""
-    return int(_HEADER.unpack_from(data)[6]) if len(data) >= _HEADER_BYTES else None
+    """Returns the fingerprint of the sender's store from an encoded message; None if the header is incomplete."""
+    return _Header._make(_HEADER.unpack_from(data)).fingerprint if len(data) >= _HEADER.size else None
 
 
 def _decode(data: bytes) -> Message:
-    """Small sections are decoded here: each push has them, and calls would take longer than the work."""
-    if len(data) < _HEADER_BYTES:
-        raise _wrong_size(data, _HEADER_BYTES)
-    magic, version, flags, *numbers, refused, cluster_length = _HEADER.unpack_from(data)
-    if magic != _MAGIC:
+    """Decodes a message. May also raise struct.error or UnicodeDecodeError, which `decode` turns into
+    MalformedMessage."""
+    if len(data) < _HEADER.size:
+        raise _size_error(data, _HEADER.size)
+    header = _Header._make(_HEADER.unpack_from(data))
+    if header.magic != _MAGIC:
         raise MalformedMessage("this is not a Gossipcar message")
-    if version != VERSION:
-        raise UnknownVersion(f"protocol version {version} is not supported; this node uses version {VERSION}")
-    message = Message(_NOBODY, bool(flags & _OPENING), bool(flags & _TRUNCATED), refused)
-    sync_window, forgotten, evicted, name, own_version = _NOBODY.sync_window, None, None, "", ""
-    items, end = 0, _HEADER_BYTES + cluster_length
+    if header.version != VERSION:
+        raise UnknownVersion(f"protocol version {header.version} is not supported; this node uses version {VERSION}")
+    message = Message(
+        sender=_PLACEHOLDER_SENDER,
+        opening=bool(header.flags & _OPENING),
+        truncated=bool(header.flags & _TRUNCATED),
+        refused=header.refused,
+    )
+    sync_window = _PLACEHOLDER_SENDER.sync_window
+    gc_watermark = eviction_watermark = None
+    name = release = ""
+    items, end = 0, _HEADER.size + header.cluster_length
     if end > len(data):
-        raise _wrong_size(data, end)
-    cluster = data[_HEADER_BYTES:end].decode()
+        raise _size_error(data, end)
+    cluster = data[_HEADER.size : end].decode()
     while end < len(data):
         tag, length = _SECTION.unpack_from(data, end)
-        start = end + _SECTION_BYTES
+        start = end + _SECTION.size
         end = start + length
         items += 1 + (length // _ITEM_BYTES[tag] if tag in _ITEM_BYTES else 0)
         if end > len(data) or items > MAX_ITEMS:
-            raise _wrong_size(data, end)
-        if tag == _SYNC_WINDOW:
-            sync_window = SyncWindow(*_WINDOW.unpack(data[start:end]))
-        elif tag == _FORGOTTEN:
-            forgotten = GcWatermark(*_WINDOW.unpack(data[start:end]))
-        elif tag == _EVICTED:
-            evicted = EvictionWatermark(*_WINDOW.unpack(data[start:end]))
-        elif tag == _NAME:
+            raise _size_error(data, end)
+        if tag == _TAG_SYNC_WINDOW:
+            sync_window = SyncWindow(*_TWO_TIMES.unpack(data[start:end]))
+        elif tag == _TAG_GC_WATERMARK:
+            gc_watermark = GcWatermark(*_TWO_TIMES.unpack(data[start:end]))
+        elif tag == _TAG_EVICTION_WATERMARK:
+            eviction_watermark = EvictionWatermark(*_TWO_TIMES.unpack(data[start:end]))
+        elif tag == _TAG_NAME:
             if length > _MAX_NAME_BYTES:
                 raise MalformedMessage("the name of a node is too long")
-            own_version, _, name = data[start:end].decode().partition("\n")
-        elif tag == _RELAY_TO:
+            release, _, name = data[start:end].decode().partition("\n")
+        elif tag == _TAG_RELAY_TO:
             message.relay_to = BroadcastRange(*_RANGE.unpack(data[start:end]))
-        elif tag == _ENTRIES:
+        elif tag == _TAG_ENTRIES:
             items = _read_entries(data[start:end], message.entries, items)
-        elif tag == _LISTINGS:
-            items = _read_listings(data[start:end], message.listings, items)
-        elif tag == _WANTS:
+        elif tag == _TAG_KEY_DIGESTS:
+            items = _read_key_digests(data[start:end], message.listings, items)
+        elif tag == _TAG_WANTS:
             items = _read_wants(data[start:end], message.wants, items)
-        elif tag == _SUMMARIES:
-            for subtree, *fingerprints in _SUMMARY.iter_unpack(data[start:end]):
+        elif tag == _TAG_CHILD_HASHES:
+            for subtree, *fingerprints in _CHILD_HASHES.iter_unpack(data[start:end]):
                 if subtree >= FIRST_LEAF:
                     raise MalformedMessage(f"subtree {subtree} has no children")
                 message.summaries[subtree] = tuple(fingerprints)
-        elif tag == _NEWCOMERS:
+        elif tag == _TAG_NEWCOMERS:
             for node, ip in _NEWCOMER.iter_unpack(data[start:end]):
                 message.newcomers.append(Newcomer(node, _unpack_ip(ip)))
-    leaving, starting, joining = (bool(flags & flag) for flag in (_LEAVING, _STARTING, _JOINING))
-    fields = (cluster, *numbers, leaving, sync_window, starting, forgotten, evicted, joining, name, own_version)
-    message.sender = NodeMeta._make(fields)
+    message.sender = NodeMeta(
+        cluster=cluster,
+        node_id=header.node_id,
+        time=header.time,
+        latest_time=header.latest_time,
+        fingerprint=header.fingerprint,
+        max_value_bytes=header.max_value_bytes,
+        leaving=bool(header.flags & _LEAVING),
+        sync_window=sync_window,
+        starting=bool(header.flags & _STARTING),
+        forgotten=gc_watermark,
+        evicted=eviction_watermark,
+        joining=bool(header.flags & _JOINING),
+        name=name,
+        version=release,
+    )
     return message
 
 
-_NOBODY = NodeMeta("", 0, 0, 0, 0, 0, leaving=False)
-"""Stands for the sender until all about it is decoded."""
+_PLACEHOLDER_SENDER = NodeMeta("", node_id=0, time=0, latest_time=0, fingerprint=0, max_value_bytes=0, leaving=False)
+"""The sender of a message that is being decoded, until the sections with the real sender's metadata are read."""
 
 
-def _wrong_size(data: bytes, end: int) -> MalformedMessage:
-    """Returns the error for data that should go on up to `end`, or else has too many items."""
+def _size_error(data: bytes, end: int) -> MalformedMessage:
+    """Returns the error for a failed size check: the message is cut off if `data` is shorter than `end` bytes, and
+    otherwise has more than `MAX_ITEMS` items."""
     if end > len(data):
         return MalformedMessage(f"the message ends {end - len(data)} bytes too early")
     return MalformedMessage(f"the message has more than {MAX_ITEMS} items")
 
 
 def _check_key(key: bytes) -> bytes:
+    """Returns the key unchanged. Raises MalformedMessage if it is empty, and UnicodeDecodeError if it is not UTF-8."""
     if not key:
         raise MalformedMessage("a key is empty")
     if not key.isascii():
@@ -277,30 +373,36 @@ def _check_key(key: bytes) -> bytes:
     return key
 
 
-def _read_listings(data: bytes, listings: list[KeyDigest], items: int) -> int:
-    """Adds the listings of a section to a list. Counts items like `_read_entries`."""
+def _read_key_digests(data: bytes, digests: list[KeyDigest], items: int) -> int:
+    """Decodes a section of key digests and appends them to `digests`.
+
+    `items` is the message's item count so far, which `MAX_ITEMS` limits. Returns the new count.
+    """
     end = 0
     while end < len(data):
-        subtree, partial, count = _LISTING.unpack_from(data, end)
+        subtree, partial, count = _KEY_DIGEST.unpack_from(data, end)
         if subtree >= SUBTREES:
             raise MalformedMessage(f"there is no subtree {subtree}")
-        start = end + _LISTING.size
-        end = start + count * _LISTED_KEY.size
+        start = end + _KEY_DIGEST.size
+        end = start + count * _KEY_VERSION.size
         items += 1 + count
         if end > len(data) or items > MAX_ITEMS:
-            raise _wrong_size(data, end)
+            raise _size_error(data, end)
         keys = {}
-        for time, check, length in _LISTED_KEY.iter_unpack(data[start:end]):
+        for time, check, length in _KEY_VERSION.iter_unpack(data[start:end]):
             start, end = end, end + length
             keys[_check_key(data[start:end])] = KeyVersion(time, check)
-        listings.append(KeyDigest(subtree, keys, bool(partial)))
+        digests.append(KeyDigest(subtree, keys, bool(partial)))
     if end > len(data):
-        raise _wrong_size(data, end)
+        raise _size_error(data, end)
     return items
 
 
 def _read_wants(data: bytes, wants: list[bytes], items: int) -> int:
-    """Adds the keys of a section to a list. Counts items like `_read_entries`."""
+    """Decodes a section of wanted keys and appends them to `wants`.
+
+    `items` is the message's item count so far, which `MAX_ITEMS` limits. Returns the new count.
+    """
     end = 0
     while end < len(data):
         (length,) = _WANT.unpack_from(data, end)
@@ -308,17 +410,19 @@ def _read_wants(data: bytes, wants: list[bytes], items: int) -> int:
         end = start + length
         items += 1
         if end > len(data) or items > MAX_ITEMS:
-            raise _wrong_size(data, end)
+            raise _size_error(data, end)
         wants.append(_check_key(data[start:end]))
     return items
 
 
 def _read_entries(data: bytes, entries: list[tuple[bytes, Entry]], items: int) -> int:
-    """Adds the entries of a section to a list. Returns the number of items in the message, which had `items` before.
+    """Decodes a section of entries and appends them to `entries`.
 
-    Slices keys, values and attributes directly: for thousands of entries, calls would double the time.
+    `items` is the message's item count so far, which `MAX_ITEMS` limits. Returns the new count. The loop slices the
+    bytes itself, because a helper call per field would double the CPU time for large messages.
     """
-    node_ids: dict[int, int] = {}  # one int object for each node, not for each entry
+    # Interns node IDs: the entries of one writer share one int object, which saves memory.
+    node_ids: dict[int, int] = {}
     end = 0
     while end < len(data):
         (count,) = _COUNT.unpack_from(data, end)
@@ -326,7 +430,7 @@ def _read_entries(data: bytes, entries: list[tuple[bytes, Entry]], items: int) -
         end = start + count * _ENTRY.size
         items += 1 + count
         if end > len(data) or items > MAX_ITEMS:
-            raise _wrong_size(data, end)
+            raise _size_error(data, end)
         for time, node_id, key_length, value_length, attributes_length, kind in _ENTRY.iter_unpack(data[start:end]):
             start, end = end, end + key_length
             key = _check_key(data[start:end])
@@ -340,40 +444,47 @@ def _read_entries(data: bytes, entries: list[tuple[bytes, Entry]], items: int) -
             entry = new_entry((time, node_ids.setdefault(node_id, node_id), value, data[start:end]))
             entries.append((key, entry))
     if end > len(data):
-        raise _wrong_size(data, end)
+        raise _size_error(data, end)
     return items
 
 
 CODING = "deflate"
-"""The content coding of compressed bodies, which is zlib's format (RFC 9110, section 8.4.1.2)."""
+"""The HTTP `Content-Encoding` of compressed messages, which is zlib's format (RFC 9110, section 8.4.1.2)."""
 
-_MIN_COMPRESSED = 1024
-"""Smaller bodies fit into one packet anyway."""
-_SAMPLE = 8 * 1024
-"""Bytes from the middle of a body that are compressed first, to see whether it pays."""
-_WORTHWHILE = 0.8
-"""The compressed sample must be smaller than this part of the original."""
-_FASTEST = 1
+_MIN_COMPRESSED_BYTES = 1024
+"""Bodies below this size are not compressed, because they fit into one packet anyway."""
+_SAMPLE_BYTES = 8 * 1024
+"""Size of the sample from the middle of a body that is compressed first, to estimate the compression ratio."""
+_MAX_SAMPLE_RATIO = 0.8
+"""A body is compressed only if a sample of it shrinks to at most this fraction of the sample's size."""
+_ZLIB_LEVEL = 1
+"""The fastest compression level of zlib."""
 
 
 class DecompressionError(Exception):
     """The body isn't compressed correctly, or its content is too long; the text says which."""
 
 
-@lru_cache(maxsize=1)  # several peers get the same push
+# One push goes to several peers in a row, so the last result is cached.
+@lru_cache(maxsize=1)
 def compress(body: bytes) -> bytes | None:
-    """Returns None if compression doesn't pay."""
-    if len(body) < _MIN_COMPRESSED:
+    """Returns the body compressed with zlib, or None if the body is too small or compresses too badly to be worth the
+    CPU time."""
+    if len(body) < _MIN_COMPRESSED_BYTES:
         return None
     middle = len(body) // 2
-    sample = body[max(0, middle - _SAMPLE // 2) : middle + _SAMPLE // 2]
-    if len(zlib.compress(sample, _FASTEST)) > _WORTHWHILE * len(sample):
+    sample = body[max(0, middle - _SAMPLE_BYTES // 2) : middle + _SAMPLE_BYTES // 2]
+    if len(zlib.compress(sample, _ZLIB_LEVEL)) > _MAX_SAMPLE_RATIO * len(sample):
         return None
-    return zlib.compress(body, _FASTEST)
+    return zlib.compress(body, _ZLIB_LEVEL)
 
 
 def decompress(body: bytes, max_bytes: int) -> bytes:
-    """Raises DecompressionError if the content is longer than `max_bytes`, before it takes more memory."""
+    """Returns the content of a zlib-compressed body.
+
+    Raises DecompressionError if the body is invalid or expands to more than `max_bytes`. Decompression stops at that
+    limit, so a small body can't exhaust the memory.
+    """
     reader = zlib.decompressobj()
     try:
         content = reader.decompress(body, max_bytes + 1)

@@ -1,6 +1,8 @@
-"""What nodes say to each other, and how an exchange can end, as plain values.
+"""The values of the peer protocol: messages, the result of an exchange, and the faults that end an exchange.
 
-`docs/protocol.md` explains the messages, `gossip.sync.wire.codec` encodes them.
+`docs/protocol.md` specifies the messages, and `gossip.sync.wire.codec` encodes them.
+
+Invariant: all times in messages are wall-clock microseconds since the Unix epoch.
 """
 
 from dataclasses import dataclass, field
@@ -13,23 +15,32 @@ from gossip.store.table import StoreLimits
 
 
 class State(Enum):
-    """What the latest request to an address, or message from there, has shown (see `gossip.sync.membership`)."""
+    """Membership state of a peer's address, decided by the latest request to it or message from it.
+
+    `gossip.sync.membership` lists which traffic an address gets in each state.
+    """
 
     NEW = "new"
+    """No request to the address has finished yet, or a message arrived from there after requests had failed."""
     ALIVE = "running"
+    """A node of this cluster answered the latest request."""
     SUSPECT = "failing"
+    """The address accepts connections, but the latest request failed."""
     UNREACHABLE = "silent"
+    """Connection attempts get no response, not even a refusal."""
     DEAD = "stopped"
+    """The host refuses connections, because no process listens on the peer port."""
     LEFT = "gone"
+    """The node has announced that it is leaving, or belongs to another cluster."""
 
 
 class PeerFault(Exception):
-    """An exchange with a peer failed. It costs one round; the text is one sentence for the log."""
+    """An exchange with a peer failed, which costs one gossip round. The exception's text is written to the log."""
 
     kind = "exchange failed"
     """The name under which the fault is counted and logged."""
     state = State.SUSPECT
-    """What it says about the address."""
+    """The membership state that the peer's address gets after this fault."""
 
 
 class PeerUnreachable(PeerFault):
@@ -39,7 +50,7 @@ class PeerUnreachable(PeerFault):
 
 
 class PeerSilent(PeerUnreachable):
-    """Nothing answers at the peer's address, not even with a refusal."""
+    """A connection attempt got no response from the peer's address, not even a refusal."""
 
     state = State.UNREACHABLE
 
@@ -57,7 +68,7 @@ class PeerRefused(PeerFault):
 
 
 class OtherCluster(PeerFault):
-    """The peer belongs to another cluster."""
+    """The peer has a different `CLUSTER_NAME`, so the nodes must not exchange entries."""
 
     kind = "another cluster"
     state = State.LEFT
@@ -66,8 +77,8 @@ class OtherCluster(PeerFault):
 class NotAuthenticated(PeerFault):
     """The peer's answer has no valid signature."""
 
-    def __init__(self, kind: str, sentence: str) -> None:
-        super().__init__(sentence)
+    def __init__(self, kind: str, message: str) -> None:
+        super().__init__(message)
         self.kind = kind
 
 
@@ -86,70 +97,76 @@ class CertificateExpired(TlsFailed):
 
 
 class PeerIsSelf(PeerFault):
-    """The address leads back to this node."""
+    """The address that was taken for a peer's leads back to this node."""
 
 
 class SyncWindow(NamedTuple):
-    """The time for which a node knows all deletes, in microseconds since the Unix epoch; it has no end if `until` is 0.
+    """The period in which a node has seen all deletes of its cluster, in microseconds since the Unix epoch.
 
-    `gossip.sync.staleness` explains what it is for.
+    Nodes compare their windows to detect a node that was disconnected for so long that it could bring deleted keys back
+    (see `gossip.sync.staleness`).
     """
 
     since: int
+    """Start of the period: when the node started, or the earlier start that it adopted from a peer."""
     until: int
-    """The node's last sync: its wall clock then, or the greatest timestamp that it had seen, if that was later."""
+    """Time of the node's last sync: its wall clock then, or the greatest timestamp that it had seen, if that was later.
+    0 if the node announces no sync yet."""
 
 
 class GcWatermark(NamedTuple):
-    """Which tombstones a node has dropped because of their age. Times are as in `SyncWindow`."""
+    """How far a node's tombstone GC has advanced, in microseconds since the Unix epoch."""
 
     until: int
-    """Those up to this time; 0 for none."""
+    """The node has dropped the tombstones with timestamps up to this time; 0 if it has dropped none."""
     legacy_until: int
-    """Until this time, no node drops more early, because nodes of earlier releases may be there."""
+    """Until this time, no node drops further tombstones before `TOMBSTONE_TTL`, because the cluster may have nodes of
+    release 0.2.0, which keep tombstones for the whole TTL."""
 
 
 class EvictionWatermark(NamedTuple):
-    """Which cache entries a node has evicted (see `gossip.store.eviction`). Times are as in `SyncWindow`."""
+    """How far a node's LRU eviction has advanced, in microseconds since the Unix epoch (see
+    `gossip.store.eviction`)."""
 
     until: int
-    """The horizon: those last used up to this time; 0 for none."""
+    """The node has evicted the cache entries that were last used up to this time; 0 if it has evicted none."""
     legacy_until: int
-    """Until this time, no node evicts any, because nodes of earlier releases may be there."""
+    """Until this time, no node evicts entries, because the cluster may have nodes of releases without eviction."""
 
 
 class NodeMeta(NamedTuple):
-    """What a node says about itself in each message."""
+    """The metadata that a node sends about itself in each message: identity, clocks, limits and lifecycle flags."""
 
     cluster: str
-    """The name of its cluster. Nodes of different clusters exchange nothing."""
+    """The name of the node's cluster. Nodes of different clusters exchange nothing."""
     node_id: int
     time: int
-    """Its wall clock, in microseconds since the Unix epoch."""
+    """The node's wall clock, in microseconds since the Unix epoch."""
     latest_time: int
-    """The greatest timestamp that it has issued or seen."""
+    """The greatest timestamp that the node has issued or seen."""
     fingerprint: int
-    """The fingerprint of its whole store."""
+    """The root hash of the node's Merkle tree. Nodes with equal fingerprints store the same entries."""
     max_value_bytes: int
-    """The largest value that it accepts."""
+    """Size in bytes of the largest value that the node accepts."""
     leaving: bool
-    """Whether it is stopping, so that it can't keep entries for others."""
+    """Whether the node is shutting down, so that peers can't rely on it to keep their entries."""
     sync_window: SyncWindow = SyncWindow(0, 0)
     starting: bool = False
-    """Whether its first sync goes on, so that it may lack what others have."""
+    """Whether the node is still bootstrapping, so that it may lack entries that its peers have."""
     forgotten: GcWatermark | None = None
-    """None for release 0.2.0, which never drops tombstones early."""
+    """The node's tombstone GC watermark; None from release 0.2.0, which never drops tombstones early."""
     evicted: EvictionWatermark | None = None
-    """None for releases up to 0.3.0, which evict nothing."""
+    """The node's eviction watermark; None from releases up to 0.3.0, which evict nothing."""
     joining: bool = False
-    """Whether writes for all nodes must wait for it from now on, although its first sync goes on."""
+    """Whether the node asks the receiver to include it in `wait=all` writes from now on, although it doesn't serve
+    reads yet."""
     name: str = ""
-    """Its own name, for people. It is only in messages that begin a comparison, like the version."""
+    """The node's name, for display. Like `version`, it is sent only in the opening message of a comparison."""
     version: str = ""
 
 
 class KeyVersion(NamedTuple):
-    """Enough about an entry to tell whether another one is newer, or the same."""
+    """Timestamp and checksum of an entry: enough to tell whether another entry for the key is newer, older or equal."""
 
     stamp: int
     check: int
@@ -157,126 +174,130 @@ class KeyVersion(NamedTuple):
 
 
 class KeyDigest(NamedTuple):
-    """The keys that the sender stores in one subtree."""
+    """The keys that the sender stores in one subtree of the Merkle tree, each with the version of its entry."""
 
     subtree: int
     keys: dict[bytes, KeyVersion]
     partial: bool
-    """Whether keys were left out. If so, a key that is missing here may still be stored."""
+    """Whether keys were left out of the digest. If so, the sender may store keys that `keys` lacks."""
 
 
 class Newcomer(NamedTuple):
-    """A node that joined a short time ago, so that DNS may not show it yet."""
+    """A node that joined the cluster so recently that DNS may not list it yet."""
 
     node_id: int
     host: str
-    """Its IP address. It listens at the port that all nodes use."""
+    """The node's IP address. Its port is the peer port that all nodes use."""
 
 
 class BroadcastRange(NamedTuple):
-    """The peers to which the receiver of a push relays it: a range of the ring (see `gossip.sync.broadcast`)."""
+    """The peers to which the receiver of a push relays the entries, as a range of positions on a hash ring."""
 
     salt: int
-    """Determines the ring position of each peer."""
+    """Random number that is hashed with each peer's address to give the peer's position on the ring."""
     after: int
-    """The range begins after this position."""
+    """Exclusive lower bound of the ring positions in the range."""
     until: int
-    """The last position of the range."""
+    """Inclusive upper bound of the ring positions in the range."""
 
 
 NO_RELAY = BroadcastRange(0, 0, 0)
-"""For a push that the receiver need not relay."""
+"""The empty broadcast range, which marks a push that the receiver need not relay."""
 
 ChildHashes = tuple[int, ...]
-"""The fingerprints of a subtree's 16 children, in order."""
+"""The fingerprints of the 16 children of a subtree of the Merkle tree, in order."""
 
 
 @dataclass
 class Message:
-    """One message of an exchange, in either direction."""
+    """One request or response of the peer protocol: a step of an anti-entropy exchange, a push, a ping or an ack."""
 
     sender: NodeMeta
     opening: bool = False
-    """Whether this message begins a comparison."""
+    """Whether this message begins a comparison of the two nodes' Merkle trees, at the root."""
     truncated: bool = False
-    """Whether something was left out, so that another comparison is needed."""
+    """Whether the sender left items out of this message, so that the nodes must compare their stores again."""
     refused: int = 0
     """In an answer: how many entries of the request the sender refused."""
     withheld: int = 0
-    """How many entries were left out because the peer accepts only smaller values. For the sender's log; not sent."""
+    """Number of entries left out because their values exceed the receiver's size limit. Only the sender's log uses the
+    number; it is not sent."""
     summaries: dict[int, ChildHashes] = field(default_factory=dict)
-    """Large subtrees that may differ."""
+    """The sender's child hashes for each large subtree that may differ between the nodes, by subtree number."""
     listings: list[KeyDigest] = field(default_factory=list)
-    """Small subtrees that may differ."""
+    """The sender's key digest for each small subtree that may differ between the nodes."""
     wants: list[bytes] = field(default_factory=list)
     """Keys whose entries the sender asks for."""
     entries: list[tuple[bytes, Entry]] = field(default_factory=list)
     relay_to: BroadcastRange | None = None
     """In a push: the peers to which the receiver relays the entries."""
     newcomers: list[Newcomer] = field(default_factory=list)
-    """In an answer to a node that joins: the other nodes that joined a short time ago."""
+    """In an answer to a joining node: the other nodes that joined recently, which DNS may not list yet."""
     encoded: bytes = field(default=b"", compare=False, repr=False)
-    """This message as bytes, if it is sent more than once."""
+    """The cached wire encoding, for a message that is sent more than once; otherwise empty."""
 
     @property
     def is_empty(self) -> bool:
-        """Whether the comparison is over: the message sends nothing, asks for nothing and describes nothing."""
+        """Whether the message has no hashes, digests, wanted keys or entries. Such a message ends a comparison."""
         return not (self.summaries or self.listings or self.wants or self.entries)
 
 
 @dataclass
 class SyncResult:
-    """What an exchange did, for the node that began it."""
+    """The outcome and counters of one anti-entropy exchange, as seen by the node that began it."""
 
     peer: NodeMeta | None = None
-    """What the peer last said about itself."""
+    """The metadata from the peer's latest answer; None before the first answer."""
     in_sync: bool = False
     """Whether both stores had the same fingerprint at the end."""
     complete: bool = False
-    """Whether the last comparison ended with nothing left out. The stores may still differ by later writes."""
+    """Whether the last comparison ran to its end without a truncated message. The stores may still differ by writes
+    made meanwhile."""
     requests: int = 0
     sent: int = 0
-    """Entries sent to the peer."""
+    """Number of entries sent to the peer."""
     refused_by_peer: int = 0
     withheld: int = 0
-    """Entries not sent because the peer accepts only smaller values."""
+    """Number of entries not sent because their values exceed the peer's size limit."""
     merged: MergeResult = field(default_factory=MergeResult)
-    """What became of the entries that the peer sent."""
+    """How many of the peer's entries this node applied, and how many it refused."""
 
     @property
     def transferred(self) -> int:
-        """Entries that either node accepted from the other."""
+        """Number of entries that either node accepted from the other."""
         return self.merged.applied + self.sent - self.refused_by_peer
 
     @property
     def refused(self) -> int:
-        """Entries that either node refused."""
+        """Number of entries that either node refused to store."""
         return self.refused_by_peer + sum(self.merged.refused.values())
 
     @property
     def peer_has_everything(self) -> bool:
+        """Whether the peer now has all entries that this node had when the last comparison began."""
         return self.in_sync or (self.complete and not self.refused_by_peer and not self.withheld)
 
     @property
     def label(self) -> str:
-        """The result's name in metrics: `agreed`, `complete` (in sync but for later writes) or `partial`."""
+        """The result's label in metrics: `agreed` (equal stores), `complete` (equal but for writes made during the
+        exchange) or `partial` (entries were left out or refused)."""
         if self.in_sync:
             return "agreed"
         return "complete" if self.peer_has_everything and not self.refused else "partial"
 
 
 MESSAGE_BUDGET = 512 * 1024
-"""Bytes after which a message is truncated. Its first item may exceed this.
+"""Bytes of content after which a message is truncated. The first item is added even if it is larger.
 
 Answering a message of this size takes about 0.1 s, so slow nodes answer in time, too.
 """
 
 
 SMALL_MESSAGE_BYTES = 8 * 1024
-"""A peer's event loop answers pushes up to this size, which takes about a millisecond at most. So they must not be
-compressed, although they would be shorter."""
+"""Size in bytes up to which a peer answers a push on its event loop, in about a millisecond at most. The event loop
+takes only uncompressed pushes, so senders don't compress a push this small."""
 
 
 def message_limit(limits: StoreLimits) -> int:
-    """Returns the maximum size of a message in bytes. The largest possible entry fits into it."""
+    """Returns the size limit in bytes for an encoded message. A message with the largest allowed entry fits."""
     return 4 * MESSAGE_BUDGET + limits.value_bytes

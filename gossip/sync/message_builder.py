@@ -1,0 +1,169 @@
+"""Builds anti-entropy messages from the store: child hashes, key digests, wanted keys and entries.
+
+The section "Exchange" of `docs/protocol.md` specifies how each item of a peer's message is answered.
+
+Invariants:
+
+- Bounded size: a message that reaches its byte budget is flagged as truncated. Only its first item may exceed the
+  budget, so that each message makes progress.
+- Fairness: child hashes, key digests and subtrees are processed from a random starting point. Otherwise, entries that a
+  peer keeps refusing could fill every message and starve the other entries.
+"""
+
+import random
+from collections import deque
+from itertools import islice
+from typing import TypeVar
+
+from gossip.store.entry import Entry, entry_size
+from gossip.store.merkle import children, fingerprint, is_leaf
+from gossip.store.store import Store
+from gossip.sync.wire.codec import CHILD_HASHES_BYTES, ENTRY_BYTES, KEY_DIGEST_BYTES, KEY_VERSION_BYTES, WANT_BYTES
+from gossip.sync.wire.messages import ChildHashes, KeyDigest, KeyVersion, Message
+
+T = TypeVar("T")
+
+SMALL_SUBTREE_KEYS = 8
+"""A subtree with at most this many keys is described by a key digest instead of child hashes. The digest takes about as
+many bytes, and saves a round trip."""
+
+MAX_DIGEST_KEYS = 1_000
+"""Limit on the number of keys in one key digest. With a million keys, a leaf of the Merkle tree has about 15, so only
+keys that were chosen to collide reach the limit."""
+
+
+class MessageBuilder:
+    """Fills one outgoing anti-entropy message from the store, up to a budget in bytes."""
+
+    def __init__(self, message: Message, store: Store, rng: random.Random, budget: int, max_value_bytes: int) -> None:
+        """`budget` limits the content of `message`, in bytes. Values longer than `max_value_bytes` are left out,
+        because the peer would refuse them."""
+        self.message = message
+        self._store = store
+        self._rng = rng
+        self._budget = budget
+        self._max_value_bytes = max_value_bytes
+        self._used_bytes = 0
+        self._is_full = False
+
+    def answer(self, message: Message) -> None:
+        """Adds the answers to a peer's message: the entries that it wants, and the differences that its key digests and
+        child hashes reveal."""
+        self.add_keys(deque(message.wants))
+        # Duplicate digests of a subtree are dropped, because answering each may walk the whole subtree.
+        digests = {digest.subtree: digest for digest in message.listings}
+        for digest in self._rotate([*digests.values()]):
+            self._answer_key_digest(digest)
+        for subtree, hashes in self._rotate([*message.summaries.items()]):
+            self._answer_child_hashes(subtree, hashes)
+
+    def _answer_child_hashes(self, subtree: int, hashes: ChildHashes) -> None:
+        """Compares a peer's child hashes of a subtree with the local ones, and descends into each child that
+        differs."""
+        pairs = zip(children(subtree), hashes, self._store.summary(subtree), strict=True)
+        for child, theirs in self._rotate([(child, theirs) for child, theirs, mine in pairs if theirs != mine]):
+            if self._is_full:
+                return
+            if theirs:
+                self.describe(child)
+            else:  # a fingerprint of 0 means that the peer has no entries in this child
+                self._add_missing(child, {})
+
+    def _answer_key_digest(self, digest: KeyDigest) -> None:
+        """Compares a peer's key digest with the store. Sends entries that are newer here, and asks for entries that are
+        newer at the peer."""
+        used_before = self._used_bytes
+        for key, theirs in digest.keys.items():
+            mine = self._store.get_stored(key)
+            if mine is None or theirs.stamp > mine.stamp:
+                self._add_want(key)
+            elif theirs.stamp < mine.stamp:
+                self._add_entry(key, mine)
+            # The entries differ but have equal timestamps. Each node needs both entries to break the tie.
+            elif theirs.check != _checksum(key, mine):
+                self._add_entry(key, mine)
+                self._add_want(key)
+        if not digest.partial:
+            self._add_missing(digest.subtree, digest.keys)
+        # The partial digest showed no difference, so this node may have keys that the peer lacks. It sends its own
+        # digest, for the peer to compare.
+        elif self._used_bytes == used_before:
+            self._add_key_digest(digest.subtree, [*self._store.items(digest.subtree)])
+
+    def describe(self, subtree: int) -> None:
+        """Describes a subtree to the peer: adds a key digest if the subtree is small or a leaf, and otherwise its child
+        hashes."""
+        items = [*islice(self._store.items(subtree), None if is_leaf(subtree) else SMALL_SUBTREE_KEYS + 1)]
+        if is_leaf(subtree) or len(items) <= SMALL_SUBTREE_KEYS:
+            self._add_key_digest(subtree, items)
+        elif self._reserve(CHILD_HASHES_BYTES):
+            self.message.summaries[subtree] = self._store.summary(subtree)
+
+    def _add_key_digest(self, subtree: int, items: list[tuple[bytes, Entry]]) -> None:
+        if not self._reserve(KEY_DIGEST_BYTES):
+            return
+        candidates = self._rotate(items) if len(items) <= MAX_DIGEST_KEYS else self._rng.sample(items, MAX_DIGEST_KEYS)
+        listed: dict[bytes, KeyVersion] = {}
+        for key, entry in candidates:
+            if not self._reserve(KEY_VERSION_BYTES + len(key)):
+                break
+            listed[key] = KeyVersion(entry.stamp, _checksum(key, entry))
+        partial = len(listed) < len(items)
+        self.message.truncated |= partial
+        self.message.listings.append(KeyDigest(subtree, listed, partial))
+
+    def _add_missing(self, subtree: int, listed: dict[bytes, KeyVersion]) -> None:
+        """Adds the subtree's entries whose keys are not in `listed`, the peer's key digest, until the message is
+        full."""
+        for key, entry in self._store.items(subtree, first=self._rng.getrandbits(16)):
+            if key not in listed and not self._add_entry(key, entry):
+                return
+
+    def add_keys(self, keys: deque[bytes]) -> None:
+        """Adds the entries for keys from the front of the queue until the message is full. Pops each key that it has
+        handled."""
+        while keys:
+            entry = self._store.get_stored(keys[0])
+            if entry and not self._add_entry(keys[0], entry):
+                return
+            keys.popleft()
+
+    def _add_entry(self, key: bytes, entry: Entry) -> bool:
+        """Adds an entry to the message, or returns False if the message is full.
+
+        An entry whose value is too large for the peer is counted as withheld and skipped, and the result is True.
+        """
+        if len(entry.value or b"") > self._max_value_bytes:
+            self.message.withheld += 1
+            return True
+        if not self._reserve(ENTRY_BYTES + entry_size(key, entry)):
+            return False
+        self.message.entries.append((key, entry))
+        return True
+
+    def _add_want(self, key: bytes) -> None:
+        if self._reserve(WANT_BYTES + len(key)):
+            self.message.wants.append(key)
+
+    def _reserve(self, size: int) -> bool:
+        """Takes `size` bytes of the message's budget. If they don't fit, flags the message as truncated and returns
+        False.
+
+        The first item of a message always fits.
+        """
+        if self._used_bytes and self._used_bytes + size > self._budget:
+            self._is_full = self.message.truncated = True
+            return False
+        self._used_bytes += size
+        return True
+
+    def _rotate(self, items: list[T]) -> list[T]:
+        """Returns the list rotated by a random offset, so that truncation doesn't always cut off the same items.
+        Shuffling would take ten times as long."""
+        start = self._rng.randrange(len(items)) if items else 0
+        return items[start:] + items[:start]
+
+
+def _checksum(key: bytes, entry: Entry) -> int:
+    """Returns the lower 32 bits of an entry's fingerprint, which tell apart entries with equal timestamps."""
+    return fingerprint(key, entry) & 0xFFFF_FFFF
