@@ -1,4 +1,4 @@
-"""Recognizes HTTP requests that reach the Redis or memcached port, a cross-protocol attack."""
+"""Recognizes HTTP requests that reach the Redis or memcached port, which may be a cross-protocol attack."""
 
 import re
 
@@ -6,8 +6,9 @@ _ANY_REQUEST_LINE = re.compile(rb"[A-Z]+ .*HTTP/[0-9.]+", re.DOTALL)
 
 
 def is_request_line(line: bytes | bytearray) -> bool:
-    """Whether a line that reached a port for another protocol is that of an HTTP request.
+    """Whether a line is an HTTP request line, such as `POST / HTTP/1.1`.
 
-    A browser lets any web page send requests to local ports, and commands of other protocols in their bodies.
+    The Redis and memcached ports disconnect on one, because a browser lets any web page send HTTP requests to local
+    ports, with Redis or memcached commands in the body.
     """
     return _ANY_REQUEST_LINE.fullmatch(line) is not None

@@ -1,11 +1,12 @@
-"""One limit for the memory that all Redis and memcached clients together make the node hold.
+"""One limit for the memory that the node holds on behalf of all Redis and memcached clients together.
 
-Each connection has an account for its unsent replies, undelivered messages, open transaction, subscriptions and
+Each connection has an account for its unsent replies, undelivered pub/sub messages, open transaction, subscriptions and
 unparsed input. Invariants:
 
-- A value or message that several clients wait for counts once in the total, because it is in memory once.
-- Above the limit, the client with the largest account is disconnected, as by Redis' `maxmemory-clients`. So a client
-  that takes little is never refused because of one that takes much.
+- Shared objects count once: a value or message that is queued for several clients is in memory once, and so it is in
+  the total once.
+- Largest client first: above the limit, the client with the largest account is disconnected, as by Redis'
+  `maxmemory-clients`. So a client that holds little memory is never refused because of one that holds much.
 """
 
 import logging
@@ -17,12 +18,12 @@ from gossip.metrics import Counter
 MIB = 2**20
 
 MAX_REPLY_BYTES = 64 * MIB
-"""The replies that may wait for a client which is still sending its pipeline, and the size of one reply."""
+"""The most reply bytes that are queued for a client that is still sending its pipeline. Also the largest reply."""
 
 _QUEUE_SLACK_BYTES = 3 * MIB
-"""Room beyond `MAX_REPLY_BYTES` for the overhead of a full queue, and for small clients beside it."""
+"""Bytes allowed beyond `MAX_REPLY_BYTES`, for the overhead of one full reply queue and for other, small clients."""
 _RESERVE_BYTES = 7 * MIB
-"""Room that queued pipelines never take, so that clients which read their replies can go on."""
+"""Bytes of the memory limit that queued pipeline replies never take, so that clients that do read can be served."""
 
 _HOLD_OVERHEAD_BYTES = 80
 """Bytes that a reference to a shared object takes in a client's queue."""
@@ -31,25 +32,26 @@ log = logging.getLogger("gossipcar.serving")
 
 
 class ClientMemory:
-    """The accounts of all clients. Safe to use from any thread."""
+    """The memory accounts of all Redis and memcached clients, their total, and its limits. Thread-safe."""
 
     def __init__(self, max_value_bytes: int, evictions: Counter, max_reply_bytes: int = MAX_REPLY_BYTES) -> None:
-        """`evictions` counts the clients that were disconnected."""
+        """`evictions` is the metric that counts the clients disconnected for holding too much memory."""
         self.max_reply_bytes = max(max_reply_bytes, 2 * max_value_bytes)
         self.max_queued_bytes = self.max_reply_bytes + _QUEUE_SLACK_BYTES
-        """Up to this total, replies are queued for clients that don't read."""
+        """While all clients together hold fewer bytes, replies are queued for clients that pipeline without reading."""
         self.max_bytes = self.max_queued_bytes + _RESERVE_BYTES
+        """When all clients together hold more bytes, the client that holds the most is disconnected."""
         self.total = 0
         self.lock = threading.Lock()
         self.accounts: set[Account] = set()
         self.holders: dict[int, int] = {}
-        """How many times each shared object is held, by its identity."""
+        """Reference count of each object that accounts share, by the object's `id`."""
         self._evictions = evictions
 
     def make_room(self, account: "Account", needed: int, limit: int) -> bool:
-        """Disconnects clients with larger accounts until `needed` more bytes are within a limit for the total.
+        """Disconnects the largest clients until `account` can grow by `needed` bytes with the total within `limit`.
 
-        Returns False if there is no larger account left.
+        Only clients larger than the grown `account` are disconnected. Returns False if that does not free enough.
         """
         while self.total + needed > limit:
             with self.lock:
@@ -60,6 +62,7 @@ class ClientMemory:
         return True
 
     def evict(self, account: "Account") -> None:
+        """Disconnects the client of an account for holding too much memory, and logs and counts the eviction."""
         size = account.size
         if account.close():
             self._evictions.add()
@@ -71,22 +74,22 @@ class ClientMemory:
 
 
 class Account:
-    """The memory of one client. Safe to use from any thread."""
+    """The bytes of memory that the node holds on behalf of one client. Thread-safe."""
 
     def __init__(self, memory: ClientMemory, disconnect: Callable[[], None]) -> None:
-        """`disconnect` ends the connection, and releases the objects that it holds. Any thread may call it."""
+        """`disconnect` must end the client's connection and release its shared objects, and must be thread-safe."""
         self._memory = memory
         self.disconnect = disconnect
         self.size = 0
-        """Bytes that the client holds, including those that it shares with others."""
+        """Bytes that the client holds, including objects that it shares with other clients."""
         self.private_bytes = 0
-        """The part of the size that `set_private` has set."""
+        """Bytes that only this client holds, such as its unparsed input and open transaction. Included in `size`."""
         self.is_closed = False
         with memory.lock:
             memory.accounts.add(self)
 
     def set_private(self, size: int) -> None:
-        """Says how much the client holds besides shared objects."""
+        """Sets the number of bytes that only this client holds, and updates the total of all clients."""
         with self._memory.lock:
             if not self.is_closed:
                 growth, self.private_bytes = size - self.private_bytes, size
@@ -94,11 +97,12 @@ class Account:
                 self._memory.total += growth
 
     def hold(self, objects: Iterable[tuple[object, int]]) -> None:
-        """Adds objects that other clients may hold as well, each with its size in bytes."""
+        """Charges (object, size in bytes) pairs to this client. An object that several clients hold counts once in the
+        total of all clients."""
         self._count(objects, 1)
 
     def release(self, objects: Iterable[tuple[object, int]]) -> None:
-        """Removes what `hold` has added, also after `close`."""
+        """Undoes `hold` for these (object, size in bytes) pairs. Also works after `close`."""
         self._count(objects, -1)
 
     def _count(self, objects: Iterable[tuple[object, int]], sign: int) -> None:
@@ -106,27 +110,29 @@ class Account:
         with memory.lock:
             for held, size in objects:
                 before = holders.pop(id(held), 0)
-                if before + sign:
-                    holders[id(held)] = before + sign
-                is_first_or_last = not before or not before + sign
+                after = before + sign
+                if after:
+                    holders[id(held)] = after
+                is_first_or_last = before == 0 or after == 0
                 self.size += sign * (size + _HOLD_OVERHEAD_BYTES)
                 memory.total += sign * ((size if is_first_or_last else 0) + _HOLD_OVERHEAD_BYTES)
 
     @property
     def may_queue(self) -> bool:
-        """Whether there is room to queue more replies for a client that doesn't read."""
+        """Whether the memory limit allows queueing more replies for this client although it is not reading them."""
         return max(self.size, self._memory.total) < self._memory.max_queued_bytes
 
     def make_room_to_queue(self) -> bool:
-        """Disconnects larger clients until `may_queue` holds. Returns False if this one is the largest."""
+        """Disconnects larger clients until more replies may be queued for this client. Returns whether they may."""
         return self._memory.make_room(self, 1, self._memory.max_queued_bytes) and self.may_queue
 
     def reserve(self, size: int) -> bool:
-        """Adds to the private size if there is room, or can be made by disconnecting larger clients."""
-        has_room = self._memory.make_room(self, size, self._memory.max_bytes)
-        if has_room:
+        """Charges `size` more private bytes, disconnecting larger clients if needed. Returns False if they don't
+        fit."""
+        fits = self._memory.make_room(self, size, self._memory.max_bytes)
+        if fits:
             self.set_private(self.private_bytes + size)
-        return has_room
+        return fits
 
     def enforce_limit(self) -> None:
         """Disconnects the largest clients, which may include this one, until the total is within the limit."""
@@ -134,7 +140,7 @@ class Account:
             self._memory.evict(self)
 
     def close(self) -> bool:
-        """Ends the account, and gives up its private size. Returns False if it had ended before."""
+        """Closes the account, and removes its private bytes from the total. Returns False if it was closed already."""
         with self._memory.lock:
             was_open, self.is_closed = not self.is_closed, True
             self.size -= self.private_bytes

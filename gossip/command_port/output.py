@@ -1,4 +1,7 @@
-"""The replies of one connection on their way to its socket, which never blocks."""
+"""The send buffer of one connection, which writes replies to a non-blocking socket.
+
+A reply is a sequence of chunks, so that a large value can be queued for many clients without being copied.
+"""
 
 import socket
 import threading
@@ -9,69 +12,74 @@ from gossip.command_port.memory import Account
 from gossip.net.connection import COPIED_BYTES
 
 SHARED_BYTES = 1024
-"""A piece of this size is queued without a copy, because it may be a value that many clients wait for."""
+"""A reply chunk of at least this many bytes is queued without a copy, because it may be a stored value that is queued
+for many clients."""
 
 _SEND_BYTES = 64 * 1024
-"""Queued pieces are joined into writes of up to this size."""
+"""Queued chunks are joined into socket writes of up to this many bytes."""
 
 
-def coalesce(pieces: Iterable[bytes]) -> list[bytes]:
-    """Returns the same bytes with each run of small pieces joined, so that they take less memory and fewer calls."""
+def coalesce(chunks: Iterable[bytes]) -> list[bytes]:
+    """Joins adjacent small chunks, to save memory and system calls. Large chunks are returned without a copy."""
     joined: list[bytes] = []
     small: list[bytes] = []
-    for piece in pieces:
-        if len(piece) < SHARED_BYTES:
-            small.append(piece)
+    for chunk in chunks:
+        if len(chunk) < SHARED_BYTES:
+            small.append(chunk)
             continue
         if small:
             joined.append(b"".join(small))
             small.clear()
-        joined.append(piece)
+        joined.append(chunk)
     return [*joined, b"".join(small)] if small else joined
 
 
-def with_sizes(pieces: Iterable[bytes]) -> list[tuple[bytes, int]]:
-    """Returns pieces as an `Account` holds them."""
-    return [(piece, len(piece)) for piece in pieces]
+def with_sizes(chunks: Iterable[bytes]) -> list[tuple[bytes, int]]:
+    """Returns (chunk, length) pairs, the form that `Account.hold` and `Account.release` take."""
+    return [(chunk, len(chunk)) for chunk in chunks]
 
 
 class Output:
-    """Unsent replies. Those that the socket has not taken at the first try are charged to the client's account."""
+    """A connection's unsent reply bytes.
+
+    Bytes that the socket does not accept at the first try form the backlog, which is charged to the client's account.
+    """
 
     def __init__(self, client: socket.socket, account: Account) -> None:
         self._socket = client
         self._account = account
         self._new: list[bytes] = []
         self.new_bytes = 0
-        """Size of what was added since the last `send`."""
+        """Number of bytes added since the last `send`."""
         self._backlog: deque[bytes] = deque()
         self._offset = 0
-        """How much of the backlog's first piece was sent."""
+        """Number of bytes of the backlog's first chunk that were sent already."""
         self.backlog_bytes = 0
-        """Size of what the socket has not taken."""
+        """Number of bytes that the socket has not accepted yet, because its buffer was full."""
         self._lock = threading.Lock()
         """Guards the backlog, which another thread discards if it evicts the client."""
 
-    def add(self, pieces: Sequence[bytes]) -> None:
-        self._new += pieces
-        for piece in pieces:
-            self.new_bytes += len(piece)
+    def add(self, chunks: Sequence[bytes]) -> None:
+        """Buffers reply chunks for the next `send`."""
+        self._new += chunks
+        for chunk in chunks:
+            self.new_bytes += len(chunk)
 
     def send(self) -> bool:
-        """Sends as much as the socket takes, and returns whether it took anything. Raises OSError."""
-        pieces, size = self._new, self.new_bytes
+        """Sends as many buffered bytes as the socket accepts. Returns whether any were sent. Raises OSError."""
+        chunks, size = self._new, self.new_bytes
         self._new, self.new_bytes = [], 0
         sent = 0
-        if size <= COPIED_BYTES and not self._backlog:  # the usual case
-            data = b"".join(pieces)
+        if size <= COPIED_BYTES and not self._backlog:  # fast path: one small write, with no memory accounting
+            data = b"".join(chunks)
             sent = self._try_to_send(data) if data else 0
             if sent == size:
                 return sent > 0
-            pieces = [data[sent:]]
-        pieces = coalesce(pieces)
+            chunks = [data[sent:]]
+        chunks = coalesce(chunks)
         with self._lock:
-            self._account.hold(with_sizes(pieces))
-            self._backlog += pieces
+            self._account.hold(with_sizes(chunks))
+            self._backlog += chunks
             self.backlog_bytes += size - sent
             return self._send_backlog() or sent > 0
 
@@ -92,14 +100,14 @@ class Output:
         return self.backlog_bytes < before
 
     def _next_write(self) -> bytes | memoryview:
-        pieces: list[bytes | memoryview] = []
+        chunks: list[bytes | memoryview] = []
         size = 0
-        for piece in self._backlog:
-            if pieces and size + len(piece) > _SEND_BYTES:
+        for chunk in self._backlog:
+            if chunks and size + len(chunk) > _SEND_BYTES:
                 break
-            pieces.append(piece if pieces else memoryview(piece)[self._offset :])
-            size += len(pieces[-1])
-        return pieces[0] if len(pieces) == 1 else b"".join(pieces)
+            chunks.append(chunk if chunks else memoryview(chunk)[self._offset :])
+            size += len(chunks[-1])
+        return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
     def _try_to_send(self, data: bytes | memoryview) -> int:
         try:
@@ -108,7 +116,7 @@ class Output:
             return 0
 
     def discard(self) -> None:
-        """Frees the backlog of a connection that has ended. Any thread may call this."""
+        """Frees the backlog of a connection that has ended. Thread-safe."""
         with self._lock:
             self._account.release(with_sizes(self._backlog))
             self._backlog.clear()

@@ -1,11 +1,9 @@
-"""Incremental parsing: bytes go in as they arrive, and whole commands come out. No socket is involved.
+"""The base of the Redis and memcached parsers: bytes go in as they arrive, and whole commands come out. No I/O.
 
-Invariants:
+A protocol writes its grammar as a generator, which yields None whenever it needs more bytes. Invariants:
 
-- Each byte is consumed once. A parser never goes back, so no data can be read as a command later.
-- The commands do not depend on the packets that the bytes arrive in.
-
-A protocol writes its grammar as a generator, which yields None whenever it needs more bytes.
+- No backtracking: each byte is consumed once, so the bytes of a value can never be parsed as a command later.
+- Packet independence: the parsed commands do not depend on how the bytes were split into packets.
 """
 
 from abc import ABC, abstractmethod
@@ -16,30 +14,30 @@ Request = TypeVar("Request")
 T = TypeVar("T")
 
 Reading = Generator[None, None, T]
-"""A step of a parser that waits for bytes, and returns what it has read."""
+"""A parsing step for `yield from`: a generator that yields None while it needs more bytes, and returns its result."""
 
 
 class ProtocolError(Exception):
-    """The next command can't be found, so the connection ends. The text says what is wrong."""
+    """The input is so malformed that the next command can't be found, so the connection ends after an error reply."""
 
-    def __init__(self, sentence: str, status: int = 400) -> None:
-        """`status` is the one that HTTP would have for this."""
-        super().__init__(sentence)
+    def __init__(self, message: str, status: int = 400) -> None:
+        """`message` is sent to the client. `status` is the equivalent HTTP status, for metrics and the access log."""
+        super().__init__(message)
         self.status = status
 
 
 class ForeignProtocol(Exception):
-    """The client speaks another protocol. Browsers let any web page send HTTP requests here, with commands in them."""
+    """The client speaks a protocol that this port does not serve, such as HTTP or TLS, so the connection ends."""
 
     def __init__(self, warning: str, reply: bytes = b"") -> None:
-        """`warning` is a constant sentence for the log. `reply` is sent before the connection ends."""
+        """`warning` is the log message, without variable parts. `reply` is sent before the connection ends."""
         super().__init__(warning)
         self.warning = warning
         self.reply = reply
 
 
 class NeedsMemory(NamedTuple):
-    """The current command is large. Reserve so many bytes for it before parsing goes on."""
+    """Yielded by a parser within a large command: the connection must reserve `bytes` of memory before parsing on."""
 
     bytes: int
 
@@ -51,27 +49,29 @@ class Parser(ABC, Generic[Request]):
         self._buffer = b""
         self._position = 0
         self.command_bytes = 0
-        """Memory that the part of the current command takes which has arrived."""
+        """Bytes of memory that the parsed portion of the current, incomplete command takes."""
         self.is_within_command = False
-        """Whether a command has begun, so that the client must send the rest in time."""
+        """Whether a command has partly arrived. The client must then send the rest within the request timeout."""
         self._requests = self._parse()
         self.next_request = self._requests.__next__
-        """Returns the next request, or None if more bytes are needed. Raises ProtocolError or ForeignProtocol."""
+        """Returns the next request, NeedsMemory, or None if more bytes are needed. Raises ProtocolError or
+        ForeignProtocol."""
 
     @abstractmethod
     def _parse(self) -> Generator[Request | NeedsMemory | None, None, None]:
-        """Yields the requests of a connection, without end."""
+        """Yields each request of the connection, and None whenever more bytes are needed. Never returns."""
 
     def feed(self, received: bytes) -> None:
+        """Appends bytes from the socket to the unparsed input."""
         self._buffer, self._position = self._buffer[self._position :] + received, 0
 
     @property
     def unread_bytes(self) -> int:
-        """How many bytes have arrived that parsing has not reached."""
+        """Number of bytes that were fed to the parser and are not parsed yet."""
         return len(self._buffer) - self._position
 
     def close(self) -> None:
-        """Frees the parser at once. It forms a cycle with its generator, which `gc.freeze` would keep for good."""
+        """Breaks the reference cycle between the parser and its generator, which would leak after `gc.freeze`."""
         self._requests.close()
 
     def _read_line(self, limit: int) -> Reading[bytes | None]:
@@ -82,7 +82,8 @@ class Parser(ABC, Generic[Request]):
         searched = 0
         while (end := self._buffer.find(b"\n", self._position + searched)) < 0:
             searched = self.unread_bytes
-            if searched - self._buffer.endswith(b"\r") > limit:
+            length = searched - 1 if self._buffer.endswith(b"\r") else searched
+            if length > limit:
                 return None
             yield None
         line = self._buffer[self._position : end].removesuffix(b"\r")
@@ -92,15 +93,15 @@ class Parser(ABC, Generic[Request]):
         return line
 
     def _read(self, size: int) -> Reading[bytes]:
-        """Returns the next `size` bytes."""
+        """Consumes and returns the next `size` bytes, waiting for them to arrive."""
         if size <= self.unread_bytes:
             self.command_bytes += size
             return self._take(size)
-        data = bytearray()  # a list of small pieces would take many times the memory
+        data = bytearray()  # a list of tiny packets would take many times the memory of their bytes
         while True:
-            piece = self._take(size - len(data))
-            data += piece
-            self.command_bytes += len(piece)
+            chunk = self._take(size - len(data))
+            data += chunk
+            self.command_bytes += len(chunk)
             if len(data) == size:
                 return bytes(data)
             yield None
@@ -110,14 +111,14 @@ class Parser(ABC, Generic[Request]):
         while size := size - len(self._take(size)):
             yield None
 
-    def _take(self, most: int) -> bytes:
-        """Returns up to `most` bytes of those that have arrived."""
-        piece = self._buffer[self._position : self._position + most]
-        self._position += len(piece)
-        return piece
+    def _take(self, max_bytes: int) -> bytes:
+        """Consumes and returns up to `max_bytes` of the unparsed input, without waiting for more."""
+        chunk = self._buffer[self._position : self._position + max_bytes]
+        self._position += len(chunk)
+        return chunk
 
     def _begin_command(self) -> bool:
-        """Ends the last command, and returns whether a byte of the next one has arrived."""
+        """Resets the per-command state, and returns whether at least one byte of the next command has arrived."""
         self.command_bytes = 0
         self.is_within_command = self._position < len(self._buffer)
         if not self.is_within_command:

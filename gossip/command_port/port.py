@@ -1,11 +1,11 @@
-"""A port for Redis or memcached clients: what its connections share, and how it is opened."""
+"""The Redis or memcached port: the state that its connections share, and the function that opens it."""
 
 import logging
 from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
-from gossip.command_port.login import Tokens
+from gossip.command_port.login import Tokens, no_tokens
 from gossip.command_port.memory import ClientMemory
 from gossip.metrics import OTHER_METHOD, RequestMetrics
 from gossip.net.listen import open_servers
@@ -21,18 +21,20 @@ class Port(NamedTuple):
     """The services and settings that all connections of one port use."""
 
     protocol: str
-    """`redis` or `memcached`, as in the labels of metrics and the names of settings."""
+    """`redis` or `memcached`. Used in metric labels, and in upper case as the prefix of the port's settings."""
     services: Services
     memory: ClientMemory
-    tokens: Tokens = tuple
+    tokens: Tokens = no_tokens
     wait: str = "0"
     """How many peers must ack a write before its reply: a number, `majority` or `all`."""
     logs_commands: bool = False
+    """Whether each command is written to the access log."""
 
     def report_refusal(self, command: str, reason: str) -> None:
-        """Logs and counts a command that the original server would have run, because libraries hide errors.
+        """Logs and counts a refused command that real Redis or memcached would have run.
 
-        `command` is its label in the metrics of requests, which comes from a fixed table.
+        Client libraries often swallow errors, so operators would not notice otherwise. `command` becomes a metric
+        label, so it must come from a fixed table, never from a client's bytes.
         """
         command = "unknown" if command == OTHER_METHOD else command
         self.services.metrics.refused_commands.add(self.protocol, command)
@@ -53,7 +55,11 @@ def open_command_port(
     connection_class: ConnectionClass,
     client_servers: Sequence[Server],
 ) -> list[Server]:
-    """Opens a port, if there is one. It shares the budget for large requests with `client_servers`."""
+    """Listens on `port` at each client address, and returns the servers, not yet started; none if `port` is None.
+
+    `name` is the port's setting, for error messages. The servers share the memory budget for large requests with
+    `client_servers`, the servers of the HTTP port.
+    """
     if port is None:
         return []
     make = partial(

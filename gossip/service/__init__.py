@@ -1,1 +1,1 @@
-"""The keyspace: the rules of the map that HTTP, Redis and memcached share."""
+"""The keyspace, and the other services that the HTTP, Redis and memcached front ends share."""

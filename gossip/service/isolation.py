@@ -1,11 +1,11 @@
-"""Isolation between the clients of one node: no client sees a part of another client's transaction.
+"""Transaction isolation on one node: no client sees a partly applied transaction of another client.
 
 Invariants:
 
-- Each operation on the keyspace runs with `mutex` held, after `wait_for` its keys.
-- A short transaction holds the mutex from its first operation to its last.
-- A long transaction reserves its keys instead, so that clients of other keys go on. It reserves all of them in one
-  step, so two transactions can't deadlock.
+- Mutex first: each keyspace operation holds `KeyLocks.mutex`, and calls `wait_for` with its keys before it runs.
+- Short transactions hold the mutex from their first operation to their last.
+- Long transactions reserve their keys instead of holding the mutex, so that clients of other keys are not blocked.
+- No deadlock: a long transaction reserves all its keys in one step.
 
 Writes that arrive from peers are not isolated: they are merged entry by entry.
 """
@@ -18,60 +18,63 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 Keys = Collection[bytes] | None
 """The keys of an operation; None stands for all keys."""
 
-_YIELD_SECONDS = 0.0005
-"""Pause between announcing a reservation and enforcing it. An event loop that has just seen none finishes its command
-in this time, instead of waiting for the whole transaction."""
+_RESERVATION_DELAY_SECONDS = 0.0005
+"""Seconds between announcing a long transaction and reserving its keys. An event loop that checked for long
+transactions just before the announcement finishes its command in this time, instead of blocking on the keys."""
 
 
 class KeyLocks:
-    """The locks of one node's keyspace. Safe to use from any thread."""
+    """The locks that isolate transactions on one node's keyspace. Thread-safe."""
 
     def __init__(self) -> None:
         self.mutex = threading.RLock()
         self.long_transactions: set[int] = set()
-        """Threads that run a long transaction, or are about to. While there are any, an operation may have to wait, so
-        event loops pass their clients to worker threads."""
+        """IDs of the threads that run a long transaction, or are about to. While the set is not empty, any keyspace
+        operation may block, so event loops pass their clients to worker threads."""
         self._reserved: dict[int, frozenset[bytes] | None] = {}
-        """The reserved keys, by thread."""
+        """The keys that each long transaction has reserved, by thread ID; None reserves all keys."""
         self._released = threading.Condition(self.mutex)
-        self._listing = threading.Lock()
+        self._listing_lock = threading.Lock()
 
     def wait_for(self, keys: Keys, seconds: float | None = None) -> None:
-        """Waits until no other thread has reserved any of these keys. Call it with the mutex held."""
+        """Blocks until no other thread has reserved any of the keys, or `seconds` pass. The caller holds the mutex."""
         if threading.get_ident() not in self._reserved:
-            self._released.wait_for(lambda: self._are_free(keys), seconds)
+            self._released.wait_for(lambda: self._are_unreserved(keys), seconds)
 
-    def _are_free(self, keys: Keys) -> bool:
+    def _are_unreserved(self, keys: Keys) -> bool:
         return all(
             keys is not None and reserved is not None and reserved.isdisjoint(keys)
             for reserved in self._reserved.values()
         )
 
-    def take_turns(self) -> AbstractContextManager[object]:
-        """Lets one listing run at a time, because each may take tens of megabytes.
+    def listing_lock(self) -> AbstractContextManager[object]:
+        """Returns a lock that lets one key listing (KEYS) run at a time, because each may take tens of megabytes.
 
-        A transaction doesn't wait for its turn: the listing that has the turn may be waiting for the transaction.
+        Within a long transaction, returns a no-op: the listing that holds the lock may be waiting for that transaction.
         """
-        return nullcontext() if threading.get_ident() in self.long_transactions else self._listing
+        return nullcontext() if threading.get_ident() in self.long_transactions else self._listing_lock
 
     @contextmanager
     def lock(self, keys: Keys) -> Iterator[None]:
-        """Isolates a short transaction on these keys."""
+        """Isolates a short transaction: holds the mutex for the `with` block, once none of the keys is reserved."""
         with self.mutex:
             self.wait_for(keys)
             yield
 
     @contextmanager
     def reserve(self, keys: Keys) -> Iterator[None]:
-        """Isolates a long transaction on these keys. Blocks, so don't call it on an event loop."""
+        """Isolates a long transaction: other threads wait for these keys until the `with` block ends.
+
+        Blocks, so it must not be called on an event loop.
+        """
         thread = threading.get_ident()
-        if thread in self.long_transactions:  # an enclosing transaction includes this one
+        if thread in self.long_transactions:  # nested: the outer transaction has reserved the keys already
             yield
             return
         own = None if keys is None else frozenset(keys)
         self.long_transactions.add(thread)
         try:
-            time.sleep(_YIELD_SECONDS)
+            time.sleep(_RESERVATION_DELAY_SECONDS)
             with self.lock(own):
                 self._reserved[thread] = own
             yield

@@ -1,4 +1,4 @@
-"""Which keys clients may write. Any other key has no value, so reading it is a miss."""
+"""Key validation: which keys clients may write. An invalid key never has a value, so reading it is a miss."""
 
 from enum import Enum, auto
 
@@ -8,16 +8,18 @@ from gossip.store.pn_counter import INTERNAL
 
 
 class KeyProblem(Enum):
+    """The reason why a key is invalid."""
+
     EMPTY = auto()
     TOO_LONG = auto()
     INTERNAL = auto()
-    """The key begins with the zero byte that marks the nodes' own entries."""
+    """The key begins with a zero byte, which is reserved for internal entries such as counter shards."""
     NOT_UTF8 = auto()
-    """The key could not be listed as JSON, and peers would refuse it."""
+    """The key is not valid UTF-8, so it could not be listed as JSON, and peers would refuse it."""
 
 
 class InvalidKey(WriteRefused):
-    """A key can't be written. Each protocol has its own words for the `problem`."""
+    """A write was refused because of its key. Each protocol turns `problem` into its own error message."""
 
     def __init__(self, problem: KeyProblem) -> None:
         super().__init__(problem)
@@ -49,5 +51,5 @@ def is_valid(key: bytes) -> bool:
 
 
 def is_internal(key: bytes) -> bool:
-    """Whether a key names one of the nodes' own entries, which clients must not see."""
+    """Whether a key names an internal entry, such as a counter shard, which clients must not see."""
     return bool(key) and key[0] == INTERNAL

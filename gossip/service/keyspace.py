@@ -1,14 +1,13 @@
 """The keyspace: the only way from a front end (HTTP, Redis, memcached) to the keys in the store.
 
-A front end parses a request, calls the keyspace, and encodes the result. So these rules hold for every protocol:
+A front end parses a request, calls the keyspace, and encodes the result. So these invariants hold for every protocol:
 
 - Validation: only valid keys are written, and internal entries are never read (`keys.py`).
-- LRU: reading a value counts as a use of it. Looking at its existence or TTL does not.
-- Atomicity: an operation on several keys, and a transaction, is made whole or not at all, and no client of this node
-  sees a part of it (`isolation.py`). Listings and flushes go through the keys in slices, and are no snapshots.
-- Replication: each write is recorded, so that its reply can wait for the acks of peers (`replication.py`).
-
-A method that raises WriteRefused has changed nothing.
+- LRU: reading a value touches its key, which delays its eviction. Checking a key's existence or TTL does not.
+- Atomicity: a multi-key operation or a transaction is applied entirely or not at all, and no client of this node sees
+  it partly applied (`isolation.py`). Listings and flushes process the keys in batches, and are not snapshots.
+- Replication: each write is recorded, so that its reply can wait for the acks of peers (`write_record.py`).
+- Refusals: a method that raises WriteRefused has changed nothing.
 """
 
 import time
@@ -32,31 +31,41 @@ from gossip.sync.bootstrap import Bootstrap
 T = TypeVar("T")
 
 MAX_SHORT_WRITES, MAX_SHORT_READS = 100, 1_000
-"""Keys that an operation may write or read in one step, which takes a few milliseconds. With more keys it blocks, and
-must not run on an event loop."""
+"""The most keys that an operation writes, or reads, while it holds the keyspace's mutex; this takes a few milliseconds.
+An operation on more keys runs as a long transaction, which blocks and must not run on an event loop."""
 
 SCAN_CURSORS = LEAVES
-"""Cursors of `scan` are below this number."""
+"""Exclusive upper bound for the cursors of `Keyspace.scan`. A cursor is the index of a Merkle tree leaf."""
 
 
 class Item(NamedTuple):
-    """A value to write, with its encoded attributes."""
+    """A value to write, with its attributes (expiry, content type, flags) as `encode_attributes` returns them."""
 
     value: bytes
     attributes: bytes
 
 
 class Update(NamedTuple):
-    """The result of `Keyspace.update`."""
+    """The entries of a key before and after a call of `Keyspace.update`."""
 
     old: Entry | None
-    """The value before; None if there was none."""
+    """The key's entry before the update; None if the key had no value."""
     new: Entry | None
-    """The value that was written; None if none was."""
+    """The entry that the update wrote; None if it wrote nothing."""
+
+
+def is_absent(entry: Entry | None) -> bool:
+    """The write condition that a key has no value, as for SET NX."""
+    return entry is None
+
+
+def is_present(entry: Entry | None) -> bool:
+    """The write condition that a key has a value, as for SET XX."""
+    return entry is not None
 
 
 class Keyspace:
-    """The map as clients see it. Safe to use from any thread, unless it has a `record`."""
+    """The map as clients see it. Thread-safe, except that an instance with a `record` belongs to one client."""
 
     def __init__(
         self, store: Store, bootstrap: Bootstrap, locks: KeyLocks | None = None, record: WriteRecord | None = None
@@ -67,34 +76,35 @@ class Keyspace:
         self._mutex = locks.mutex
         self._record = record
         self.long_transactions: Collection[int] = locks.long_transactions
-        """Not empty while any operation may have to wait for a long transaction."""
+        """IDs of the threads in a long transaction. While there are any, each keyspace operation may block."""
         self.max_value_bytes = store.limits.value_bytes
         self.now = store.clock.wall
-        """Returns the time that TTLs count from, in microseconds since the Unix epoch."""
+        """Returns the wall clock time, from which TTLs count, in microseconds since the Unix epoch."""
 
     def recording(self, record: WriteRecord) -> "Keyspace":
-        """Returns the same keyspace for one client, whose writes go into this record."""
+        """Returns a view of this keyspace for one client, which adds each key that it writes to `record`."""
         return Keyspace(self._store, self._bootstrap, self._locks, record)
 
     # Reading
 
-    def get(self, key: bytes) -> Entry | None:
-        """Returns the value of a key, and counts that as a use; None if the key has none."""
-        entry = self.peek(key)
-        if entry is not None:
-            self._store.touch(key)
-        return entry
-
-    def peek(self, key: bytes) -> Entry | None:
-        """Returns the value of a key without counting that as a use; None if the key has none."""
+    def get(self, key: bytes, touch: bool = True) -> Entry | None:
+        """Returns a key's entry; None if the key has no value. With `touch`, a hit delays the key's LRU eviction."""
         with self._mutex:
             if self.long_transactions:
                 self._locks.wait_for((key,))
             entry = self._store.get(key)
-        return None if entry is None or is_internal(key) else entry
+        if entry is None or is_internal(key):
+            return None
+        if touch:
+            self._store.touch(key)
+        return entry
+
+    def peek(self, key: bytes) -> Entry | None:
+        """Returns a key's entry without delaying the key's LRU eviction; None if the key has no value."""
+        return self.get(key, touch=False)
 
     def get_many(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
-        """Returns the keys that have a value, with it, in this order, and counts that as their use."""
+        """Returns (key, entry) for each key that has a value, in the order given, and touches these keys for LRU."""
         if len(keys) == 1:
             entry = self.get(keys[0])
             return [(keys[0], entry)] if entry else []
@@ -103,10 +113,10 @@ class Keyspace:
         return found
 
     def peek_many(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
-        """Returns the keys that have a value, with it, in this order, without counting that as a use."""
+        """Returns (key, entry) for each key that has a value, in the order given, without touching keys for LRU."""
         if len(keys) > MAX_SHORT_READS:
             with self._locks.reserve(keys):
-                return [item for some in _slices(keys, MAX_SHORT_READS) for item in self._find_all(some)]
+                return [item for batch in _batches(keys, MAX_SHORT_READS) for item in self._find_all(batch)]
         with self._mutex:
             if self.long_transactions:
                 self._locks.wait_for(keys)
@@ -115,48 +125,51 @@ class Keyspace:
     def _find_all(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
         store, counters = self._store, self._store.counter_keys
         if counters and not counters.keys().isdisjoint(keys):
-            # A counter is the sum of an entry for each node, so a repeated key is looked up only once.
+            # Reading a counter sums one shard per node, which is slow, so a repeated key is looked up only once.
             entries = {key: store.get(key) for key in {*keys} if not is_internal(key)}
             return [(key, entry) for key in keys if (entry := entries.get(key))]
         now = self.now()
-        return [item for item in store.get_all_stored(keys) if has_value(item[1], now) and not is_internal(item[0])]
+        stored = store.get_all_stored(keys)
+        return [(key, entry) for key, entry in stored if has_value(entry, now) and not is_internal(key)]
 
     def is_counter(self, key: bytes) -> bool:
-        """Whether the value of a key is the sum of what several nodes have added."""
+        """Whether a key is a counter (a PN-counter CRDT), whose value is the sum of one shard per node."""
         return key in self._store.counter_keys
 
     def touch(self, key: bytes) -> None:
-        """Counts a use of a value, so that it is evicted later."""
+        """Marks a key as recently used, which delays its LRU eviction."""
         self._store.touch(key)
 
     def was_used(self, key: bytes) -> bool:
-        """Whether a client of this node has read a cache entry since its last write or replicated use."""
+        """Whether a client of this node has read a cache entry since it was written or its LRU touch was replicated."""
         return self._store.cache.was_used(key)
 
     # Listing
 
     def scan(self, cursor: int, count: int) -> tuple[list[bytes], int]:
-        """Returns about `count` keys with a value, in no order, and the next cursor, which is 0 at the end.
+        """Returns about `count` keys that have a value, unordered, and the next cursor, which is 0 at the end.
 
-        A key that has a value from the first call to the last comes at least once; a counter may come more often.
+        A full scan, from cursor 0 back to 0, returns each key at least once that has a value throughout. A counter's
+        key may be returned several times.
         """
         keys, cursor = self._store.scan(cursor, count)
-        return [key for some in _slices(keys, MAX_SHORT_READS) for key, _ in self.peek_many(some)], cursor
+        return [key for batch in _batches(keys, MAX_SHORT_READS) for key, _ in self.peek_many(batch)], cursor
 
     def all_keys(self) -> Iterator[bytes]:
-        """Yields each key with a value once, in no order."""
-        counters = self._store.counter_keys.copy()  # they have an entry for each node, or no entry of their own
+        """Yields each key that has a value once, unordered."""
+        # Counters are listed separately, because one may consist only of shards, without an entry under its own key.
+        counters = self._store.counter_keys.copy()
         others = (key for key in self._store.plain_keys() if key not in counters)
-        for some in _slices(chain(counters, others), MAX_SHORT_READS):
-            yield from (key for key, _ in self.peek_many(some))
+        for batch in _batches(chain(counters, others), MAX_SHORT_READS):
+            yield from (key for key, _ in self.peek_many(batch))
 
     def find_keys(self, matches: Callable[[bytes], object], limit: int) -> list[bytes]:
-        """Returns up to `limit` keys with a value that match, in no order. Blocks."""
-        with self._locks.take_turns():
+        """Returns up to `limit` keys that have a value and for which `matches` is true, unordered. Blocks."""
+        with self._locks.listing_lock():
             return [*islice(filter(matches, self.all_keys()), limit)]
 
     def keys_from(self, cursor: int) -> Iterator[bytes]:
-        """Yields what `scan` returns from this cursor to the end."""
+        """Yields the keys that have a value, from a `scan` cursor to the end of the keyspace."""
         while True:
             keys, cursor = self.scan(cursor, MAX_SHORT_WRITES)
             yield from keys
@@ -164,9 +177,9 @@ class Keyspace:
                 return
 
     def sorted_keys(self, prefix: bytes, after: bytes, batch: int) -> Iterator[bytes]:
-        """Yields the keys with this prefix that follow `after`, in order. Some may have no value.
+        """Yields the keys with this prefix that sort behind `after`, in ascending order. Some may have no value.
 
-        Takes `batch` keys from the store at a time.
+        `batch` is the number of keys to fetch from the store at a time.
         """
         first, excluded = (prefix, False) if prefix > after else (after, True)
         while keys := self._store.keys_from(first, batch, excluded):
@@ -187,14 +200,14 @@ class Keyspace:
             if self.long_transactions:
                 self._locks.wait_for((key,))
             written = self._store.write(key, value, attributes, condition)
-        self._note_write((key,))
+        self._record_write((key,))
         return written
 
     def update(self, key: bytes, change: Callable[[Entry | None], Item | None]) -> Update:
-        """Writes what `change` makes of the current value, unless that is None.
+        """Atomic read-modify-write: calls `change` with the key's entry, and writes the result unless it is None.
 
-        `change` may raise WriteRefused. It must have no side effects: it is asked again if a peer's write arrives in
-        between.
+        `change` gets None if the key has no value, and may raise WriteRefused. It must have no side effects, because it
+        is called again if a peer's write arrives between the read and the write.
         """
         with self._locks.lock((key,)):
             while True:
@@ -203,9 +216,10 @@ class Keyspace:
                 if item is None:
                     return Update(old, None)
                 try:
-                    return Update(old, self.put(key, *item, condition=partial(eq, old))[0])
+                    new, _ = self.put(key, item.value, item.attributes, condition=partial(eq, old))
                 except ConditionFailed:
                     continue
+                return Update(old, new)
 
     def add(
         self,
@@ -215,26 +229,32 @@ class Keyspace:
         condition: Condition | None = None,
         accepts: Callable[[int], bool] | None = None,
     ) -> int:
-        """Adds to a counter if the condition holds, and returns its total.
+        """Adds `amount` to a counter if the condition holds, and returns the counter's new total.
 
-        Raises NotANumber if the key has another value, and OutOfRange unless `accepts` the new total.
+        Raises NotANumber if the key's value is not an integer, and OutOfRange if `accepts` is false for the new total.
         """
         check_key(key, MAX_NAME_BYTES)
         with self._mutex:
             if self.long_transactions:
                 self._locks.wait_for((key,))
             total = self._store.add(key, amount, attributes, condition, accepts=accepts)
-        self._note_write((key,))
+        self._record_write((key,))
         return total
 
     def change_attributes(
         self, key: bytes, change: Callable[[Entry], bytes], condition: Condition | None = None
     ) -> Entry | None:
-        """Gives a value other attributes, such as a TTL. Returns the new entry; None if the key has no value."""
+        """Replaces a value's attributes, such as its TTL, by the result of `change(entry)`.
+
+        Returns the new entry; None if the key has no value.
+        """
         return self._change(key, partial(self._store.change_attributes, key, change, condition))
 
     def renew(self, key: bytes, expiry: int, condition: Condition | None = None) -> Entry | None:
-        """Gives a value another expiry. Returns the new entry; None without a value. Raises HasParts for a counter."""
+        """Sets a value's expiry, in microseconds since the Unix epoch.
+
+        Returns the new entry; None if the key has no value. Raises IsCounter for a counter.
+        """
         return self._change(key, partial(self._store.renew, key, expiry, condition))
 
     def _change(self, key: bytes, change: Callable[[], Entry | None]) -> Entry | None:
@@ -243,17 +263,23 @@ class Keyspace:
         with self._locks.lock((key,)):
             entry = change()
         if entry is not None:
-            self._note_write((key,))
+            self._record_write((key,))
         return entry
 
     def count_request(self, key: bytes, quota: int, seconds: int, cost: int) -> tuple[bool, int, int]:
-        """Counts a request if it is within a rate limit, and returns what `Store.count_request` does."""
+        """Counts a request of this cost against a rate limit of `quota` per `seconds`, if the limit allows it.
+
+        Returns the result of `Store.count_request`, which begins with whether the request is allowed.
+        """
         return self._store.count_request(key, quota, seconds, cost)
 
     # Writing several keys
 
     def put_all(self, items: Mapping[bytes, tuple[bytes, bytes]], condition: Condition | None = None) -> int:
-        """Writes values with their attributes, if the condition holds for each. Returns how many keys are new."""
+        """Atomically writes a (value, attributes) pair under each key, if the condition holds for every key.
+
+        Returns how many of the keys had no value before.
+        """
         for key in items:
             check_key(key)
         if len(items) <= MAX_SHORT_WRITES:
@@ -264,15 +290,16 @@ class Keyspace:
             with self._locks.reserve(items):
                 self._check_all(items, condition)
                 with self._store.capacity.admit(sizes):
-                    slices = _slices(items.items(), MAX_SHORT_WRITES)
-                    created = sum(self._store.put_all(dict(some)) for some in slices)
-        self._note_write(items)
+                    batches = _batches(items.items(), MAX_SHORT_WRITES)
+                    created = sum(self._store.put_all(dict(batch)) for batch in batches)
+        self._record_write(items)
         return created
 
     def delete(self, keys: Collection[bytes], condition: Condition | None = None) -> int:
-        """Deletes the keys, if the condition holds for each. Returns how many had a value.
+        """Atomically deletes the keys, if the condition holds for every key. Returns how many had a value.
 
-        Until this node has copied the map, peers may have any of them. Then each key counts as having a value.
+        During bootstrap, peers may hold values that this node has not received yet. So each key then gets a tombstone,
+        and counts as deleted.
         """
         keys = [*filter(is_valid, dict.fromkeys(keys))]
         delete = partial(self._store.delete, unseen=not self._bootstrap.serves_reads)
@@ -282,9 +309,9 @@ class Keyspace:
         else:
             with self._locks.reserve(keys):
                 self._check_all(keys, condition)
-                deleted = sum(map(delete, _slices(keys, MAX_SHORT_WRITES)))
+                deleted = sum(map(delete, _batches(keys, MAX_SHORT_WRITES)))
         if deleted:
-            self._note_write(keys)
+            self._record_write(keys)
         return deleted
 
     def _check_all(self, keys: Collection[bytes], condition: Condition | None) -> None:
@@ -292,18 +319,19 @@ class Keyspace:
             raise ConditionFailed
 
     def flush(self, includes: Callable[[bytes], bool]) -> None:
-        """Deletes the values that clients of Redis and memcached have written, if `includes` their key."""
-        for some in _slices(filter(includes, self.all_keys()), MAX_SHORT_WRITES):
-            with self._locks.lock(some):
-                self.delete([*filter(self._store.is_flushable, some)])
+        """Deletes each value that a Redis or memcached client wrote and for whose key `includes` is true. Blocks."""
+        for batch in _batches(filter(includes, self.all_keys()), MAX_SHORT_WRITES):
+            with self._locks.lock(batch):
+                self.delete([*filter(self._store.is_flushable, batch)])
 
     def flush_cache(self) -> None:
-        """Deletes all cache entries in one step, and without a tombstone for each. May block."""
+        """Deletes all cache entries (the values that LRU may evict) at once, without a tombstone for each. May
+        block."""
         with self._locks.reserve(None):
             self._store.flush_cache()
-        self._note_write(())
+        self._record_write(())
 
-    def _note_write(self, keys: Collection[bytes]) -> None:
+    def _record_write(self, keys: Collection[bytes]) -> None:
         if self._record:
             self._record.add(keys)
 
@@ -311,10 +339,11 @@ class Keyspace:
 
     @contextmanager
     def transaction(self, keys: Keys, sizes: Mapping[bytes, int], is_long: bool) -> Iterator[None]:
-        """Makes the operations in the `with` block atomic. They must use no keys but these.
+        """Makes the keyspace operations in the `with` block atomic. They must use only `keys`; None allows all keys.
 
-        `sizes` has the most bytes that each written key may get. Raises StoreFull, before anything has changed, if they
-        don't fit. A long transaction blocks; a short one must not.
+        `sizes` maps each key that may be written to an upper bound of its size in bytes. Raises StoreFull, before
+        anything has changed, if the store lacks that capacity. The block may do slow work only if `is_long`, and must
+        then run on a worker thread.
         """
         isolation: AbstractContextManager[None] = self._locks.reserve(keys) if is_long else self._locks.lock(keys)
         with isolation:
@@ -324,16 +353,16 @@ class Keyspace:
                 yield
 
     def freeze(self, seconds: float) -> None:
-        """Refuses writes from now on. Running transactions get so many seconds to finish first."""
+        """Starts draining: waits up to `seconds` for running transactions, and refuses all client writes afterwards."""
         with self._mutex:
             self._locks.wait_for(None, seconds)
             self._store.freeze()
 
 
-def _slices(items: Iterable[T], size: int) -> Iterator[list[T]]:
-    """Yields up to `size` items at a time, and lets other threads run in between."""
+def _batches(items: Iterable[T], size: int) -> Iterator[list[T]]:
+    """Yields lists of up to `size` items, and releases the GIL between lists so that other threads can run."""
     source = iter(items)
-    while some := [*islice(source, size)]:
-        yield some
-        if len(some) == size:
+    while batch := [*islice(source, size)]:
+        yield batch
+        if len(batch) == size:
             time.sleep(0)
