@@ -1,4 +1,4 @@
-"""A node with a port for memcached's clients, the real memcached, and the npm packages that the tests need."""
+"""Fixtures: a node with a memcached port, a real memcached server, and the npm packages that the tests need."""
 
 import shutil
 import socket
@@ -23,7 +23,7 @@ def node() -> Iterator[RunningNode]:
 @pytest.fixture(scope="module")
 def memcached_port() -> Iterator[int]:
     (port,) = free_ports(1)
-    server = subprocess.Popen([program("memcached"), "-l", "127.0.0.1", "-p", str(port), "-u", "nobody"])
+    server = subprocess.Popen([program("memcached"), "-l", "127.0.0.1", "-p", str(port), "-u", "anonymous"])
     try:
         wait_until(lambda: not socket.socket().connect_ex(("127.0.0.1", port)), what="memcached")
         yield port
@@ -34,7 +34,7 @@ def memcached_port() -> Iterator[int]:
 
 @pytest.fixture(scope="session")
 def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder in which programs find the packages."""
+    """A folder in which Node.js programs find the npm packages."""
     folder = tmp_path_factory.mktemp("npm")
     shutil.copy(Path(__file__).with_name("package.json"), folder)
     run(program("npm"), "install", "--silent", "--no-audit", "--no-fund", f"--prefix={folder}", seconds=300)

@@ -22,9 +22,9 @@ CACHES = {{
 
 
 def run_django_tests(folder: Path, settings: str, *labels: str) -> int:
-    """Runs tests of Django with these settings, and returns their number. They must pass.
+    """Runs Django's own tests with these settings, asserts that they pass, and returns how many ran.
 
-    They are only in its source archive. Some wait for values to expire.
+    The tests come from Django's source archive, because its wheel lacks them. Some wait for values to expire.
     """
     wanted = ("--no-deps", "--no-binary=django", f"--dest={folder}", f"django=={django.__version__}")
     run(sys.executable, "-m", "pip", "download", "-q", *wanted, seconds=300)

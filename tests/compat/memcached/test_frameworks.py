@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.compat.memcached.applications import PROGRAMS, Pods, application, log_in, user
+from tests.compat.applications import Pods, log_in, user
+from tests.compat.memcached.applications import PROGRAMS, application
 
 
 class PodsWithApplications(Pods):

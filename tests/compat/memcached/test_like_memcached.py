@@ -1,6 +1,6 @@
-"""A node gives the same answers as memcached to any series of valid commands.
+"""A node gives the same replies as memcached to any sequence of valid commands.
 
-They leave out these differences:
+The generated commands avoid these known differences:
 
 - If a line is refused that names the length of a value, memcached may run the lines of the value as commands.
 - `ms` with a condition and a value over the limit deletes the old value in memcached. `ms` with `I` and a wrong cas ID
@@ -30,7 +30,7 @@ expiries = st.sampled_from(["0", "60", "60", "-1", "2592000", "2592001"])
 amounts = st.sampled_from(["0", "1", "60", "18446744073709551615", "-1", "x"])
 noreply = st.sampled_from(["", "", "", " noreply"])
 cas = st.sampled_from(["{cas}", "{cas}", "1"])
-"""`{cas}` stands for the cas ID that the key has then."""
+"""CAS IDs for commands. The placeholder `{cas}` is replaced by the key's current CAS ID when the command is sent."""
 
 OPTIONS = [
     "v",
@@ -55,11 +55,11 @@ OPTIONS = [
     "x",
 ]
 options = st.lists(st.sampled_from([*OPTIONS, "C{cas}", "C{cas}", "ME", "MA", "MI", "M+"]), max_size=4).map(" ".join)
-options = options.filter(lambda found: not ("N60" in found and " T" in f" {found}"))  # the last one counts there
+options = options.filter(lambda found: not ("N60" in found and " T" in f" {found}"))  # N with T is a known difference
 
 
 def command(text: str, *strategies: st.SearchStrategy[str]) -> st.SearchStrategy[str]:
-    """Builds commands from a form. In it, `LENGTH` stands for that of the value, which comes last."""
+    """Returns a strategy that fills a command template. `LENGTH` becomes the length of the value, which comes last."""
 
     def fill(found: tuple[str, ...]) -> str:
         size = len(found[-1].replace("|", "\r\n").encode()) if found else 0
@@ -83,15 +83,16 @@ commands = st.one_of(
 
 
 class Client:
-    """Sends one command after the other."""
+    """A memcached client that sends one command at a time, and normalizes the replies so that servers can be
+    compared."""
 
     def __init__(self, stream: BinaryIO) -> None:
         self._stream = stream
         self._seen: dict[str, str] = {}
-        """The cas IDs so far, each with its number."""
+        """Maps each CAS ID seen so far to its sequence number, which is equal on both servers."""
 
     def ask(self, text: str) -> str:
-        """Returns the answer, with a number in place of each cas ID."""
+        """Sends a command, and returns the reply with each CAS ID replaced by its sequence number."""
         if "{cas}" in text:
             key = text.split()[1]
             found = re.search(r" (\d+)\|", self._send(f"gets {key}|"))
@@ -113,7 +114,7 @@ class Client:
 
 
 def _about(seconds: re.Match[str]) -> str:
-    """Rounds a time up, because a second may begin in between. memcached says 2^32 - 1 instead of -1 second."""
+    """Rounds a TTL up, because the two servers may reply in different seconds. memcached sends -1 as 2^32 - 1."""
     number = int(seconds[0])
     return "0" if number > 2**31 else str(-(-number // 10) * 10)
 
@@ -126,7 +127,7 @@ def connected(port: int) -> Iterator[Client]:
 
 @settings(suppress_health_check=list(HealthCheck), max_examples=500)
 @given(st.lists(commands, min_size=1, max_size=12))
-def test_answers_are_those_of_memcached(node: RunningNode, memcached_port: int, series: list[str]) -> None:
+def test_replies_are_those_of_memcached(node: RunningNode, memcached_port: int, series: list[str]) -> None:
     with connected(node.memcached_port) as here, connected(memcached_port) as there:
         for text in ["flush_all|", *series]:
             assert here.ask(text) == there.ask(text)

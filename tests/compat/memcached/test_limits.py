@@ -21,7 +21,7 @@ from tests.support.nodes import RunningNode
     ],
     ids=lambda value: value[:12].decode() if isinstance(value, bytes) else None,
 )
-def test_answers_that_nobody_reads_take_little_memory(clients: int, command: bytes) -> None:
+def test_unread_replies_take_little_memory(clients: int, command: bytes) -> None:
     with RunningNode("--memcached-port=0", "--request-seconds=60") as node, ExitStack() as stack:
         node.put("few", bytes(4000))
         node.put("large", bytes(1_000_000))

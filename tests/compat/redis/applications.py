@@ -1,4 +1,4 @@
-"""Small applications with the settings in `docs/redis-memcached.md`, each in a process of its own beside a node."""
+"""Runs small web applications with the Redis settings of `docs/redis-memcached.md`, each beside a node."""
 
 import re
 import sys
@@ -7,37 +7,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from gossip.commands.demo.nodes import free_ports
-from tests.compat.memcached.applications import DJANGO, SERVE, running
+from tests.compat.applications import DJANGO, FLASK, SERVE, running
 from tests.packaging.docs.markdown import DOCS
 from tests.support.nodes import RunningNode
 from tests.support.programs import program
 
 PAGE = (DOCS / "redis-memcached.md").read_text().partition("\n## Redis\n")[2]
-
-FLASK = """
-import sys
-from uuid import uuid4
-from flask import Flask, session
-from flask_caching import Cache
-from flask_session import Session
-
-app = Flask(__name__)
-{settings}
-
-@app.get("/login/<name>")
-def login(name):
-    session["user"] = name
-    return name
-
-@app.get("/user")
-def user():
-    return session.get("user", "nobody")
-
-@app.get("/report")
-@cache.cached(timeout=600)
-def report():
-    return uuid4().hex
-"""
 
 EXPRESS = """
 import express from "express";
@@ -47,7 +22,7 @@ app.get("/login/:name", (request, response) => {{
   request.session.user = request.params.name;
   response.send(request.params.name);
 }});
-app.get("/user", (request, response) => response.send(request.session.user ?? "nobody"));
+app.get("/user", (request, response) => response.send(request.session.user ?? "anonymous"));
 app.listen(Number(process.argv[2]), "127.0.0.1");
 """
 
@@ -55,7 +30,7 @@ SOCKET_IO = """
 import {{ createServer }} from "node:http";
 import {{ Server }} from "socket.io";
 const server = createServer(async (request, response) => {{
-  if (request.url === "/user") return response.end("nobody");
+  if (request.url === "/user") return response.end("anonymous");
   if (request.url === "/count") return response.end(String((await io.fetchSockets()).length));
   io.emit("news", request.url.slice(1));
   response.end();
@@ -69,7 +44,7 @@ PHP = """<?php
 session_start();
 [$_, $page, $name] = explode("/", $_SERVER["REQUEST_URI"] . "/");
 if ($page == "login") $_SESSION["user"] = $name;
-echo $_SESSION["user"] ?? "nobody";
+echo $_SESSION["user"] ?? "anonymous";
 """
 
 PROGRAMS = {
@@ -82,7 +57,7 @@ PROGRAMS = {
 
 
 def settings(framework: str, language: str, node: RunningNode) -> str:
-    """Returns the settings for a framework, which then uses this node."""
+    """Returns a framework's settings code from the documentation, pointed at this node's Redis port."""
     (section,) = re.findall(rf"^### {re.escape(framework)}\n(.*?)^##", PAGE, re.DOTALL | re.MULTILINE)[:1]
     code = "\n".join(re.findall(rf"^```{language}\n(.*?)^```", section, re.DOTALL | re.MULTILINE))
     assert "localhost:6379" in code
@@ -91,7 +66,7 @@ def settings(framework: str, language: str, node: RunningNode) -> str:
 
 @contextmanager
 def application(framework: str, node: RunningNode, folder: Path) -> Iterator[str]:
-    """Runs an application beside a node, and yields its URL. Node's packages are in this folder."""
+    """Runs a framework's application beside a node, and yields its URL. `folder` has the npm packages."""
     (port,) = free_ports(1)
     language, code = PROGRAMS[framework]
     found = settings(framework, language, node)

@@ -1,4 +1,4 @@
-"""Runs a sequence against the nodes and against Redis, and shrinks it if they differ.
+"""Runs a command sequence against the nodes and against Redis, and shrinks the sequence if the results differ.
 
 Each pod has one connection to its node and one to Redis, so both sides keep the same `SELECT`, `MULTI` and `HELLO`.
 """
@@ -15,9 +15,10 @@ from tests.support.nodes import wait_until
 from tests.support.resp import Client, Servers, connected, encode
 
 SHORT_SECONDS = (0.06, 0.5, 3.0, 15.0)
-"""What `SHORT` stands for. A run that differs after it was too slow for one of these is repeated with the next."""
+"""The TTLs, in seconds, that replace the placeholder `SHORT`. If a run finds a difference but was too slow for its TTL,
+it is repeated with the next longer TTL."""
 ACK_SECONDS = 1.0
-"""How long a write waits for its peers. After a slower write, another pod may rightly return the old value."""
+"""Seconds that a write waits for acks. After a slower write, another pod may rightly return the old value."""
 SHRINK_SECONDS = 30.0
 
 _TIME_UNITS = {"TTL": 1, "EXPIRETIME": 1, "PTTL": 1000, "PEXPIRETIME": 1000}
@@ -30,7 +31,7 @@ _brief.maxlist = 12
 
 
 class Difference(Exception):
-    """The nodes did not do what Redis did."""
+    """The nodes' replies or final state differ from those of Redis."""
 
 
 def find_difference(steps: Sequence[Step], servers: Servers, reference: Servers) -> str | None:
@@ -60,7 +61,7 @@ def shrink(steps: Sequence[Step], difference: str, servers: Servers, reference: 
         return bool(found)
 
     for key in _keys_of(steps):
-        if f"'{key}:" in difference:  # the other keys probably don't matter
+        if f"'{key}:" in difference:  # the difference names this key, so try dropping the steps on other keys
             adopt([step for step in steps if key in _keys_of([step]) or not _keys_of([step])])
     size = len(steps)
     while size > 1:
@@ -81,9 +82,9 @@ def describe(steps: Sequence[Step]) -> str:
             if isinstance(step, Wait):
                 lines.append(f"wait until {SHORT} has passed" + (f", and {step.seconds:g} s more" * bool(step.seconds)))
                 continue
-            words = [word.encode() for word in step.words]
+            args = [arg.encode() for arg in step.args]
             shown = (
-                f"inline {_inline(words, step.quotes)!r}" if step.quotes else _inline(words, [""] * len(words)).decode()
+                f"inline {_inline(args, step.quotes)!r}" if step.quotes else _inline(args, [""] * len(args)).decode()
             )
             cuts = f"  (cut at {', '.join(f'{cut:.0%}' for cut in step.cuts)}; pauses of {step.pause:g} s)"
             lines.append(f"{'     +' if index else f'pod {step.pod}:'} {shown.rstrip()}{cuts * bool(step.cuts)}")
@@ -94,7 +95,7 @@ def empty(servers: Servers) -> None:
     """Deletes all keys, and waits until no pod has any."""
     with ExitStack() as stack:
         clients = [stack.enter_context(connected(port)) for port in servers.ports]
-        listing = [words for database in DATABASES for words in (("SELECT", database), ("KEYS", "*"))]
+        listing = [args for database in DATABASES for args in (("SELECT", database), ("KEYS", "*"))]
 
         def flush() -> bool:
             remaining = [client for client in clients if any(client.pipeline(listing)[1::2])]
@@ -104,7 +105,7 @@ def empty(servers: Servers) -> None:
 
 
 class _Connection(Client):
-    nulls = ()  # RESP2 and RESP3 have different ones
+    nulls = ()  # nulls stay undecoded, so that the comparison tells RESP2's from RESP3's
 
     def __init__(self, stack: ExitStack, port: int) -> None:
         self.socket = stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=20))
@@ -127,12 +128,13 @@ class _Run:
         self._short_seconds = short_seconds
         self._started = time.monotonic()
         self._first_expiry = self._last_expiry = 0.0
-        """Bounds of the times at which the `SHORT` TTLs since the last `Wait` pass; 0 if there are none."""
+        """The earliest and the latest monotonic time at which a `SHORT` TTL set since the last `Wait` expires; 0 if no
+        such TTL was set."""
         self.was_slow = False
         """Whether a `SHORT` TTL may have passed before its `Wait`, or a write may have missed its acks."""
 
     def play(self, steps: Sequence[Step]) -> None:
-        """Raises Difference."""
+        """Runs the steps on the nodes and on Redis, then compares all keys. Raises Difference at the first mismatch."""
         for group in _pipelines([*steps, Wait()]):
             if isinstance(group[0], Wait):
                 self._wait(group[0].seconds)
@@ -141,8 +143,8 @@ class _Run:
         keys = _keys_of(steps)
         reads = [*((name, key) for key in keys for name in ("GET", "PTTL")), ("KEYS", "*"), ("DBSIZE",)]
         for pod in PODS:
-            commands = [("RESET",), *(words for number in DATABASES for words in (("SELECT", number), *reads))]
-            self._compare([Command(pod, 0, words) for words in commands], "at the end, ")
+            commands = [("RESET",), *(args for number in DATABASES for args in (("SELECT", number), *reads))]
+            self._compare([Command(pod, 0, args) for args in commands], "at the end, ")
             self._compare_scan(pod)
 
     def _wait(self, seconds: float) -> None:
@@ -158,45 +160,47 @@ class _Run:
         except (OSError, ValueError) as error:
             raise Difference(f"{when}pod {pod} gave no valid replies: {error!r}") from error
         ended = time.monotonic()
-        if any(SHORT in command.words for command in (*commands, *self._queued[pod])):
+        if any(SHORT in command.args for command in (*commands, *self._queued[pod])):
             self._first_expiry = self._first_expiry or started + self._short_seconds - 0.002  # Redis counts in ms
             self._last_expiry = ended + self._short_seconds + 0.002
         self.was_slow |= ended - started >= ACK_SECONDS or 0 < self._first_expiry <= ended
-        for command, reply, right in zip(commands, actual, expected, strict=True):
-            self._compare_reply(command, reply, right, when)
+        for command, reply, expected_reply in zip(commands, actual, expected, strict=True):
+            self._compare_reply(command, reply, expected_reply, when)
 
-    def _compare_reply(self, command: Command, reply: object, right: object, when: str) -> None:
-        name, queued = command.words[0].upper(), self._queued[command.pod]
-        if right == "+QUEUED":
+    def _compare_reply(self, command: Command, reply: object, expected_reply: object, when: str) -> None:
+        name, queued = command.args[0].upper(), self._queued[command.pod]
+        if expected_reply == "+QUEUED":
             queued.append(command)
         elif name in ("EXEC", "DISCARD", "RESET"):
             self._queued[command.pod] = []
-            if isinstance(right, list) and isinstance(reply, list) and len(reply) == len(right):
-                for inner in zip(queued, reply, right, strict=True):
+            if isinstance(expected_reply, list) and isinstance(reply, list) and len(reply) == len(expected_reply):
+                for inner in zip(queued, reply, expected_reply, strict=True):
                     self._compare_reply(*inner, when="in EXEC, ")
                 return
-        if not self._agree(command, reply, right):
-            words = [word + self._suffix if isinstance(word, Key) else word for word in command.words]
-            right = "one error" if OVERSIZED in words else _brief.repr(right)
+        if not self._agree(command, reply, expected_reply):
+            args = [arg + self._suffix if isinstance(arg, Key) else arg for arg in command.args]
+            expected_reply = "one error" if OVERSIZED in args else _brief.repr(expected_reply)
             raise Difference(
-                f"{when}pod {command.pod} answered {_brief.repr(words)} with {_brief.repr(reply)}, not {right}"
+                f"{when}pod {command.pod} answered {_brief.repr(args)} with {_brief.repr(reply)}, not {expected_reply}"
             )
 
-    def _agree(self, command: Command, reply: object, right: object) -> bool:
-        name = command.words[0].upper()
-        if OVERSIZED in command.words:
+    def _agree(self, command: Command, reply: object, expected_reply: object) -> bool:
+        name = command.args[0].upper()
+        if OVERSIZED in command.args:
             return isinstance(reply, str) and reply.startswith("-") and (self._is_redis or "too long" in reply)
-        if type(reply) is not type(right):
+        if type(reply) is not type(expected_reply):
             return False
-        if name in _TIME_UNITS and isinstance(right, int) and right >= 0:
+        if name in _TIME_UNITS and isinstance(expected_reply, int) and expected_reply >= 0:
             unit = _TIME_UNITS[name]
-            tolerance = 0 if str(right // unit) in UNIX_TIMES else (time.monotonic() - self._started + 1) * unit
-            return reply >= 0 and abs(reply - right) <= tolerance
-        if name == "KEYS" and isinstance(right, list):
-            return sorted(reply) == sorted(right)
-        if name == "HELLO" and isinstance(right, list):
-            return reply[4:6] == right[4:6]  # the protocol; the rest describes the server
-        return reply == right or (name == "RANDOMKEY" and isinstance(right, bytes))
+            tolerance = (
+                0 if str(expected_reply // unit) in UNIX_TIMES else (time.monotonic() - self._started + 1) * unit
+            )
+            return reply >= 0 and abs(reply - expected_reply) <= tolerance
+        if name == "KEYS" and isinstance(expected_reply, list):
+            return sorted(reply) == sorted(expected_reply)
+        if name == "HELLO" and isinstance(expected_reply, list):
+            return reply[4:6] == expected_reply[4:6]  # only the RESP version; the other fields describe the server
+        return reply == expected_reply or (name == "RANDOMKEY" and isinstance(expected_reply, bytes))
 
     def _compare_scan(self, pod: int) -> None:
         client, cursor, found = self._tested[pod], None, set()
@@ -204,15 +208,15 @@ class _Run:
         while cursor != b"0":
             cursor, keys = client.ask("SCAN", cursor or 0, "COUNT", 1000)
             found.update(keys)
-        _, right = self._reference[pod].pipeline([("SELECT", 0), ("KEYS", "*")])
-        if found != {*right}:
-            raise Difference(f"at the end, SCAN at pod {pod} found {sorted(found)}, not {sorted(right)}")
+        _, expected_reply = self._reference[pod].pipeline([("SELECT", 0), ("KEYS", "*")])
+        if found != {*expected_reply}:
+            raise Difference(f"at the end, SCAN at pod {pod} found {sorted(found)}, not {sorted(expected_reply)}")
 
     def _exchange(self, connection: _Connection, commands: Sequence[Command], is_redis: bool) -> list[object]:
         packet = b""
         for command in commands:
-            words = [*map(self._resolve, _for_redis(command.words) if is_redis else command.words)]
-            raw = _inline(words, command.quotes) if len(command.quotes) == len(words) else encode(*words)
+            args = [*map(self._resolve, _for_redis(command.args) if is_redis else command.args)]
+            raw = _inline(args, command.quotes) if len(command.quotes) == len(args) else encode(*args)
             cuts = () if connection in self._reference else command.cuts
             *pieces, rest = (raw[int(a * len(raw)) : int(b * len(raw))] for a, b in pairwise([0, *cuts, 1]))
             for piece in pieces:
@@ -223,40 +227,40 @@ class _Run:
         connection.socket.sendall(packet)
         return [connection.read() for _ in commands]
 
-    def _resolve(self, word: str) -> bytes:
-        """Returns the bytes of a word in this run."""
-        if isinstance(word, Key):
-            return (word + self._suffix).encode()
-        if word == SHORT:
+    def _resolve(self, arg: str) -> bytes:
+        """Returns the bytes to send for an argument: a key gets this run's suffix, and a placeholder its value."""
+        if isinstance(arg, Key):
+            return (arg + self._suffix).encode()
+        if arg == SHORT:
             return b"%d" % (self._short_seconds * 1000)
-        if word == LARGE:
+        if arg == LARGE:
             return b"0123\r\n6789" * 7000
-        if word == OVERSIZED:
+        if arg == OVERSIZED:
             lines = b"\r\nDEL %b\r\n%b" % (self._resolve(Key("a")), encode("INCR", self._resolve(Key("b"))))
             return (lines + b"x" * 1000) * 1050
-        return word.encode()
+        return arg.encode()
 
 
-def _for_redis(words: tuple[str, ...]) -> tuple[str, ...]:
+def _for_redis(args: tuple[str, ...]) -> tuple[str, ...]:
     """Returns the command that makes Redis do what is expected of a node."""
-    if OVERSIZED in words:  # one error, which aborts a transaction, and no other effect
+    if OVERSIZED in args:  # an unknown command also gets one error, aborts a transaction, and changes nothing
         return ("REFUSED",)
-    if words == ("DBSIZE",):  # Redis's own count includes expired keys until it has noticed them
+    if args == ("DBSIZE",):  # Redis's own count includes expired keys until it has noticed them
         return ("EVAL", "return #redis.call('KEYS', '*')", "0")
-    return words
+    return args
 
 
-def _inline(words: Sequence[bytes], quotes: Sequence[str]) -> bytes:
-    """Returns an inline command. A word gets double quotes if it can't have the preferred ones."""
+def _inline(args: Sequence[bytes], quotes: Sequence[str]) -> bytes:
+    """Encodes an inline command. An argument gets double quotes if its preferred quoting can't represent it."""
     quoted = []
-    for word, quote in zip(words, quotes, strict=True):
-        is_printable = all(byte >= 32 for byte in word)
-        if quote == "" and word and is_printable and not {*word} & {*b" '\""}:
-            quoted.append(word)
+    for arg, quote in zip(args, quotes, strict=True):
+        is_printable = all(byte >= 32 for byte in arg)
+        if quote == "" and arg and is_printable and not {*arg} & {*b" '\""}:
+            quoted.append(arg)
         elif quote == "'" and is_printable:
-            quoted.append(b"'%b'" % word.replace(b"'", b"\\'"))
+            quoted.append(b"'%b'" % arg.replace(b"'", b"\\'"))
         else:
-            escaped = (_ESCAPES.get(byte, b"%c" % byte if 32 <= byte < 127 else b"\\x%02x" % byte) for byte in word)
+            escaped = (_ESCAPES.get(byte, b"%c" % byte if 32 <= byte < 127 else b"\\x%02x" % byte) for byte in arg)
             quoted.append(b'"%b"' % b"".join(escaped))
     return b" ".join(quoted) + (b"\n" if quotes[0] else b"\r\n")
 
@@ -266,4 +270,4 @@ def _pipelines(steps: Sequence[Step]) -> Iterator[list[Step]]:
 
 
 def _keys_of(steps: Sequence[Step]) -> list[Key]:
-    return sorted({word for step in steps for word in getattr(step, "words", ()) if isinstance(word, Key)})
+    return sorted({arg for step in steps for arg in getattr(step, "args", ()) if isinstance(arg, Key)})

@@ -31,7 +31,7 @@ def node() -> Iterator[RunningNode]:
 
 @pytest.fixture(scope="session")
 def checkout() -> Path:
-    """The folder with the code of the nodes."""
+    """The checkout whose code the nodes run: this repository, or the path in `REDIS_TEST_TARGET`."""
     if TARGET == "redis":
         pytest.skip("Redis can't stand in for the nodes in this test")
     return Path(TARGET)

@@ -18,7 +18,10 @@ _rounds = count()
 
 
 class Race(NamedTuple):
-    """Two commands. In them, `{key}` is the key, `{pod}` a digit that names the pod, and `{at}` a time in 20,000 s."""
+    """Two command templates that race on one key.
+
+    In a template, `{key}` is the key, `{pod}` a digit that names the pod, and `{at}` the Unix time 20,000 s from now.
+    """
 
     first: str
     second: str
@@ -27,7 +30,7 @@ class Race(NamedTuple):
 class State(NamedTuple):
     value: bytes | None
     ttl: int
-    """Rounded to 1,000 s; -1 and -2 as in Redis."""
+    """The key's TTL in seconds, rounded to thousands; -1 without a TTL, -2 for a missing key."""
 
 
 class Round:
@@ -48,7 +51,7 @@ class Round:
                 client.pipeline(self._commands(side))
             return self._states(client)
 
-    def at_once(self, servers: Servers, pods: Sequence[int]) -> tuple[list[list[State]], bool]:
+    def concurrently(self, servers: Servers, pods: Sequence[int]) -> tuple[list[list[State]], bool]:
         """Runs the races at the first two of these pods.
 
         Returns the states in each pod, once they are equal or the time is up. Also returns whether the commands were
@@ -69,13 +72,13 @@ class Round:
 
     def _prepare(self, clients: Sequence[Client]) -> None:
         for number, command in enumerate(self._setup):
-            clients[number % len(clients)].pipeline([self._words(command, key, 0) for key in self._keys])
+            clients[number % len(clients)].pipeline([self._args(command, key, 0) for key in self._keys])
 
     def _commands(self, side: int) -> list[tuple[str, ...]]:
-        commands = (self._words(race[side], key, side + 1) for race, key in zip(self._races, self._keys, strict=True))
+        commands = (self._args(race[side], key, side + 1) for race, key in zip(self._races, self._keys, strict=True))
         return [*dict.fromkeys(commands)]  # one FLUSHDB is enough for all keys
 
-    def _words(self, command: str, key: str, pod: int) -> tuple[str, ...]:
+    def _args(self, command: str, key: str, pod: int) -> tuple[str, ...]:
         return tuple(command.format(key=key, pod=pod, at=self._at).split())
 
     def _states(self, client: Client) -> list[State]:

@@ -18,33 +18,33 @@ class Key(str):
 
 
 SHORT = "<short>"
-"""A TTL in milliseconds that lasts until the next `Wait`."""
+"""Placeholder for a TTL in milliseconds that expires during the sequence's next `Wait` step, and not before."""
 LARGE = "<70kB>"
 OVERSIZED = "<over-1MiB-of-commands>"
-"""A value that nodes refuse. Its lines are commands that would change the keys."""
+"""Placeholder for a value that nodes refuse as too long. Its lines are commands, which would change keys if run."""
 
 
 class Command(NamedTuple):
     pod: int
     pipeline: int
-    """Neighbours with the same number are sent before the first reply is read."""
-    words: tuple[str, ...]
+    """The pipeline's number: consecutive commands with one number are all sent before the first reply is read."""
+    args: tuple[str, ...]
     quotes: tuple[str, ...] = ()
-    """For an inline command, the preferred quote of each word: none, single or double."""
+    """For an inline command, the preferred quote of each argument: none, single or double. Empty for RESP."""
     cuts: tuple[float, ...] = ()
-    """Where packets end, as fractions of the command's bytes."""
+    """The offsets at which the command is split into packets, as fractions of its length."""
     pause: float = 0.0
-    """Seconds between those packets."""
+    """Seconds to pause between the packets of a command that is split."""
 
 
 class Wait(NamedTuple):
-    """Waits until all `SHORT` TTLs have passed, and then for so many seconds more."""
+    """A step that waits until all `SHORT` TTLs have expired, and then for `seconds` more."""
 
     seconds: float = 0.0
 
 
 Step = Command | Wait
-Words = tuple[str, ...]
+Args = tuple[str, ...]
 
 _KEYS = [*map(Key, ["a", "a", "a", "b", "n", "é", "k" * 240])]
 _NUMBERS = ["1", "25", "-3", "100"]
@@ -70,7 +70,7 @@ _OFFSETS = ["0", "1", "-1", "-3", "100", "x"]
 
 
 class Generator:
-    """The methods in `KINDS` yield the steps of a sequence."""
+    """Generates random command sequences. Each method named in `KINDS` yields the steps of one kind of sequence."""
 
     def __init__(self, seed: int) -> None:
         self._random = random.Random(seed)
@@ -80,7 +80,7 @@ class Generator:
         self._unused_seconds = [*range(5_500, 500_000, 1000)]
 
     def mixed(self) -> Iterator[Step]:
-        """All commands, with wrong arguments too. A transaction may stay open while other pods write."""
+        """Yields any commands, some with wrong arguments. A transaction may stay open while other pods write."""
         yield from self._handshakes()
         for _ in range(2):
             for _ in range(8):
@@ -88,11 +88,11 @@ class Generator:
             yield Wait()
 
     def counters(self) -> Iterator[Step]:
-        """Keys that are counted, get every form of TTL, and expire twice."""
+        """Yields steps that increment keys, give them every form of TTL, and let them expire twice."""
         yield from self._count([Key("n"), Key("m")], [Wait(), Wait()])
 
     def long_expired(self) -> Iterator[Step]:
-        """Counters on keys that expired so long ago that the nodes have replaced them with tombstones."""
+        """Yields increments of keys that expired so long ago that the nodes have replaced them with tombstones."""
         yield from self._count([Key(f"n{number}") for number in range(40)], [Wait(1.5)])
 
     def _count(self, keys: Sequence[Key], waits: Sequence[Wait]) -> Iterator[Step]:
@@ -101,7 +101,9 @@ class Generator:
                 if wait and self._random.random() < 0.4:
                     continue  # a key without a history expires differently
                 self._keys = [key]
-                groups = [[("INCR", key)], [self._change_ttl()]] if self._random.random() < 0.6 else []  # a rate limit
+                groups = (
+                    [[("INCR", key)], [self._change_ttl()]] if self._random.random() < 0.6 else []
+                )  # as a rate limiter does
                 groups += [self._group(self._counter_command) for _ in range(self._random.randint(1, 3))]
                 for group in groups:
                     yield from self._at_random_pod(group)
@@ -112,18 +114,18 @@ class Generator:
             yield wait or Wait()
 
     def packets(self) -> Iterator[Step]:
-        """Inline commands and large values, in packets that end anywhere."""
+        """Yields inline commands and large values, split into packets at random offsets."""
         yield from self._handshakes()
         for _ in range(8):
             group = self._group(lambda: self._pick([self._any_command, self._write, self._large_write])())
             for command in self._at_random_pod(group):
-                if self._random.random() < 0.4 and LARGE not in command.words:
-                    command = command._replace(quotes=tuple(self._pick(["", "", "'", '"']) for _ in command.words))
+                if self._random.random() < 0.4 and LARGE not in command.args:
+                    command = command._replace(quotes=tuple(self._pick(["", "", "'", '"']) for _ in command.args))
                 yield self._cut(command)
         yield Wait()
 
     def oversized(self) -> Iterator[Step]:
-        """Values that are too long, between other commands of a pipeline or transaction."""
+        """Yields values that are too long, between other commands of a pipeline or transaction."""
         yield from self._at_random_pod([("MSET", Key("a"), "1", Key("b"), "2")])
         for _ in range(2):
             key = self._key()
@@ -140,11 +142,11 @@ class Generator:
         for pod in PODS:
             yield Command(pod, next(self._pipelines), ("HELLO", self._pick("23")))
 
-    def _at_random_pod(self, group: Sequence[Words]) -> list[Command]:
+    def _at_random_pod(self, group: Sequence[Args]) -> list[Command]:
         pod, pipeline = self._pick(PODS), next(self._pipelines)
-        return [Command(pod, pipeline, words) for words in group]
+        return [Command(pod, pipeline, args) for args in group]
 
-    def _group(self, command: Callable[[], Words]) -> list[Words]:
+    def _group(self, command: Callable[[], Args]) -> list[Args]:
         """Returns a single command, a pipeline or a transaction."""
         kind = self._random.choices(["single", "pipeline", "transaction"], [6, 2, 2])[0]
         if kind == "single":
@@ -162,11 +164,11 @@ class Generator:
 
     # Commands
 
-    def _any_command(self) -> Words:
+    def _any_command(self) -> Args:
         makers = [self._read, self._write, self._change_ttl, self._counter_command, self._odd_command, self._control]
         return self._random.choices(makers, [5, 5, 2, 2, 4, 2])[0]()
 
-    def _read(self) -> Words:
+    def _read(self) -> Args:
         names = ["GET", "get", "STRLEN", "TYPE", "TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "GETEX"]
         return self._pick(
             [
@@ -179,9 +181,9 @@ class Generator:
             ]
         )
 
-    def _write(self) -> Words:
+    def _write(self) -> Args:
         key, value = self._key(), self._value()
-        pairs = [word for _ in range(self._pick([1, 2, 2, 60])) for word in (self._key(), self._value())]
+        pairs = [arg for _ in range(self._pick([1, 2, 2, 60])) for arg in (self._key(), self._value())]
         return self._pick(
             [
                 *((name, key, value) for name in ("SET", "SET", "SETNX", "GETSET", "APPEND")),
@@ -193,17 +195,17 @@ class Generator:
             ]
         )
 
-    def _large_write(self) -> Words:
+    def _large_write(self) -> Args:
         return self._pick([("SET", self._key(), LARGE), ("GETSET", self._key(), LARGE), ("GET", self._key())])
 
-    def _counter_command(self) -> Words:
+    def _counter_command(self) -> Args:
         key, number = self._key(), self._pick(_NUMBERS)
         additions = [("INCR", key), ("INCR", key), ("DECR", key), ("INCRBY", key, number), ("DECRBY", key, number)]
         options = self._pick([(), ("PX", SHORT), ("PX", SHORT), ("EX", "20000"), ("KEEPTTL",), ("NX", "PX", SHORT)])
         others = [("SET", key, number, *options)] * 2 + [("DEL", key), ("GET", key), ("TTL", key)]
         return self._pick([self._pick(additions), self._change_ttl(), self._pick(others)])
 
-    def _change_ttl(self) -> Words:
+    def _change_ttl(self) -> Args:
         key, seconds, unix_time = self._key(), self._pick(_SECONDS), self._pick(UNIX_TIMES)
         presence = self._pick([(), (), (), ("NX",), ("XX",)])
         comparison = self._pick([("GT",), ("LT",), ("XX", "GT"), ("xx", "lt")])
@@ -227,7 +229,7 @@ class Generator:
             self._unused_seconds.remove(unused)
         return change
 
-    def _odd_command(self) -> Words:
+    def _odd_command(self) -> Args:
         """Returns a command whose arguments are probably wrong, or at a limit."""
         key, seconds = self._key(), self._pick(_BAD_SECONDS)
         conditions = self._options(["NX", "XX", "GT", "lt", "BAD"], 2)
@@ -245,7 +247,7 @@ class Generator:
             ]
         )
 
-    def _control(self) -> Words:
+    def _control(self) -> Args:
         return self._pick(
             [
                 *((name,) for name in ("MULTI", "EXEC", "EXEC", "DISCARD", "RESET", "PING", "FLUSHDB", "FLUSHALL")),

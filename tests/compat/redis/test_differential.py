@@ -61,7 +61,7 @@ CONDITIONAL_TTL_CHANGES = [
     "EXPIRE {key} {pod}5000 LT",
 ]
 MAX_ATTEMPTS = 10
-"""How often a round is run, at most, until its commands are concurrent."""
+"""The most times that a round of races is repeated to make its commands truly concurrent."""
 MAX_SHOWN = 30
 
 
@@ -94,7 +94,10 @@ def test_race_ends_as_one_order_does_in_redis(servers: Servers, reference: Serve
 
 
 def _rounds() -> Iterator[list[Race]]:
-    """Yields all ordered pairs. FLUSHDB changes every key, so a pod sends nothing else in a round with it."""
+    """Yields rounds of races that cover all ordered pairs of commands.
+
+    FLUSHDB changes every key, so a pod that sends it sends no other command in that round.
+    """
     commands = [*WRITES, *TTL_CHANGES, *CONDITIONAL_TTL_CHANGES]
     for first in [*commands, "FLUSHDB"]:
         yield [Race(first, second) for second in commands]
@@ -114,14 +117,14 @@ def _race(
         for race, ordered, single in zip(races, orders, alone, strict=True)
     ]
     for _ in range(MAX_ATTEMPTS):
-        states, was_concurrent = Round(setup, races).at_once(servers, pods)
+        states, was_concurrent = Round(setup, races).concurrently(servers, pods)
         failures = [
             f"pod {pods[0]}: {race.first.format(key='k', pod=1, at='T')} | "
             f"pod {pods[1]}: {race.second.format(key='k', pod=2, at='T')} "
             f"gives {' and '.join(str(tuple(state)) for state in {*found})}, "
-            f"not {' or '.join(str(tuple(state)) for state in right)}"
-            for race, right, *found in zip(races, allowed, *states, strict=True)
-            if len({*found}) > 1 or found[0] not in right
+            f"not {' or '.join(str(tuple(state)) for state in expected_reply)}"
+            for race, expected_reply, *found in zip(races, allowed, *states, strict=True)
+            if len({*found}) > 1 or found[0] not in expected_reply
         ]
         if failures or was_concurrent or servers.is_redis:
             break

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.compat.memcached.applications import Pods, log_in, user
+from tests.compat.applications import Pods, log_in, user
 from tests.compat.memcached.test_django import run_django_tests
 from tests.compat.redis.applications import application, settings
 from tests.packaging.docs.test_recipes import Application
@@ -103,7 +103,7 @@ def test_channels_reach_consumers_of_all_pods(pods: Pods) -> None:
 
 
 def test_rate_limits_in_express(pods: Pods, packages: Path) -> None:
-    """The recipe's store counts for both pods."""
+    """The documented store for express-rate-limit enforces one limit across both pods."""
     ask = """
 import express from "express";
 const app = express();

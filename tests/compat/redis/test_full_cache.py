@@ -15,7 +15,7 @@ import pytest
 import requests
 
 from gossip.commands.demo.nodes import free_ports
-from tests.compat.memcached.applications import DJANGO, SERVE, log_in, running
+from tests.compat.applications import DJANGO, SERVE, log_in, running
 from tests.compat.redis.applications import settings
 from tests.support.cluster import peers_flag
 from tests.support.nodes import RunningNode
@@ -23,7 +23,7 @@ from tests.support.nodes import RunningNode
 SOAK_SECONDS = float(os.environ.get("SOAK_SECONDS", "15"))
 STORE_BYTES = 256 * 1024
 USERS = 20
-"""Each sends a request in each round. Half of them rewrite their session, and half only read it."""
+"""Number of users, each of whom sends one request per round. Half rewrite their session, and half only read it."""
 
 PAGE = """
 import logging
@@ -35,7 +35,7 @@ logging.getLogger("werkzeug").setLevel(logging.ERROR)
 limiter = redis.Redis.from_url(CACHES["default"]["LOCATION"])
 
 def page(request, action):
-    name = request.session.get("user", "nobody")
+    name = request.session.get("user", "anonymous")
     if action == "write":
         request.session["seen"] = uuid4().hex
     with limiter.pipeline() as pipeline:
@@ -93,6 +93,6 @@ def test_active_users_stay_logged_in_while_the_cache_turns_over(pods: list[Pod])
         if turn >= 30 and time.monotonic() >= deadline:
             break
     for node, url in pods:
-        assert visit(f"{url}/user", idle) == "nobody"
+        assert visit(f"{url}/user", idle) == "anonymous"
         assert evictions(node) > 1_000
         assert "Traceback" not in node.log

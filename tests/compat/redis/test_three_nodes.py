@@ -53,7 +53,7 @@ def race(first: Client, first_words: Sequence[str], second: Client, second_words
 
 
 def wait_for_warning(node: RunningNode, since: int, text: str) -> None:
-    """Waits for a warning with this text, after so many characters of the log."""
+    """Waits until the node logs a warning with this text. The first `since` characters of the log are ignored."""
     warning = re.compile(f"level=warn.*{text}", re.IGNORECASE)
     wait_until(lambda: warning.search(node.log, since), what=f"a warning with {text!r}")
 
@@ -164,7 +164,7 @@ def own_nodes(checkout: Path, request: pytest.FixtureRequest) -> Iterator[list[R
 
 
 @pytest.mark.parametrize("own_nodes", [["--redis-wait=majority", "--memcached-wait=majority"]], indirect=True)
-def test_only_a_majority_confirms_writes(own_nodes: list[RunningNode]) -> None:
+def test_only_a_majority_of_acks_makes_a_write_succeed(own_nodes: list[RunningNode]) -> None:
     node = own_nodes[0]
     url, memcached = f"{node.url}/map?k=http&wait=majority&timeout=1", Memcached(("127.0.0.1", node.memcached_port))
     with connected(node.redis_port) as client:

@@ -1,0 +1,131 @@
+"""Web applications and helpers that the Redis and memcached framework tests share.
+
+Each application is source code with a `{settings}` placeholder, which a test fills from `docs/redis-memcached.md`.
+"""
+
+import subprocess
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+
+import requests
+
+from gossip.commands.demo.nodes import free_ports
+from tests.support.cluster import peers_flag
+from tests.support.nodes import RunningNode, wait_until
+
+SERVE = """
+from werkzeug.serving import make_server
+make_server("127.0.0.1", int(sys.argv[1]), app, threaded=True).serve_forever()
+"""
+
+FLASK = """
+import sys
+from uuid import uuid4
+from flask import Flask, session
+from flask_caching import Cache
+from flask_session import Session
+
+app = Flask(__name__)
+{settings}
+
+@app.get("/login/<name>")
+def login(name):
+    session["user"] = name
+    return name
+
+@app.get("/user")
+def user():
+    return session.get("user", "anonymous")
+
+@app.get("/report")
+@cache.cached(timeout=600)
+def report():
+    return uuid4().hex
+"""
+
+DJANGO = """
+import sys
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.http import HttpResponse
+from django.urls import path
+
+{settings}
+middleware = ["django.contrib.sessions.middleware.SessionMiddleware"]
+settings.configure(
+    ALLOWED_HOSTS=["*"], SECRET_KEY="secret", ROOT_URLCONF=__name__, MIDDLEWARE=middleware, CACHES=CACHES,
+    SESSION_ENGINE=SESSION_ENGINE,
+)
+
+def login(request, name):
+    request.session["user"] = name
+    return HttpResponse(name)
+
+def user(request):
+    return HttpResponse(request.session.get("user", "anonymous"))
+
+urlpatterns = [path("login/<name>", login), path("user", user)]
+app = get_wsgi_application()
+"""
+
+
+class Pods:
+    """Two peered nodes, each of which can be restarted on its old ports."""
+
+    def __init__(self, port_flag: str, *flags: str) -> None:
+        """`port_flag` is the flag for the port that the applications use, such as `--redis-port`."""
+        ports = free_ports(4)
+        self._places = [*zip(ports[:2], ports[2:], strict=True)]
+        self._peers = peers_flag([peer_port for peer_port, _ in self._places])
+        self._port_flag, self._flags = port_flag, flags
+        self.nodes = [self._run(0), self._run(1)]
+
+    def _run(self, number: int) -> RunningNode:
+        peer_port, port = self._places[number]
+        return RunningNode(self._peers, f"{self._port_flag}={port}", *self._flags, peer_port=peer_port)
+
+    def restart_node(self, number: int) -> None:
+        """Stops a node as Kubernetes does, and starts it again."""
+        self.nodes[number].process.terminate()
+        self.nodes[number].process.wait(30)
+        self.nodes[number].kill()
+        self.nodes[number] = self._run(number)
+
+    def kill(self) -> None:
+        for node in self.nodes:
+            node.kill()
+
+
+@contextmanager
+def running(command: list[str], port: int, what: str) -> Iterator[str]:
+    """Runs the command of an application, waits until it serves `port`, and yields its URL. `what` names it in
+    errors."""
+    environ = {"PATH": "/usr/local/bin:/usr/bin:/bin", "SESSION_SECRET": "secret"}
+    process = subprocess.Popen(command, env=environ)
+    url = f"http://127.0.0.1:{port}"
+
+    def answers() -> bool:
+        assert process.poll() is None
+        try:
+            return requests.get(f"{url}/user", timeout=10).text == "anonymous"
+        except requests.ConnectionError:
+            return False
+
+    try:
+        wait_until(answers, what=what)
+        yield url
+    finally:
+        process.kill()
+        process.wait()
+
+
+def log_in(url: str, name: str) -> Mapping[str, str]:
+    """Logs a user in at an application, and returns the cookies of the new session."""
+    response = requests.get(f"{url}/login/{name}", timeout=10)
+    assert response.text == name
+    return response.cookies.get_dict()
+
+
+def user(url: str, cookies: Mapping[str, str]) -> str:
+    """Returns the name of the user whom an application finds in the session of these cookies, or `anonymous`."""
+    return requests.get(f"{url}/user", cookies=dict(cookies), timeout=10).text
