@@ -1,5 +1,5 @@
 'use strict';
-// Requests to the node. If it requires a token, each request sends it.
+// HTTP requests from the status page to the node. Each request carries the access token, if the user has entered one.
 
 const TIMEOUT_MS = 10000;
 
@@ -10,10 +10,10 @@ const token = {
   set value(text) { sessionStorage.setItem('token', text); },
 };
 
-/** Requests that this page has sent. They are subtracted from the traffic. */
+/** Number of requests that this page has sent. The traffic chart subtracts them from the node's request count. */
 let ownRequests = 0;
 
-/** Returns the body of the response. Throws TokenRequired, or Error with the node's message. */
+/** Sends a GET request and returns the response body. Throws TokenRequired for status 401, else Error with the node's message. */
 async function fetchText(path, parameters = {}, signal = undefined, timeoutMs = TIMEOUT_MS) {
   const query = new URLSearchParams(parameters).toString();
   const headers = token.value ? { Authorization: `Bearer ${token.value}` } : {};
@@ -33,7 +33,7 @@ async function fetchText(path, parameters = {}, signal = undefined, timeoutMs = 
   }
 }
 
-/** Returns the statistics as a map of names to text. */
+/** Fetches `/stats`, and returns a Map from the name of each statistic to its value as text. */
 async function fetchStats() {
   const lines = (await fetchText('/stats')).split('\n').filter((line) => line.includes('='));
   return new Map(lines.map((line) => [line.slice(0, line.indexOf('=')), line.slice(line.indexOf('=') + 1)]));

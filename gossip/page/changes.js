@@ -1,17 +1,18 @@
 'use strict';
-// Live changes. They are queued as text, then parsed and shown in batches, so that the page stays responsive.
+// The live feed of changes from `/watch`. Events are queued as text, then parsed and rendered in batches, so that the
+// page stays responsive under many writes.
 
 const MAX_SHOWN = 100;
 const BATCH_MS = 200;
 
-/** A longer queue is processed at once. */
+/** Number of queued events at which the queue is processed immediately, without waiting for the batch timer. */
 const MAX_QUEUED = 5000;
 
 const POLL_SECONDS = 25;
 
 const live = {
   source: null,
-  /** The ID of the last event, to resume after it. */
+  /** The ID of the last event received, from which the watch resumes after a reconnect. */
   lastId: '',
   queue: [],
   timer: 0,
@@ -21,7 +22,7 @@ const live = {
   connected: false,
 };
 
-/** Starts watching, unless it has started already. */
+/** Starts the live feed of changes, unless it is already running. */
 function watch() {
   if (live.source) return;
   live.source = token.value ? startPolling() : openStream();
@@ -33,7 +34,7 @@ function stopWatching() {
   setConnected(false);
 }
 
-/** Watches through an EventSource, which reconnects by itself. */
+/** Opens `/watch` as an EventSource (server-sent events), which reconnects by itself. Returns the EventSource. */
 function openStream() {
   const source = new EventSource('/watch?' + watchParameters());
   source.addEventListener('open', () => {
@@ -45,7 +46,8 @@ function openStream() {
     setConnected(false);
     ownRequests += 1;
     if (source.readyState !== EventSource.CLOSED) return;
-    live.source = null; // refused, for example because of too many watchers: the next refresh tries again
+    // The node refused the stream, for example because of too many watchers. The page's next refresh opens a new one.
+    live.source = null;
     reloadKeys();
   });
   for (const kind of ['put', 'delete', 'reset']) {
@@ -58,13 +60,14 @@ function watchParameters() {
   return new URLSearchParams(live.lastId && { since: live.lastId });
 }
 
-/** Watches through long polls, because an EventSource cannot send a token. */
+/** Watches by long polling, because an EventSource cannot send an Authorization header. Returns an object with `close()`. */
 function startPolling() {
   const ending = new AbortController();
   const poll = async () => {
     reloadKeys();
     while (!ending.signal.aborted) {
-      const seconds = live.lastId ? POLL_SECONDS : 0; // the first response has the ID to resume after
+      // The first poll returns immediately: it only fetches the event ID from which later polls resume.
+      const seconds = live.lastId ? POLL_SECONDS : 0;
       const text = await fetchText('/watch', [...watchParameters(), ['timeout', seconds]], ending.signal, POLL_SECONDS * 2000);
       setConnected(true);
       text.split('\n\n').forEach(parseEvent);
@@ -78,7 +81,7 @@ function startPolling() {
   return { close: () => ending.abort() };
 }
 
-/** Parses an event: lines of `name: text`. */
+/** Parses one server-sent event (lines of `name: value`) from a long poll, and queues it for rendering. */
 function parseEvent(block) {
   const fields = new Map(block.split('\n').map((line) => [line.slice(0, line.indexOf(':')), line.slice(line.indexOf(':') + 2)]));
   if (fields.has('id')) live.lastId = fields.get('id');
@@ -111,7 +114,7 @@ function setConnected(value) {
 }
 
 function showChanges() {
-  const seen = live.count ? `${many(live.count, 'change')} so far` : 'no changes yet';
+  const seen = live.count ? `${pluralize(live.count, 'change')} so far` : 'no changes yet';
   setText(byId('changes-state'), live.paused ? 'paused' : live.connected ? seen : 'not connected; retrying');
   byId('changes-state').classList.toggle('lively', live.connected && !live.paused);
   if (!live.paused) syncChildren(byId('change-rows'), live.rows, ({ id, kind }) => kind + id, makeChangeRow);

@@ -1,5 +1,5 @@
 'use strict';
-// Creating and updating elements. Data from the node becomes text or a number, never markup.
+// Helpers that create and update DOM elements. To prevent XSS, data from the node is inserted as text, never as markup.
 
 const SVG = 'http://www.w3.org/2000/svg';
 
@@ -10,7 +10,7 @@ function html(name, attributes = {}, ...children) {
   return fill(document.createElement(name), attributes, children);
 }
 
-/** Creates an SVG element in the same way. */
+/** Creates an SVG element with attributes, and elements or texts as children. */
 function svg(name, attributes = {}, ...children) {
   return fill(document.createElementNS(SVG, name), attributes, children);
 }
@@ -21,7 +21,7 @@ function fill(element, attributes, children) {
   return element;
 }
 
-/** Sets the attributes that differ. null removes one. */
+/** Updates an element's attributes, skipping unchanged ones. A value of null removes the attribute. */
 function set(element, attributes) {
   for (const [name, value] of Object.entries(attributes)) {
     if (value === null) element.removeAttribute(name);
@@ -29,19 +29,22 @@ function set(element, attributes) {
   }
 }
 
-/** Changes the text only if it differs, so that users keep their selection. */
+/** Sets an element's text only if it has changed, so that a refresh does not clear the user's text selection. */
 function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-/** Announces a sentence to users of screen readers. Use it rarely, because it interrupts them. */
-function announce(sentence) {
-  setText(byId('announcement'), sentence);
+/** Announces a message to users of screen readers. Use it rarely, because it interrupts them. */
+function announce(message) {
+  setText(byId('announcement'), message);
 }
 
 const renderedItems = new WeakMap();
 
-/** Makes the children of `parent` match `items`, in this order. Each key has one child, which is created once and then updated. */
+/**
+ * Reconciles the children of `parent` with the list `items`, in order. Each item has one child, identified by
+ * `keyOf(item)`: `make(item)` creates the child once, and `update(child, item)` refreshes it on each call.
+ */
 function syncChildren(parent, items, keyOf, make, update = () => {}) {
   const before = renderedItems.get(parent) || new Map();
   const now = new Map(items.map((item) => [keyOf(item), item]));

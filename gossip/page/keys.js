@@ -1,24 +1,24 @@
 'use strict';
-// The list of keys with a prefix, page by page. Live changes update it.
+// The paginated list of keys that start with the search prefix. The live feed of changes keeps it up to date.
 
 const PAGE = 50;
 const MAX_LIMIT = 10000;
 
-/** Longer keys don't fit into the query as `after`. */
+/** Maximum length of a URL-encoded key that serves as the pagination cursor (`after`). A longer one exceeds the URL limit. */
 const MAX_CURSOR_LENGTH = 6000;
 
 const listing = {
   prefix: '',
-  /** The rows on the page: {key, entry}, sorted by key. */
+  /** The displayed rows, as {key, entry}, sorted by key. */
   rows: [],
   hasMore: false,
-  /** The maximum number of rows. "Show more" adds a page. */
+  /** Maximum number of rows to display. Each click on "Show more" raises it by PAGE. */
   limit: PAGE,
   request: new AbortController(),
   error: '',
 };
 
-/** Reloads the rows on the page. */
+/** Fetches the list of keys again from its beginning, up to the current row limit, and renders it. */
 async function reloadKeys() {
   const page = await fetchPage({ prefix: listing.prefix, limit: listing.limit });
   if (!page) return;
@@ -27,11 +27,11 @@ async function reloadKeys() {
   showKeys();
 }
 
-/** Loads the next page. It begins after the last key that fits into a query. */
+/** Appends the next page of keys. The cursor is the last displayed key that is short enough for a URL. */
 async function loadMoreKeys() {
   const from = listing.rows.map(({ key }) => encodeURIComponent(key).length <= MAX_CURSOR_LENGTH).lastIndexOf(true);
-  const unnamed = listing.rows.length - 1 - from;
-  const limit = Math.min(MAX_LIMIT, PAGE + unnamed);
+  const rowsAfterCursor = listing.rows.length - 1 - from;
+  const limit = Math.min(MAX_LIMIT, PAGE + rowsAfterCursor);
   const page = await fetchPage({ prefix: listing.prefix, limit, ...(from < 0 ? {} : { after: listing.rows[from].key }) });
   if (!page) return;
   const before = listing.rows.length;
@@ -42,7 +42,7 @@ async function loadMoreKeys() {
   announce(byId('found').textContent);
 }
 
-/** Returns a page, or null if the request failed or a newer one replaced it. */
+/** Fetches one page of `/keys`. Returns null if the request failed, or if a newer request aborted it. */
 async function fetchPage(parameters) {
   listing.request.abort();
   const request = listing.request = new AbortController();
@@ -61,7 +61,7 @@ async function fetchPage(parameters) {
 
 const rowsOf = (page) => page.keys.map((key) => ({ key, entry: page.entries[key] }));
 
-/** Applies changes, oldest first, to the rows that are on the page or belong there. */
+/** Applies watch events, oldest first, to the list of keys. Ignores keys outside the prefix or beyond the loaded rows. */
 function applyChanges(changes) {
   for (const { kind, data } of changes) {
     if (!data.key.startsWith(listing.prefix)) continue;
@@ -75,11 +75,12 @@ function applyChanges(changes) {
     listing.rows.length = listing.limit;
     listing.hasMore = true;
   }
-  if (listing.hasMore && listing.rows.length < listing.limit / 2) reloadKeys(); // many were deleted
+  // Refill the list from the node when deletes have removed more than half of its rows.
+  if (listing.hasMore && listing.rows.length < listing.limit / 2) reloadKeys();
   showKeys();
 }
 
-/** Returns the index of a key's row, or where to insert it. */
+/** Returns the index of a key's row by binary search, or the index at which to insert the row if there is none. */
 function indexOfKey(key) {
   let low = 0, high = listing.rows.length;
   while (low < high) {
@@ -90,13 +91,14 @@ function indexOfKey(key) {
   return low;
 }
 
-/** Compares keys by their UTF-8 bytes. JavaScript compares UTF-16, which has surrogates before U+E000. */
+/** Returns whether key `a` sorts before `b` in UTF-8 byte order, as on the node. JavaScript's `<` uses UTF-16 order, which differs. */
 function isBefore(a, b) {
   let at = 0;
   while (at < a.length && a[at] === b[at]) at += 1;
   return rank(a.charCodeAt(at)) < rank(b.charCodeAt(at));
 }
 
+/** Returns the sort rank of a UTF-16 code unit: the end of the string (NaN) comes first, and surrogates come last. */
 function rank(unit) {
   if (Number.isNaN(unit)) return -1;
   return unit >= 0xd800 && unit < 0xe000 ? unit + 0x10000 : unit;
@@ -105,7 +107,7 @@ function rank(unit) {
 function showKeys() {
   syncChildren(byId('key-rows'), listing.rows, ({ key }) => key, makeKeyRow, updateKeyRow);
   byId('more').hidden = !listing.hasMore;
-  const number = many(listing.rows.length, 'key');
+  const number = pluralize(listing.rows.length, 'key');
   const found = listing.hasMore ? `first ${number}` : listing.rows.length ? number : 'no keys';
   setText(byId('found'), listing.error || found);
 }
@@ -131,14 +133,14 @@ function updateKeyRow(row, { key, entry }) {
   if (details.open) showDetails(details);
 }
 
-/** Shows all details of an entry. They are created when the user opens them. */
+/** Renders an entry's full key, value and metadata when its <details> element opens, and removes them when it closes. */
 function showDetails(details) {
   const whole = details.lastChild;
   if (!details.open) return whole.replaceChildren();
   const { key, entry } = entryOf.get(details);
   const name = html('pre'), value = html('pre');
   showText(name, key, MAX_DETAILS, true);
-  if (entry.value === undefined) value.append(dump(bytesOf(entry)));
+  if (entry.value === undefined) value.append(hexDump(bytesOf(entry)));
   else showText(value, entry.value, MAX_DETAILS, true);
   const size = entry.value === undefined ? bytesOf(entry).length : new TextEncoder().encode(entry.value).length;
   const facts = [['Key', name], [`Value, ${bytes(size)}`, value], ['Written', time(entry.stamp)], ['Written by', entry.origin],

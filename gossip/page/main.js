@@ -1,5 +1,5 @@
 'use strict';
-// The main loop: it refreshes the page every two seconds while it is visible.
+// The status page's main loop: refreshes the page every two seconds while its browser tab is visible.
 
 const REFRESH_SECONDS = 2;
 const SEARCH_MS = 250;
@@ -21,12 +21,12 @@ function showNode(stats, peers) {
   const now = performance.now() / 1000;
   const name = stats.get('name');
   showText(byId('name'), name);
-  const running = `version ${stats.get('version')}, running for ${span(Number(stats.get('upTimeSecs')))}`;
+  const running = `version ${stats.get('version')}, running for ${formatDuration(Number(stats.get('upTimeSecs')))}`;
   setText(byId('identity'), `${stats.get('cluster')}, ${running}`);
-  const [kind, sentence] = verdictOf(peers);
+  const [kind, message] = verdictOf(peers);
   if (document.body.classList.contains('disconnected')) announce('Connected again');
-  showVerdict(kind, sentence);
-  document.title = `${name}: ${sentence} · Gossipcar`;
+  showVerdict(kind, message);
+  document.title = `${name}: ${message} · Gossipcar`;
   document.body.classList.remove('disconnected');
   byId('token-form').hidden = true;
   showPicture(peers);
@@ -36,19 +36,19 @@ function showNode(stats, peers) {
   showFacts(stats);
 }
 
-function showVerdict(kind, sentence) {
+function showVerdict(kind, message) {
   set(byId('verdict'), { class: `verdict ${kind}` });
-  setText(byId('verdict'), sentence);
+  setText(byId('verdict'), message);
 }
 
-/** Shows an error. The last known data stays on the page, but pale. */
+/** Shows that the node requires a token or does not answer. The last known data stays on the page, dimmed. */
 function showError(error) {
   const wanted = error instanceof TokenRequired;
   byId('token-form').hidden = !wanted;
-  const sentence = wanted ? 'This node requires a token' : 'This node does not answer';
-  showVerdict(wanted ? 'warn' : 'bad', sentence);
-  announce(sentence);
-  document.title = `${sentence} · Gossipcar`;
+  const message = wanted ? 'This node requires a token' : 'This node does not answer';
+  showVerdict(wanted ? 'warn' : 'bad', message);
+  announce(message);
+  document.title = `${message} · Gossipcar`;
   document.body.classList.add('disconnected');
   if (wanted) stopWatching();
 }
@@ -61,7 +61,7 @@ function onToken(event) {
   refresh();
 }
 
-/** Sends no requests while the page is hidden. */
+/** Stops refreshing and watching while the browser tab is hidden, and resumes when the tab is visible again. */
 function onVisibility() {
   clearTimeout(refreshTimer);
   refreshTimer = 0;

@@ -1,9 +1,9 @@
 'use strict';
-// The list of peers, and a sentence about all of them.
+// The table of peers, and the one-line summary of how many peers are in sync.
 
 const MAX_LISTED = 200;
 
-/** The states of a peer, each with the shape of its mark and its name. */
+/** For each state of a peer: the shape of its marker in the diagram, and its label in the legend. */
 const STATES = {
   same: { shape: 'circle', words: 'in sync' },
   other: { shape: 'diamond', words: 'different' },
@@ -11,7 +11,7 @@ const STATES = {
   silent: { shape: 'cross', words: 'no answer' },
 };
 
-/** Returns the peers, and the addresses that don't answer, in a stable order. */
+/** Converts a `/peers` report to one numbered list, sorted by address, of the peers and the addresses that don't answer. */
 function peersOf(report) {
   const heard = report.peers.map((peer) => ({ ...peer, podName: peer.name, name: peer.address || peer.origin, state: stateOf(peer) }));
   const silent = report.notHeard.map((address) => ({ name: address, state: 'silent' }));
@@ -27,31 +27,31 @@ function stateOf(peer) {
 
 const inState = (peers, state) => peers.filter((peer) => peer.state === state).length;
 
-/** Peers that should be in sync. One that stops need not be. */
+/** Returns the number of peers that are expected to be in sync: all except the ones that are shutting down. */
 const expected = (peers) => peers.length - inState(peers, 'leaving');
 
-/** Returns the overall status: its severity, and a sentence. */
+/** Returns the cluster's overall sync status for the page header, as [severity, message]. */
 function verdictOf(peers) {
   const same = inState(peers, 'same'), silent = inState(peers, 'silent'), all = expected(peers);
   if (!peers.length) return ['plain', 'No peers yet'];
   if (!all) return ['warn', 'All peers are stopping'];
   if (same === all) return ['good', all === 1 ? 'The peer is in sync' : `All ${count(all)} peers in sync`];
-  return ['warn', `${count(same)} of ${many(all, 'peer')} in sync${silent ? `, ${count(silent)} without an answer` : ''}`];
+  return ['warn', `${count(same)} of ${pluralize(all, 'peer')} in sync${silent ? `, ${count(silent)} without an answer` : ''}`];
 }
 
 function syncStatus(peer) {
   if (peer.state === 'leaving') return 'stopping';
   if (peer.state === 'silent') return 'no answer';
-  return `${peer.agrees ? 'yes' : 'no'}, for ${span(peer.agreesSinceSecs)}`;
+  return `${peer.agrees ? 'yes' : 'no'}, for ${formatDuration(peer.agreesSinceSecs)}`;
 }
 
 function clockOffset(peer) {
   if (peer.clockOffsetMs == null) return '–';
-  return `${peer.clockOffsetMs < 0 ? '−' : '+'}${span(Math.abs(peer.clockOffsetMs) / 1000)}`;
+  return `${peer.clockOffsetMs < 0 ? '−' : '+'}${formatDuration(Math.abs(peer.clockOffsetMs) / 1000)}`;
 }
 
-const roundTrip = (peer) => (peer.roundTripMs == null ? '–' : span(peer.roundTripMs / 1000));
-const lastSeen = (peer) => (peer.lastExchangeSecsAgo === undefined ? '–' : span(peer.lastExchangeSecsAgo));
+const roundTrip = (peer) => (peer.roundTripMs == null ? '–' : formatDuration(peer.roundTripMs / 1000));
+const lastSeen = (peer) => (peer.lastExchangeSecsAgo === undefined ? '–' : formatDuration(peer.lastExchangeSecsAgo));
 
 function showPeerList(peers) {
   syncChildren(byId('peer-rows'), peers.slice(0, MAX_LISTED), (peer) => peer.name, makePeerRow, updatePeerRow);
@@ -71,7 +71,7 @@ function makePeerRow(peer) {
   return row;
 }
 
-/** Allows a line break before the port only. */
+/** Returns an element with a peer's address, which may wrap only before the port. */
 function addressOf({ name }) {
   const end = name.includes(':') ? name.lastIndexOf(':') : name.length;
   return html('span', { class: 'address' }, name.slice(0, end), html('wbr'), name.slice(end));

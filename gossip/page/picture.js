@@ -1,11 +1,14 @@
 'use strict';
-// The picture of the peers. This node is in the middle. The distance of a peer is its round-trip time, its colour and
-// shape are its state, and the strength of its line shows how recent the last contact was.
+// The radial diagram of the peers, with this node at the centre. A peer's distance shows its round-trip time, its colour
+// and shape show its state, and the weight of its line shows how recent the last contact was.
 
 const INNER = 84, OUTER = 158, RIM = 184;
 const MAX_NUMBERED = 24;
 
-/** The powers of ten, in milliseconds, of the inner and outer ring. The range only grows, so that peers don't jump. */
+/**
+ * The diagram's logarithmic scale: log10 of the round-trip time, in milliseconds, at the inner and the outer ring.
+ * The range only grows, so that markers don't jump between refreshes.
+ */
 const scale = { low: Infinity, high: -Infinity };
 
 const markOf = new Map();
@@ -39,13 +42,13 @@ function radiusAt(power) {
 function showRings(hasPeers) {
   const rings = [];
   for (let power = scale.low; power <= scale.high; power += 1) rings.push(power);
-  const labelled = hasPeers && rings.length ? rings.map((power) => [radiusAt(power), span(10 ** power / 1000)]) : [];
+  const labelled = hasPeers && rings.length ? rings.map((power) => [radiusAt(power), formatDuration(10 ** power / 1000)]) : [];
   const plain = [[INNER, ''], [(INNER + OUTER) / 2, ''], [OUTER, '']];
   syncChildren(byId('rings'), labelled.length ? labelled : plain, ([radius, label]) => `${radius} ${label}`, ([radius, label]) =>
     svg('g', {}, svg('circle', { r: radius }), svg('text', { y: -radius + 3 }, label)));
 }
 
-/** Returns the position of a peer. They are evenly spread, with none at the top, where the rings have labels. */
+/** Returns the {x, y} of a peer's marker. Peers are spread evenly by angle, avoiding the top, where the rings have labels. */
 function positionOf(peer, index, all) {
   const angle = ((index + 0.5) / all) * 2 * Math.PI - Math.PI / 2;
   const known = peer.state !== 'silent' && peer.roundTripMs != null;
@@ -75,7 +78,7 @@ function updateMark(mark, peer) {
   setText(title, `${peer.name}: in sync: ${syncStatus(peer)}; round trip: ${roundTrip(peer)}; last seen: ${lastSeen(peer)} ago`);
 }
 
-/** Outlines that look equally large. */
+/** For each marker shape, a function from the radius to its SVG path. The shapes are scaled to look equally large. */
 const SHAPES = {
   circle: (r) => `M${-r} 0a${r} ${r} 0 1 0 ${2 * r} 0a${r} ${r} 0 1 0 ${-2 * r} 0z`,
   diamond: (r) => `M0 ${-1.3 * r}L${1.3 * r} 0L0 ${1.3 * r}L${-1.3 * r} 0z`,
@@ -97,11 +100,11 @@ function showLegend(peers) {
       svg('path', { d: SHAPES[shape](6) })), words));
 }
 
-/** Describes the picture for screen readers. The list has the details. */
+/** Returns the diagram's description for screen readers: the number of peers in each state. */
 function summary(peers) {
   const parts = Object.entries(STATES).map(([state, { words }]) => [inState(peers, state), words]);
-  const said = parts.filter(([number]) => number).map(([number, words]) => `${count(number)} ${words}`);
-  return said.length ? `${many(peers.length, 'peer')} around this node: ${said.join(', ')}` : 'This node, with no peers';
+  const description = parts.filter(([number]) => number).map(([number, words]) => `${count(number)} ${words}`);
+  return description.length ? `${pluralize(peers.length, 'peer')} around this node: ${description.join(', ')}` : 'This node, with no peers';
 }
 
 /** Highlights a peer's mark while the pointer is on its row. */

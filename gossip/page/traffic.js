@@ -1,21 +1,21 @@
 'use strict';
-// Traffic in the last two minutes, as rates computed from counters, and this node's statistics.
+// Sparklines of the traffic in the last two minutes, as rates computed from counters, and the list of node statistics.
 
 const SHOWN_SECONDS = 120;
 const WIDTH = 240, HEIGHT = 56;
 
-/** The title of each line, and the counters that it adds up. */
+/** For each sparkline: its title, and the counters in `/stats` whose sum it plots as a rate. */
 const LINES = {
   requests: { title: 'Requests', counters: ['nGoodHttpReqs', 'nBadHttpReqs', 'nMemcachedReqs', 'nRedisReqs'], unit: 'requests' },
   in: { title: 'Entries from peers', counters: ['nEntriesIn'], unit: 'entries' },
   out: { title: 'Entries to peers', counters: ['nEntriesOut'], unit: 'entries' },
 };
 
-/** For each line: [seconds, rate]. The rate is null if it is unknown. */
+/** For each sparkline, its samples as [time in seconds, rate per second]. The rate is null if it is unknown. */
 const samples = { requests: [], in: [], out: [] };
 let lastCounters = null;
 
-/** Records the counters. `now` is in seconds on this page's clock. */
+/** Adds a sample to each sparkline: the rate of its counters since the previous call. `now` is the page's clock, in seconds. */
 function recordTraffic(stats, now) {
   const current = { now, origin: stats.get('origin'), own: ownRequests };
   for (const [line, { counters }] of Object.entries(LINES)) {
@@ -37,18 +37,18 @@ function showTraffic(now) {
     const rates = samples[line].map(([, rate]) => rate).filter((rate) => rate !== null);
     const latest = rates[rates.length - 1], peak = Math.max(0, ...rates);
     const [head, picture] = element.children;
-    setText(head.lastChild.firstChild, rateWords(latest));
+    setText(head.lastChild.firstChild, formatRate(latest));
     const top = Math.max(1, peak);
     const segments = segmentsOf(samples[line], now, top);
     set(picture.children[0], { d: segments.map(areaUnder).join('') });
     set(picture.children[1], { d: segments.map(lineThrough).join('') });
-    const said = `${LINES[line].title}: ${rateWords(latest)} per second now, at most ${rateWords(peak)} in the last two minutes`;
-    set(picture, { 'aria-label': said });
-    setText(element.lastChild, `max. ${rateWords(peak)}/s`);
+    const description = `${LINES[line].title}: ${formatRate(latest)} per second now, at most ${formatRate(peak)} in the last two minutes`;
+    set(picture, { 'aria-label': description });
+    setText(element.lastChild, `max. ${formatRate(peak)}/s`);
   });
 }
 
-const rateWords = (rate) => (rate === undefined ? '–' : rate < 10 ? shortNumber.format(Math.round(rate * 10) / 10) : count(Math.round(rate)));
+const formatRate = (rate) => (rate === undefined ? '–' : rate < 10 ? shortNumber.format(Math.round(rate * 10) / 10) : count(Math.round(rate)));
 
 function makeSparkline(line) {
   const head = html('p', { class: 'spark-head' }, html('span', {}, LINES[line].title),
@@ -58,7 +58,7 @@ function makeSparkline(line) {
   return html('div', { class: `spark ${line}` }, head, picture, html('p', { class: 'quiet' }));
 }
 
-/** Returns the points of the line, split where the rate is unknown. */
+/** Converts a sparkline's samples to lists of [x, y] points, with a break wherever the rate is unknown. */
 function segmentsOf(points, now, top) {
   const segments = [[]];
   for (const [at, rate] of points) {
@@ -74,8 +74,8 @@ function areaUnder(segment) {
   return `${lineThrough(segment)}L${segment[segment.length - 1][0].toFixed(1)} ${HEIGHT}L${segment[0][0].toFixed(1)} ${HEIGHT}z`;
 }
 
-/** Returns the total of `refusedCommands` in the statistics, with the names of the three most frequent commands. */
-function refusalWords(refused) {
+/** Formats the statistic `refusedCommands` as its total count, followed by the names of the three most frequent commands. */
+function formatRefusals(refused) {
   const commands = [...refused.matchAll(/\w+ ([^,]+):(\d+)/g)];
   const total = commands.reduce((sum, [, , times]) => sum + Number(times), 0);
   const names = commands.slice(0, 3).map(([, name]) => name).join(', ');
@@ -85,18 +85,18 @@ function refusalWords(refused) {
 function showFacts(stats) {
   const number = (name) => Number(stats.get(name));
   const last = stats.get('lastExchangeSecsAgo');
-  const travel = (name) => (number('nEntriesIn') ? span(number(name)) : '–');
+  const lag = (name) => (number('nEntriesIn') ? formatDuration(number(name)) : '–');
   const hits = number('nCacheHits'), reads = hits + number('nCacheMisses');
   const refused = stats.get('refusedCommands'), unacked = number('nUnackedWrites');
   const facts = [
     ['Entries', count(number('entries'))],
     ['Keys and values', bytes(number('bytes'))],
     ...(reads ? [['Cache hits', `${Math.round((100 * hits) / reads)} %`]] : []),
-    ['Replication lag, p50', travel('travelSecsP50')],
-    ['Replication lag, p99', travel('travelSecsP99')],
-    ['Last sync', last === 'never' ? 'never' : `${span(Number(last))} ago`],
+    ['Replication lag, p50', lag('travelSecsP50')],
+    ['Replication lag, p99', lag('travelSecsP99')],
+    ['Last sync', last === 'never' ? 'never' : `${formatDuration(Number(last))} ago`],
     ['Problems with peers', count(number('nPeerFaults'))],
-    ...(refused ? [['Refused commands', refusalWords(refused)]] : []),
+    ...(refused ? [['Refused commands', formatRefusals(refused)]] : []),
     ...(unacked ? [['Writes with too few acks', count(unacked)]] : []),
     ['Fingerprint', stats.get('fingerprint')],
     ['ID', stats.get('origin')],

@@ -11,7 +11,7 @@ const dayAndClock = new Intl.DateTimeFormat('en-GB', { dateStyle: 'medium', time
 
 const count = (number) => plainNumber.format(number);
 
-function many(number, one, more = one + 's') {
+function pluralize(number, one, more = one + 's') {
   return `${count(number)} ${number === 1 ? one : more}`;
 }
 
@@ -21,8 +21,8 @@ function bytes(number) {
   return `${shortNumber.format(number / 1024 ** power)} ${units[power]}`;
 }
 
-/** Formats a duration with one or two units. */
-function span(seconds) {
+/** Formats a duration, given in seconds, with one or two units, such as "250 ms" or "2 h 5 min". */
+function formatDuration(seconds) {
   if (seconds < 0.9995) return `${shortNumber.format(seconds * 1000)} ms`;
   if (seconds < 60) return `${shortNumber.format(seconds)} s`;
   const units = [[86400, 'd'], [3600, 'h'], [60, 'min'], [1, 's']];
@@ -39,7 +39,7 @@ function time(stamp) {
   return (date.toDateString() === new Date().toDateString() ? clock : dayAndClock).format(date);
 }
 
-/** Characters that are invisible or move others: controls, direction marks, unusual spaces, and spaces at the ends. */
+/** Matches characters to show as symbols: control characters, direction marks, unusual spaces, and leading or trailing spaces. */
 const INVISIBLE = /^ +| +$|[\p{C}\p{Zl}\p{Zp}]|(?! )\p{Zs}/gu;
 
 function symbolFor(unseen) {
@@ -50,11 +50,11 @@ function symbolFor(unseen) {
 
 const shown = new WeakMap();
 
-/** Shows up to `most` characters of a text, with symbols for invisible ones. `lines` keeps line breaks. */
-function showText(element, text, most = MAX_PREVIEW, lines = false) {
+/** Renders up to `limit` characters of `text` in an element, with symbols for invisible ones. If `lines` is true, line breaks stay. */
+function showText(element, text, limit = MAX_PREVIEW, lines = false) {
   if (shown.get(element) === text) return;
   shown.set(element, text);
-  const part = text.slice(0, most).replace(/[\ud800-\udbff]$/, '');
+  const part = text.slice(0, limit).replace(/[\ud800-\udbff]$/, '');
   const nodes = [];
   let end = 0;
   for (const match of part.matchAll(INVISIBLE)) {
@@ -64,12 +64,12 @@ function showText(element, text, most = MAX_PREVIEW, lines = false) {
   }
   nodes.push(part.slice(end));
   if (part.length < text.length) {
-    nodes.push(html('span', { class: 'unseen' }, `… and ${many(text.length - part.length, 'character')} more`));
+    nodes.push(html('span', { class: 'unseen' }, `… and ${pluralize(text.length - part.length, 'character')} more`));
   }
   element.replaceChildren(...nodes);
 }
 
-/** Shows the beginning of an entry's value. */
+/** Renders a preview of an entry's value in an element: the start of the text, or a note for an empty or binary value. */
 function showValue(element, entry) {
   if (entry.value === '') return showNote(element, 'empty');
   if (entry.value !== undefined) return showText(element, entry.value);
@@ -85,13 +85,13 @@ function bytesOf(entry) {
   return Uint8Array.from(atob(entry.base64), (character) => character.charCodeAt(0));
 }
 
-/** Formats bytes as hexadecimal numbers, 16 on a line. */
-function dump(all, most = 512) {
+/** Returns a hex dump of the first `limit` bytes of the array `all`, with 16 bytes on each line. */
+function hexDump(all, limit = 512) {
   const lines = [];
-  for (let at = 0; at < Math.min(all.length, most); at += 16) {
-    const line = [...all.subarray(at, Math.min(at + 16, most))].map((byte) => byte.toString(16).padStart(2, '0'));
+  for (let at = 0; at < Math.min(all.length, limit); at += 16) {
+    const line = [...all.subarray(at, Math.min(at + 16, limit))].map((byte) => byte.toString(16).padStart(2, '0'));
     lines.push(`${at.toString(16).padStart(4, '0')}  ${line.join(' ')}`);
   }
-  if (all.length > most) lines.push(`and ${many(all.length - most, 'byte')} more`);
+  if (all.length > limit) lines.push(`and ${pluralize(all.length - limit, 'byte')} more`);
   return lines.join('\n');
 }
