@@ -42,7 +42,8 @@ __all__ = [
 
 
 def __getattr__(name: str) -> Any:
-    if name == "AsyncClient":  # asyncio takes long to import, and commands don't need it
+    # Import AsyncClient lazily: asyncio is slow to import, and most users of this package don't need it.
+    if name == "AsyncClient":
         from .async_client import AsyncClient
 
         return AsyncClient

@@ -1,4 +1,4 @@
-"""The client for asyncio. It has the methods of `Client`."""
+"""`AsyncClient`, the client for asyncio, with its transport. It has the same methods as the blocking `Client`."""
 
 import asyncio
 import os
@@ -17,32 +17,38 @@ T = TypeVar("T")
 Stream = TypeVar("Stream", bound="AsyncEvents[Any]")
 
 PIECE_BYTES = 64 * 1024
+"""Maximum number of bytes that one read takes from a response body of unknown length."""
 
 
 class Reader(asyncio.StreamReader):
-    """A reader that tells when something arrives, without taking it."""
+    """A StreamReader whose `readable` event is set when data, EOF or an error arrives, so a task can wait without
+    reading.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(loop=loop)
-        self.has_news = asyncio.Event()
+        self.readable = asyncio.Event()
 
     def feed_data(self, data: Iterable[SupportsIndex]) -> None:
         super().feed_data(data)
-        self.has_news.set()
+        self.readable.set()
 
     def feed_eof(self) -> None:
         super().feed_eof()
-        self.has_news.set()
+        self.readable.set()
 
     def set_exception(self, exc: Exception) -> None:
         super().set_exception(exc)
-        self.has_news.set()
+        self.readable.set()
 
 
 class AsyncioStream:
+    """A TCP connection on asyncio. It implements the `Stream` protocol, which documents its methods."""
+
     def __init__(self, reader: Reader, transport: asyncio.WriteTransport) -> None:
         self._reader, self._transport = reader, transport
         self._open = _abort_at_the_end(transport)
+        # Advance the generator to its `yield`, so that the event loop tracks it and closes it at shutdown.
         run(anext(self._open))
 
     @property
@@ -50,18 +56,18 @@ class AsyncioStream:
         return not (self._reader.at_eof() or self._transport.is_closing())
 
     def send(self, data: bytes) -> None:
-        self._reader.has_news.clear()
+        self._reader.readable.clear()
         self._transport.write(data)
 
     async def responds(self, seconds: float) -> bool:
         with suppress(TimeoutError):
-            return not self.is_open or await within(seconds, self._reader.has_news.wait())
+            return not self.is_open or await within(seconds, self._reader.readable.wait())
         return False
 
     async def read_line(self) -> bytes:
         try:
             return await self._reader.readline()
-        except ValueError:  # it is too long
+        except ValueError:  # The line exceeds the StreamReader's length limit.
             return b""
 
     async def read(self, count: int) -> bytes:
@@ -81,21 +87,27 @@ class AsyncioStream:
 
 
 async def _abort_at_the_end(transport: asyncio.WriteTransport) -> AsyncGenerator[None, None]:
-    """Closes a connection with its event loop, because `asyncio.run` ends all generators, and nothing can later."""
+    """An async generator that aborts `transport` when the generator is closed.
+
+    `asyncio.run` closes all async generators before it closes its event loop. This ties the connection's lifetime to
+    the loop; once the loop is closed, the transport can no longer be closed.
+    """
     try:
         yield
     finally:
-        transport.abort()  # `close` would first send what a hanging node does not take
+        # Use `abort`, because `close` would first try to send buffered data, which a hung node never reads.
+        transport.abort()
 
 
 async def within(seconds: float, awaited: Awaitable[T]) -> T:
-    """Awaits a result for some seconds. Raises TimeoutError.
+    """Returns the result of `awaited`, or raises TimeoutError after `seconds`.
 
-    Before Python 3.12, `asyncio.wait_for` ignores a cancellation if the result arrives at the same moment.
+    Replaces `asyncio.wait_for`, which before Python 3.12 swallows a cancellation that coincides with the result.
     """
     task, loop, expired = asyncio.current_task(), asyncio.get_running_loop(), False
     assert task
-    cancels = getattr(task, "cancelling", int)()  # from Python 3.11 on, tasks count who wants to cancel them
+    # From Python 3.11 on, a task counts its cancellation requests, which tells the timer's request from any other.
+    cancels_before = task.cancelling() if hasattr(task, "cancelling") else 0
 
     def expire() -> None:
         nonlocal expired
@@ -106,15 +118,18 @@ async def within(seconds: float, awaited: Awaitable[T]) -> T:
     try:
         return await awaited
     except asyncio.CancelledError:
-        if expired and getattr(task, "uncancel", int)() <= cancels:
-            raise TimeoutError("timed out") from None
+        if expired:
+            cancels_left = task.uncancel() if hasattr(task, "uncancel") else 0
+            if cancels_left <= cancels_before:
+                raise TimeoutError("timed out") from None
         raise
     finally:
         timer.cancel()
 
 
 async def _connect(host: str, port: int, timeout: float) -> AsyncioStream:
-    # A StreamWriter would disturb the event loop of the parent when a forked process forgets it.
+    # Use the bare transport, not a StreamWriter: when a forked child garbage-collects an inherited StreamWriter, it
+    # disturbs the parent's event loop.
     loop = asyncio.get_running_loop()
     reader = Reader(loop)
     protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
@@ -123,7 +138,10 @@ async def _connect(host: str, port: int, timeout: float) -> AsyncioStream:
 
 
 class PerLoop(PerProcess[T]):
-    """A value that each event loop creates when it first needs it."""
+    """Holds a separate, lazily created value for each event loop of each process.
+
+    Values of closed loops are dropped.
+    """
 
     def _owner(self) -> object:
         owner = os.getpid(), asyncio.get_running_loop()
@@ -135,10 +153,13 @@ class PerLoop(PerProcess[T]):
 
 
 class AsyncClient(Operations):
-    """A client of one node, as `Client` is. Tasks, event loops and forked processes may share it."""
+    """An asyncio client of one node, with the methods of `Client`.
+
+    Tasks, event loops and forked processes may share it.
+    """
 
     def __init__(self, url: str | None = None, timeout: float | None = None, token: str | None = None) -> None:
-        """Takes the arguments of `Client`."""
+        """Creates a client without connecting. `url`, `timeout` (seconds) and `token` mean the same as for `Client`."""
         super().__init__(Connections(_connect, asyncio.sleep, url, timeout, token, PerLoop))
 
     async def __aenter__(self) -> "AsyncClient":
@@ -149,16 +170,21 @@ class AsyncClient(Operations):
 
     def close(self) -> None:
         """Closes idle connections. You can still use the client: it opens new ones."""
-        with suppress(RuntimeError):  # no event loop runs
+        # RuntimeError means that no event loop is running, so there are no connections to close.
+        with suppress(RuntimeError):
             self._connections.close()
 
     def keep(self, key: str, value: bytes | str, *, ttl: float) -> "AsyncKept":
-        """Writes a value, and renews it for as long as the `async with` block lasts. Then deletes it."""
+        """Returns an async context manager that writes a value, renews its TTL in the background, and deletes it on
+        exit.
+        """
         return AsyncKept(self, key, value, ttl)
 
     @asynccontextmanager
     async def follow(self, prefix: str, callback: Callback | None = None) -> AsyncIterator[MirroredKeys]:
-        """Gives an `async with` block a copy of all keys that start with `prefix`, which follows the map."""
+        """Yields, to an `async with` block, a read-only dict of the keys that start with `prefix`, kept up to date by a
+        task.
+        """
         async with self.watch(prefix=prefix) as watch:
             keys = MirroredKeys(asyncio.run, self, watch, prefix, callback)
             await keys.read()
@@ -172,19 +198,27 @@ class AsyncClient(Operations):
                     await task
 
     def watch(self, *keys: str, prefix: str | Iterable[str] = (), since: str | None = None) -> "AsyncWatch":
-        """Gives an `async with` block an iterator over changes."""
+        """Returns an async iterator over changes of `keys` and of keys with a `prefix`, or else of all keys.
+
+        Use it in an `async with` block. With `since`, the `id` of an event, the watch resumes after that event.
+        """
         return AsyncWatch(self._connections, target("/watch", k=keys, prefix=prefix), since)
 
     def subscribe(
         self, *channels: str, pattern: str | Iterable[str] = (), on_gap: Callable[[], object] | None = None
     ) -> "AsyncSubscription":
-        """Gives an `async with` block an iterator over messages, as `Client` does."""
+        """Returns an async iterator over the pub/sub messages in `channels` and in channels that match a `pattern`.
+
+        Use it in an `async with` block. `on_gap()` is called after a reconnect, because messages may have been missed.
+        """
         path = target("/subscribe", channel=channels, pattern=pattern, format="json")
         return AsyncSubscription(self._connections, path, on_gap=on_gap)
 
 
 class AsyncEvents(EventStream, AsyncIterator[T]):
-    """An event stream for an `async with` block."""
+    """Base class of async watches and subscriptions: connects on entering an `async with` block, and disconnects on
+    exit.
+    """
 
     async def __aenter__(self: "Stream") -> "Stream":
         """Starts the stream. Raises NotReachable or RequestRefused."""
@@ -196,7 +230,10 @@ class AsyncEvents(EventStream, AsyncIterator[T]):
         self._disconnect()
 
     async def __anext__(self) -> T:
-        """Waits for the next item. Raises RequestRefused if the node refuses to resume the stream."""
+        """Waits for the stream's next event or message.
+
+        Raises RequestRefused if the node refuses to resume the stream.
+        """
         event = await self.next_event()
         if event is None:
             raise StopAsyncIteration
@@ -205,38 +242,43 @@ class AsyncEvents(EventStream, AsyncIterator[T]):
 
 
 class AsyncWatch(AsyncEvents[Event]):
-    """An iterator over events, which reconnects and resumes like `Watch`."""
+    """An async iterator over changes of keys.
+
+    If the connection breaks, it reconnects and resumes after the last event.
+    """
 
 
 class AsyncSubscription(AsyncEvents[Message]):
-    """An iterator over messages, which reconnects like `Subscription`."""
+    """An async iterator over pub/sub messages. If the connection breaks, it reconnects."""
 
     to_item = staticmethod(parse_message)
 
 
 class AsyncKept(KeptKey):
-    """A key that is renewed for as long as an `async with` block lasts."""
+    """A key whose TTL a task renews during an `async with` block. The key is deleted when the block ends."""
 
     async def __aenter__(self) -> "AsyncKept":
         await self._write()
         closed = asyncio.Event()
         task = asyncio.create_task(self._renew_until(closed))
-        self._end = PerProcess[Any](AsyncExitStack)  # empty in all other processes, so that they leave the key alone
-        self._end.get().push_async_callback(self._stop, closed, task)
+        # The cleanup is registered for this process only, so that a forked child does not delete the key on exit.
+        self._cleanup = PerProcess[Any](AsyncExitStack)
+        self._cleanup.get().push_async_callback(self._stop, closed, task)
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Deletes the key, unless another client has written it."""
-        await self._end.get().aclose()
+        """Stops renewing the key and deletes it, unless another client has overwritten it."""
+        await self._cleanup.get().aclose()
 
     async def _stop(self, closed: asyncio.Event, task: "asyncio.Task[None]") -> None:
         closed.set()
-        await asyncio.wait([task])  # the end of the event loop cancels it, too
+        # Use `asyncio.wait`, which does not raise if the event loop's shutdown has cancelled the renewal task.
+        await asyncio.wait([task])
         await self._delete()
 
     async def _renew_until(self, closed: asyncio.Event) -> None:
         while not closed.is_set():
             try:
-                await asyncio.wait_for(closed.wait(), self._pause)
+                await asyncio.wait_for(closed.wait(), self._renewal_delay)
             except asyncio.TimeoutError:
                 await self._renew()

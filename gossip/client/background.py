@@ -1,6 +1,6 @@
-"""What happens between requests: watching changes, getting messages, following and keeping keys. Both clients share it.
+"""The client's long-running features: watches, pub/sub subscriptions, local mirrors of keys, and TTL renewal.
 
-`client.py` runs it in threads, `async_client.py` in tasks.
+Both clients share this logic: `client.py` runs it in threads, and `async_client.py` in asyncio tasks.
 """
 
 import json
@@ -18,31 +18,40 @@ from .processes import PerProcess
 from .results import ConditionFailed, Entry, Event, GossipcarError, NotReachable, RequestRefused
 
 SILENCE_SECONDS = 40.0
-"""A watch reconnects after this much silence. A node sends a comment every 15 s."""
+"""Seconds without data after which an event stream reconnects. A node sends a keep-alive comment every 15 s."""
 PAUSES = (0.1, 0.3, 1.0, 3.0)
-"""Seconds to wait before each attempt to reconnect. The last one repeats."""
+"""Backoff of an event stream: seconds to wait before each successive attempt to reconnect. The last value repeats."""
 
 RETRY_SECONDS = 1.0
-"""Time until the next attempt to read or renew keys if the node does not answer."""
+"""Seconds before a mirror retries reading its keys, or a kept key retries its renewal, after a failed request."""
 
 RENEWALS = 3
-"""Renewals within the time after which a kept value would expire, so that a lost one does no harm."""
+"""Number of times per TTL that `keep` renews its key, so that the key survives a failed renewal."""
 
 _FORKS_SILENTLY = "uwsgi" in sys.modules
-"""uWSGI forks without telling Python. So each read of a copy must make sure that this process follows the map, which
-takes five times as long as the read."""
+"""Whether the process runs under uWSGI, which forks without running Python's fork hooks. If so, each lookup in a mirror
+must check that this process has its own update thread, which takes five times as long as the lookup."""
 
 Callback = Callable[[str, bytes | None], object]
+"""The callback of `follow`: gets a key and its new value, or None if the key was deleted or has expired."""
 
 _followers = WeakSet[PerProcess[object]]()
-"""Those of all copies."""
+"""The `follower` (update thread) of every live mirror, so that the fork hook can restart them in the child process."""
+
+
+def _no_link() -> None:
+    """Returns the initial value of a stream's connection in each process: None. A lambda could not be pickled."""
 
 
 class EventStream:
-    """The events that a node sends. If the connection breaks, the stream reconnects, and resumes after the last ID."""
+    """A stream of server-sent events from a node.
+
+    If the connection breaks, it reconnects and resumes after the last event ID.
+    """
 
     to_item: Callable[[Event], Any] = staticmethod(lambda event: event)
-    """Returns what users get for an event."""
+    """Converts an event to the item that the iterator yields. Watches yield the event itself; subscriptions override
+    this."""
 
     def __init__(
         self,
@@ -51,42 +60,51 @@ class EventStream:
         since: str | None = None,
         on_gap: Callable[[], object] | None = None,
     ) -> None:
-        """`on_gap` is called whenever events without IDs may be missing."""
+        """Prepares a stream from the request path `target`, which starts after the event ID `since` if one is given.
+
+        `on_gap` is called after each reconnect, because events without IDs, such as pub/sub messages, may have been
+        missed.
+        """
         self._target = target
         self._on_gap = on_gap
         self.connections = connections
         self._last_id = since
-        """Resumes the stream. Only a complete event changes it."""
-        self._unread: Event | None = None
-        """An event that arrived with the first ID."""
-        self._link = PerProcess[tuple[Connection, AsyncIterator[Event | None]] | None](type(None))
-        """The connection and its events, if there is one."""
+        """The ID of the last completely received event, which a reconnect sends as `Last-Event-ID` to resume the
+        stream."""
+        self._buffered_event: Event | None = None
+        """An event that `_connect` read while it waited for the stream's first ID. `next_event` returns it first."""
+        self._link = PerProcess[tuple[Connection, AsyncIterator[Event | None]] | None](_no_link)
+        """This process's open connection and the iterator over its events, or None while disconnected."""
         self.closed = False
 
     @property
     def connected(self) -> bool:
-        """Whether the node is reachable, as far as this stream knows."""
+        """Whether the stream currently has a connection to the node. A broken connection counts until a read fails."""
         return self._link.get() is not None
 
     async def pause(self, seconds: float) -> None:
-        """Waits for some seconds, or until the stream is closed."""
+        """Sleeps for `seconds` before a retry. The blocking subclass returns early if the stream is closed."""
         await self.connections.sleep(seconds)
 
     async def next_event(self) -> Event | None:
-        """Returns the next event, or None once the stream is closed. Raises RequestRefused if it can't be resumed."""
+        """Returns the next event, or None once the stream is closed.
+
+        Raises RequestRefused if the node refuses a reconnect.
+        """
         while not self.closed:
             link = self._link.get()
             if link is None:
                 await self._reconnect()
                 continue
             connection, events = link
-            event, self._unread = self._unread, None
+            event, self._buffered_event = self._buffered_event, None
             if event:
                 return event
             with suppress(OSError, StopAsyncIteration):
                 while True:
                     event = await connection.stream.within(SILENCE_SECONDS, events.__anext__())
-                    if event and event.kind != "disconnect":  # the node ends the stream, because this client is slow
+                    # Skip `disconnect` events, with which the node drops a slow client; the stream then reconnects.
+                    if event and event.kind != "disconnect":
                         return event
             self._disconnect()
         self._disconnect()
@@ -98,33 +116,43 @@ class EventStream:
         if self._last_id is not None:
             headers["Last-Event-ID"] = self._last_id
         request = HttpRequest("GET", self._target, None, headers)
-        connection, pieces = await self.connections.open_stream(request)
-        events = self._parse(pieces)
+        connection, chunks = await self.connections.open_stream(request)
+        events = self._parse(chunks)
         self._link.set((connection, events))
-        if self._last_id is None:  # a node sends a comment at once, with an ID if any process can resume from here
+        # Read the comment that a node sends first: it may carry an event ID, from which a reconnect or a forked child
+        # can resume even before the first event.
+        if self._last_id is None:
             with suppress(OSError, StopAsyncIteration):
-                self._unread = await connection.stream.within(self.connections.timeout, events.__anext__())
+                self._buffered_event = await connection.stream.within(self.connections.timeout, events.__anext__())
 
-    async def _parse(self, pieces: AsyncIterator[bytes]) -> AsyncIterator[Event | None]:
-        """Yields the events of a stream (HTML, section 9.2), and None for comments."""
+    async def _parse(self, chunks: AsyncIterator[bytes]) -> AsyncIterator[Event | None]:
+        """Parses chunks of a response body as server-sent events (HTML, section 9.2).
+
+        Yields each event, and None for a comment.
+        """
         fields: dict[str, str] = {}
         rest = b""
-        async for piece in pieces:
-            *lines, rest = (rest + piece).split(b"\n")
+        async for chunk in chunks:
+            *lines, rest = (rest + chunk).split(b"\n")
             for line in lines:
                 name, colon, value = line.decode().rstrip("\r").partition(":")
                 if name or colon:
                     fields[name] = value.removeprefix(" ")
                     continue
-                self._last_id = fields.get("id", self._last_id)  # an empty line ends the event
+                # An empty line completes the event, so only now may a reconnect resume after the event's ID.
+                self._last_id = fields.get("id", self._last_id)
                 data = fields.get("data")
                 yield None if data is None else Event(fields.get("event", ""), self._last_id or "", json.loads(data))
                 fields = {}
 
     async def _reconnect(self) -> None:
-        pauses = iter(PAUSES)
+        """Reconnects with backoff, until the stream is connected or closed.
+
+        Raises RequestRefused for any status but 503.
+        """
+        backoff = iter(PAUSES)
         while not (self.connected or self.closed):
-            await self.pause(next(pauses, PAUSES[-1]))
+            await self.pause(next(backoff, PAUSES[-1]))
             try:
                 await self._connect()
             except NotReachable:
@@ -138,17 +166,20 @@ class EventStream:
 
     def _disconnect(self) -> None:
         if link := self._link.get():
-            link[0].stream.close()
+            connection, _ = link
+            connection.stream.close()
         self._link.set(None)
 
 
 class MirroredKeys(Mapping[str, bytes]):
-    """A copy of some keys in the memory of the application, which follows the map.
+    """A read-only dict that mirrors the keys with one prefix in the application's memory, updated by a watch.
 
-    1. The watch starts before the keys are read, so no change is missed.
-    2. An event may be older than what was read. Then the key is read again, so that its value does not go back.
-    3. After a `reset`, or if an event could not be applied, all keys are read again. This also finds deletions.
-    4. Forked processes and pickled copies read all keys again, and follow them in a thread of their own.
+    Invariants:
+    - No missed changes: the watch starts before the keys are read.
+    - No rollback: if an event is older than the mirrored value, the key is read again instead of applying the event.
+    - Full reload: after a `reset` event, or if an event could not be applied, all keys are read again. The reload also
+      detects deleted keys.
+    - Fork safety: a forked child or an unpickled copy reads all keys again, and starts its own update thread.
     """
 
     def __init__(
@@ -159,7 +190,10 @@ class MirroredKeys(Mapping[str, bytes]):
         prefix: str,
         callback: Callback | None,
     ) -> None:
-        """`run` runs a coroutine in a thread."""
+        """Creates an empty mirror.
+
+        `run` runs a coroutine to completion in the calling thread; the update thread uses it.
+        """
         self._run = run
         self._operations = operations
         self._watch = watch
@@ -168,11 +202,14 @@ class MirroredKeys(Mapping[str, bytes]):
         self._values: dict[str, bytes] = {}
         self._stamps: dict[str, int] = {}
         self._unreported: set[str] = set()
-        """Keys whose callback has not returned. A process that forks in the meantime calls it again."""
+        """Changed keys for which the user's callback has not returned yet. A child forked meanwhile repeats the
+        callback."""
         self._complete = False
-        """Whether the keys were read, and all events since then applied."""
+        """Whether the mirror is up to date: all keys were loaded, and every later event was applied. False forces a
+        reload."""
         self.follower = PerProcess[object](self._follow_again)
-        """The thread or task that applies events."""
+        """The thread or task that applies watch events to the mirror in this process. `get()` starts a thread if there
+        is none."""
         _followers.add(self.follower)
 
     def __setstate__(self, state: dict[str, Any]) -> None:
@@ -182,7 +219,7 @@ class MirroredKeys(Mapping[str, bytes]):
 
     @property
     def stale(self) -> bool:
-        """Whether changes may be missing, because the node does not answer."""
+        """Whether the mirror may be missing changes, because its watch is disconnected or a reload is pending."""
         self.follower.get()
         return not (self._complete and self._watch.connected)
 
@@ -202,25 +239,29 @@ class MirroredKeys(Mapping[str, bytes]):
         return self.copy().items()
 
     def copy(self) -> dict[str, bytes]:
-        """Returns all values as they are at this moment."""
+        """Returns a snapshot of the mirrored keys and values as a plain dict."""
         return self._current().copy()
 
     def _current(self) -> dict[str, bytes]:
-        """Returns the values, and makes sure that this process follows the map."""
+        """Returns the mirror's live dict, after starting this process's update thread if it has none (after a fork)."""
         self.follower.get()
         return self._values
 
     def _follow_again(self) -> threading.Thread:
-        self._complete = False  # the parent may have been applying an event
+        # Force a reload, because the parent may have forked in the middle of applying an event.
+        self._complete = False
         return self.follow_in_thread()
 
     def follow_in_thread(self) -> threading.Thread:
+        """Starts and returns a daemon thread that keeps the mirror up to date."""
         thread = threading.Thread(target=lambda: self._run(self.follow()), name=f"follow {self._prefix}", daemon=True)
         thread.start()
         return thread
 
     async def follow(self) -> None:
-        """Applies events until the watch is closed."""
+        """Keeps the mirror up to date: applies watch events, and reloads all keys when needed, until the watch is
+        closed.
+        """
         while not self._watch.closed:
             try:
                 if not self._complete:
@@ -232,6 +273,7 @@ class MirroredKeys(Mapping[str, bytes]):
                 await self._watch.pause(RETRY_SECONDS)
 
     async def read(self) -> None:
+        """Loads all keys with the prefix from the node, and removes mirrored keys that no longer exist."""
         found = {key: entry async for key, entry in self._operations.entries(self._prefix)}
         for key in (self._values.keys() | self._unreported) - found.keys():
             self._set(key, None)
@@ -240,6 +282,7 @@ class MirroredKeys(Mapping[str, bytes]):
         self._complete = True
 
     async def _apply(self, event: Event) -> None:
+        # An event without a key is a `reset`: changes may have been missed, so all keys must be reloaded.
         if event.key is None:
             self._complete = False
             return
@@ -249,7 +292,11 @@ class MirroredKeys(Mapping[str, bytes]):
         self._set(event.key, entry)
 
     def _set(self, key: str, entry: Entry | None) -> None:
-        value = entry and entry.value
+        """Updates one mirrored key, or removes it if `entry` is None.
+
+        Calls the user's callback if the value has changed.
+        """
+        value = None if entry is None else entry.value
         if value != self._values.get(key):
             self._unreported.add(key)
         if entry is None:
@@ -266,35 +313,45 @@ class MirroredKeys(Mapping[str, bytes]):
         if self._callback:
             try:
                 self._callback(key, value)
-            except Exception:  # a mistake in the application must not stop the mirror
-                import logging  # takes long, and commands don't need it
+            except Exception:
+                # A bug in the application's callback must not stop the mirror, so the exception is only logged.
+                # `logging` is imported here, because importing it at the top would slow down the command line tool.
+                import logging
 
                 log = logging.getLogger(__name__)
                 log.exception("a callback failed", extra={"key": key})
 
 
 def _follow_in_fork() -> None:
+    """Starts a new update thread for each mirror in a forked child, because threads don't survive a fork."""
     for follower in [*_followers]:
         follower.get()
 
 
-if hasattr(os, "register_at_fork"):  # not on Windows
+# Windows has no fork, and so no `os.register_at_fork`.
+if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_follow_in_fork)
 
 
 class KeptKey:
-    """Writes, renews and deletes a key. It leaves the values of other clients alone."""
+    """Base class for `keep`: writes a key, renews its TTL, and deletes it.
+
+    After the first write, each request is conditional, so that another client's value is never overwritten or deleted.
+    """
 
     def __init__(self, operations: Operations, key: str, value: bytes | str, ttl: float) -> None:
         self._operations = operations
         self._key, self._value, self._ttl = key, value, ttl
-        self._pause = ttl / RENEWALS
-        """Seconds until the next renewal."""
+        self._renewal_delay = ttl / RENEWALS
+        """Seconds to wait before the next renewal of the key's TTL."""
         self._etag: str | None = None
-        """Identifies the last version that is known to be written here; None before the first."""
+        """The ETag of the last version that this object wrote or renewed; None before the first write."""
 
     async def _write(self) -> None:
-        """Writes the value, or renews it. Raises ConditionFailed if another client has written the key."""
+        """Renews the key's TTL, or writes the value on the first call and whenever the key has disappeared.
+
+        Raises ConditionFailed if another client has overwritten the key.
+        """
         etag, operations = self._etag, self._operations
         if etag is not None:
             with suppress(ConditionFailed):
@@ -305,14 +362,17 @@ class KeptKey:
         self._etag = written.etag
 
     async def _renew(self) -> None:
-        """Does the same in the background: raises nothing, but tries again later."""
-        self._pause = self._ttl / RENEWALS
+        """Renews the key from the background loop, ignoring client errors.
+
+        After a failed request, schedules an early retry.
+        """
+        self._renewal_delay = self._ttl / RENEWALS
         try:
             await self._write()
         except ConditionFailed:
             pass
         except GossipcarError:
-            self._pause = min(self._pause, RETRY_SECONDS)
+            self._renewal_delay = min(self._renewal_delay, RETRY_SECONDS)
 
     async def _delete(self) -> None:
         """Deletes the key, unless another client has written it. If no node answers, the value expires by itself."""

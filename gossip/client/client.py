@@ -1,4 +1,8 @@
-"""The client for threads. Its streams block, so that its coroutines need no event loop: see `run`."""
+"""`Client`, the blocking client for threaded programs, with its transport.
+
+`Client` shares its coroutines with `AsyncClient`. Here they do blocking socket I/O and never suspend, so `run` can
+drive them to completion without an event loop.
+"""
 
 import socket
 import threading
@@ -18,21 +22,25 @@ T = TypeVar("T")
 P = ParamSpec("P")
 
 MAX_LINE_BYTES = 64 * 1024
+"""Maximum length of a status line, header line or chunk size line in a response."""
 
 
 def _method(
     operation: Callable[Concatenate[Operations, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate["Client", P], T]:
+    """Wraps a coroutine method of `Operations` as a blocking method of `Client`."""
+
     def method(client: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return run(operation(client._operations, *args, **kwargs))
 
-    return update_wrapper(method, operation)  # for `help`
+    # Copy the operation's name and docstring to the wrapper, so that `help(Client)` shows them.
+    return update_wrapper(method, operation)
 
 
 def _iterator(
     operation: Callable[Concatenate[Operations, P], AsyncIterator[T]],
 ) -> Callable[Concatenate["Client", P], Iterator[T]]:
-    """Returns the method that iterates over the results of an operation."""
+    """Wraps an async generator method of `Operations` as a method of `Client` that returns a blocking iterator."""
 
     def method(client: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
         results = operation(client._operations, *args, **kwargs)
@@ -47,7 +55,7 @@ def _iterator(
 
 
 class Closing:
-    """Closes itself at the end of a `with` block."""
+    """Mixin that makes a class a context manager, which calls `close()` at the end of the `with` block."""
 
     def __enter__(self: T) -> T:
         return self
@@ -59,11 +67,11 @@ class Closing:
 
 
 class Client(Closing):
-    """A client of one node: the one at `url`, or else the one in the same pod or machine, at port 80 or 8080.
+    """A client of one node: the node at `url`, or by default the node on localhost, at port 80 or 8080.
 
     Keys are text. Values are bytes; text is stored as UTF-8. Each call raises NotReachable if no node answers within
-    `timeout` seconds, and RequestRefused if the node refuses the request. Without a timeout, a node that hangs costs a
-    second, and one that still copies the map has up to 5 s.
+    `timeout` seconds, and RequestRefused if the node refuses the request. Without a `timeout`, a call to a hung node
+    fails after 1 s, and a call to a responsive node that is still bootstrapping waits up to 5 s.
 
     Threads and forked processes may share a client. It can be pickled.
 
@@ -75,7 +83,7 @@ class Client(Closing):
     """
 
     def __init__(self, url: str | None = None, timeout: float | None = None, token: str | None = None) -> None:
-        """Connects with the first request. Raises ValueError for a wrong `url`, `timeout` or `token`.
+        """Creates a client, which connects on its first request. Raises ValueError for an invalid argument.
 
         Nodes that set CLIENT_TOKEN_FILE require a `token`.
         """
@@ -105,23 +113,25 @@ class Client(Closing):
     entries = _iterator(Operations.entries)
 
     def keep(self, key: str, value: bytes | str, *, ttl: float) -> "Kept":
-        """Writes a value, and renews it in the background for as long as the `with` block lasts. Then deletes it.
+        """Writes a value, renews its TTL in the background during a `with` block, and deletes the key when the block
+        ends.
 
-        If the process ends without leaving the block, the value expires after `ttl` seconds. If another client writes
-        the key, its value stays until it expires or is deleted. Then this value returns.
+        If the process dies inside the block, the value expires after `ttl` seconds. If another client overwrites the
+        key, the other client's value stays until it expires or is deleted; then `value` is written again.
         """
         return Kept(self._operations, key, value, ttl)
 
     def follow(self, prefix: str, callback: Callback | None = None) -> "Mirror":
-        """Returns a copy of all keys that start with `prefix`, which follows the map in the background.
+        """Returns a local, read-only dict of all keys that start with `prefix`, which a background thread keeps up to
+        date.
 
-        It is a read-only dict, for values that you need often. `callback(key, value)` is called for each key found
-        at first, and for each change; the value is None if the key was deleted or has expired.
+        Use it for values that you read often. `callback(key, value)` is called for each key of the initial load, and
+        for each change; the value is None if the key was deleted or has expired.
         """
         return Mirror(self._operations, self.watch(prefix=prefix), prefix, callback)
 
     def watch(self, *keys: str, prefix: str | Iterable[str] = (), since: str | None = None) -> "Watch":
-        """Iterates over changes: of these keys and of keys that start with one of the prefixes, or else of all keys.
+        """Iterates over changes of `keys` and of keys that start with a `prefix`; without either, over all changes.
 
         The watch reports changes made after this call. With `since`, the `id` of an event, it resumes after that event.
 
@@ -136,7 +146,7 @@ class Client(Closing):
     def subscribe(
         self, *channels: str, pattern: str | Iterable[str] = (), on_gap: Callable[[], object] | None = None
     ) -> "Subscription":
-        """Iterates over messages that are published from now on, in these channels and in those that match a pattern.
+        """Iterates over the pub/sub messages published from now on, in `channels` and in channels that match `pattern`.
 
         `on_gap()` is called whenever messages may be missing, because the connection was interrupted.
 
@@ -150,7 +160,7 @@ class Client(Closing):
 
 
 class BlockingEvents(EventStream, Closing, Iterator[T]):
-    """An event stream that threads read.
+    """Base class of `Watch` and `Subscription`: a blocking iterator over a node's server-sent events.
 
     To end it, call `close()` from any thread, or leave its `with` block.
     """
@@ -170,18 +180,27 @@ class BlockingEvents(EventStream, Closing, Iterator[T]):
             return await super().next_event()
 
     def close(self) -> None:
-        """Ends the iteration."""
+        """Closes the stream, which ends the iteration.
+
+        Any thread may call this, also while another thread is reading.
+        """
         self.closed = True
         self._closing.get().set()
         link, reading = self._link.get(), self._reading.get()
-        if link and isinstance(link[0].stream, BlockingStream):
-            link[0].stream.shut_down()
-        if reading.acquire(blocking=False):  # otherwise the reading thread wakes up and disconnects
+        if link:
+            connection, _ = link
+            if isinstance(connection.stream, BlockingStream):
+                connection.stream.shut_down()
+        # If another thread holds the read lock, the shutdown wakes that thread up, and it disconnects by itself.
+        if reading.acquire(blocking=False):
             self._disconnect()
             reading.release()
 
     def __next__(self) -> T:
-        """Waits for the next item. Raises RequestRefused if the node refuses to resume the stream."""
+        """Waits for the stream's next event or message.
+
+        Raises RequestRefused if the node refuses to resume the stream.
+        """
         event = run(self.next_event())
         if event is None:
             raise StopIteration
@@ -190,11 +209,14 @@ class BlockingEvents(EventStream, Closing, Iterator[T]):
 
 
 class Watch(BlockingEvents[Event]):
-    """An iterator over events, which reconnects for as long as it takes, and resumes after the last event."""
+    """An iterator over changes of keys.
+
+    If the connection breaks, it retries forever, and resumes after the last event.
+    """
 
 
 class Subscription(BlockingEvents[Message]):
-    """An iterator over messages, which reconnects for as long as it takes."""
+    """An iterator over pub/sub messages. If the connection breaks, it retries forever."""
 
     to_item = staticmethod(parse_message)
 
@@ -214,12 +236,12 @@ class Mirror(MirroredKeys, Closing):
         self.follower.set(self.follow_in_thread())
 
     def close(self) -> None:
-        """Stops following. The values stay."""
+        """Stops updating the mirror. Its current values stay readable."""
         self._watch.close()
 
 
 class Kept(KeptKey, Closing):
-    """A key that is renewed until `close()` is called or its `with` block ends. Then it is deleted."""
+    """A key whose TTL a thread renews until `close()` is called or the `with` block ends. Then the key is deleted."""
 
     def __init__(self, operations: Operations, key: str, value: bytes | str, ttl: float) -> None:
         super().__init__(operations, key, value, ttl)
@@ -227,12 +249,16 @@ class Kept(KeptKey, Closing):
         closed = threading.Event()
         thread = threading.Thread(target=self._renew_until, args=(closed,), name=f"keep {key}", daemon=True)
         thread.start()
-        self._end = PerProcess[Any](ExitStack)  # empty in all other processes, so that they leave the key alone
-        self._end.get().callback(self._stop, closed, thread)
+        # The cleanup is registered for this process only, so that a forked child does not delete the key on exit.
+        self._cleanup = PerProcess[Any](ExitStack)
+        self._cleanup.get().callback(self._stop, closed, thread)
 
     def close(self) -> None:
-        """Deletes the key, unless another client has written it. Only the process that called `keep` does so."""
-        self._end.get().close()
+        """Stops renewing the key and deletes it, unless another client has overwritten it.
+
+        Does nothing in a forked child.
+        """
+        self._cleanup.get().close()
 
     def _stop(self, closed: threading.Event, thread: threading.Thread) -> None:
         closed.set()
@@ -240,12 +266,12 @@ class Kept(KeptKey, Closing):
         run(self._delete())
 
     def _renew_until(self, closed: threading.Event) -> None:
-        while not closed.wait(self._pause):
+        while not closed.wait(self._renewal_delay):
             run(self._renew())
 
 
 class BlockingStream:
-    """A stream whose coroutines block the thread until they are done."""
+    """A TCP connection that implements the `Stream` protocol on a blocking socket. Its coroutines never suspend."""
 
     def __init__(self, host: str, port: int, timeout: float) -> None:
         self._timeout = timeout
@@ -266,7 +292,8 @@ class BlockingStream:
 
     def send(self, data: bytes) -> None:
         self._socket.settimeout(self._timeout)
-        with suppress(BrokenPipeError, ConnectionResetError):  # the response says why
+        # The node may reject a large request and close early. Ignore the send error: the response gives the reason.
+        with suppress(BrokenPipeError, ConnectionResetError):
             self._socket.sendall(data)
 
     async def responds(self, seconds: float) -> bool:
@@ -275,7 +302,8 @@ class BlockingStream:
             self._file.peek(1)
         except TimeoutError:
             self._file.close()
-            self._file = self._socket.makefile("rb")  # the old one refuses to read after a timeout
+            # Create a new file object, because a socket's file object refuses all reads after a timeout.
+            self._file = self._socket.makefile("rb")
             return False
         return True
 
@@ -293,7 +321,7 @@ class BlockingStream:
         return await reading
 
     def shut_down(self) -> None:
-        """Ends the stream, and wakes up the thread that reads from it."""
+        """Shuts the socket down, which wakes up any thread that is blocked reading from it."""
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 
@@ -311,7 +339,10 @@ async def _connect(host: str, port: int, timeout: float) -> BlockingStream:
 
 
 def run(coroutine: Awaitable[T]) -> T:
-    """Runs a coroutine whose streams block, and returns its result."""
+    """Runs a coroutine without an event loop, and returns its result.
+
+    The coroutine may block, but must never suspend.
+    """
     try:
         coroutine.__await__().send(None)
     except StopIteration as end:

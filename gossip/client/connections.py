@@ -1,15 +1,17 @@
-"""Persistent HTTP connections to one node, for both clients.
+"""A pool of persistent HTTP connections to one node, shared by `Client` and `AsyncClient`.
 
-`AsyncClient` runs these coroutines on asyncio. `Client` has streams that block instead, so its coroutines need no event
-loop.
+`AsyncClient` runs these coroutines on asyncio. `Client` passes in blocking streams, so it needs no event loop.
 
-1. Each request takes an idle connection, or opens one, and returns it afterwards. So threads can share a client.
-   Each process has idle connections of its own, and with asyncio each event loop.
-2. A request that fails on a reused connection is sent once more on a new one, because nodes close idle connections.
-3. Requests that must not run twice are never repeated: `POST`, and writes with a condition.
-4. Without a URL, the client sends its token only to a program that answers like a node.
-5. Without a timeout, a node that hangs costs a second. But a node that is alive has longer: while it copies the map, it
-   holds requests back. So after half a second without a response, the client asks for a sign of life.
+Invariants:
+- Exclusive connections: each request takes an idle connection, or opens one, and returns it afterwards, so threads can
+  share a client. Each process, and with asyncio each event loop, has its own idle connections.
+- One retry: a request that fails on a reused connection is sent once more on a new connection, because nodes close idle
+  connections.
+- No unsafe retries: requests that are not idempotent (`POST` and conditional writes) are never retried.
+- No token leak: without a URL, the client sends its token only to a program that has answered like a node.
+- Liveness probe: without an explicit timeout, a request to a hung node fails after one second. A bootstrapping node
+  holds requests for longer, so after half a second without a response, the client probes `/stats`, and keeps waiting if
+  the node answers the probe.
 """
 
 from __future__ import annotations
@@ -27,17 +29,19 @@ from .results import GossipcarError, NotConfirmed, NotReachable, RequestRefused,
 T = TypeVar("T")
 
 DEFAULT_URLS = ("http://localhost:80", "http://localhost:8080")
-"""Where nodes serve clients by default. They use the second port if they lack the right to bind the first."""
+"""URLs to try, in order, if the client has no URL. A node uses port 8080 if it lacks permission to bind port 80."""
 
 HANG_SECONDS = 1.0
-"""How long a node that hangs may hold up the application, unless the client has a timeout."""
+"""Default timeout: seconds after which a request to an unresponsive node fails."""
 PATIENCE_SECONDS = 5.0
-"""How long a node that is alive may take. A node that copies the map answers after 4 s at the latest."""
+"""Default seconds to wait for a response from a node that answers the liveness probe. A bootstrapping node holds
+requests for up to 4 s."""
 JUST_ARRIVED_SECONDS = 0.01
-"""How long to look for a response that may have come while the client waited for something else."""
+"""Seconds to wait for a response after the liveness probe has failed, in case the response arrived during the probe."""
 
 MAX_TIMEOUT_SECONDS = 1_000_000.0
-"""Sockets accept no timeout over 24 days. So one that is longer, or infinite, counts as this."""
+"""Cap for a client's timeout, in seconds. Longer or infinite timeouts are reduced to it, because sockets accept no
+timeout over 24 days."""
 
 MAX_HEADERS = 100
 
@@ -45,32 +49,39 @@ _STATUS = re.compile(rb"HTTP/1\.[01] ([0-9]{3})\b")
 _SIZE = re.compile(rb"[0-9A-Fa-f]{1,15}\b")
 
 _KEY_ABSENT = "none of the keys asked for is in the map"
-"""A node's 404 response for absent keys. Any other 404 means a wrong URL, such as the port for peers."""
+"""The body of a node's 404 response for absent keys. Any other 404 means a wrong URL, such as the peer port."""
 
 NOT_A_NODE = "another program answers at this address; use the address that the node prints when it starts"
 
 _TOKEN_WANTED = "this node wants a token"  # noqa: S105
-"""How a node's 401 response begins."""
+"""The beginning of the body of a node's 401 response, by which the client recognizes a node that requires a token."""
 
 
 class HttpRequest(NamedTuple):
+    """An HTTP request to a node. `target` is the path with the query string."""
+
     method: str
     target: str
     body: bytes | None = None
     headers: Mapping[str, str] = {}
     extra_seconds: float = 0.0
-    """Time to wait for the response beyond the client's timeout."""
+    """Extra seconds to wait for the response, on top of the client's timeout, while the node waits for acks from
+    peers."""
 
 
 class HttpResponse(NamedTuple):
+    """A node's complete HTTP response."""
+
     status: int
     headers: dict[str, str]
-    """Values by lower-case name."""
+    """The response's header values, by lower-case header name."""
     body: bytes
 
     @property
     def confirmed(self) -> int | None:
-        """Number of peers that confirmed a write, or None if the request didn't ask for it."""
+        """Number of peers that acked the write, from the Gossip-Confirmed header; None if the request did not wait for
+        acks.
+        """
         text = self.headers.get("gossip-confirmed")
         return int(text) if text else None
 
@@ -80,26 +91,34 @@ class HttpResponse(NamedTuple):
         return self.status != 404
 
     def header(self, name: str) -> str:
-        """Returns a header that each node sends. Raises NotReachable if another program has answered."""
+        """Returns a header that a node always sends.
+
+        If it is missing, raises NotReachable, because the server is not a node.
+        """
         try:
             return self.headers[name.lower()]
         except KeyError:
             raise NotReachable(NOT_A_NODE) from None
 
     def json(self) -> Any:
+        """Returns the body, parsed as JSON.
+
+        If it is not JSON, raises NotReachable, because the server is not a node.
+        """
         try:
             return json.loads(self.body)
         except ValueError:
             raise NotReachable(NOT_A_NODE) from None
 
     def check(self) -> HttpResponse:
-        """Returns this response if the node did what it was asked for, found none of the keys, or reached a rate limit.
+        """Returns this response if it is a success, a 404 for absent keys, or a 429 from a rate limit.
 
-        Raises RequestRefused or NotConfirmed otherwise.
+        Raises NotConfirmed for status 202 (too few acks), and RequestRefused for any other error status.
         """
         if self.status == 202:
             raise NotConfirmed(self.confirmed or 0)
-        # a proxy may answer 429, too, but without the header
+        # A 429 with a RateLimit header is a normal result of `limit`. A 429 without it comes from a proxy, and is an
+        # error.
         if self.status >= 300 and not (self.status == 429 and "ratelimit" in self.headers):
             refused = refusal(self.status, self.body)
             if refused.sentence != _KEY_ABSENT:
@@ -108,46 +127,50 @@ class HttpResponse(NamedTuple):
 
 
 class Stream(Protocol):
-    """A TCP connection. Its methods raise OSError."""
+    """The interface of a TCP connection, with a blocking and an asyncio implementation. Its methods raise OSError."""
 
     @property
     def is_open(self) -> bool:
-        """Whether the node has neither closed an idle connection nor sent anything on it."""
+        """Whether this idle connection can be reused: the node has neither closed it nor sent unexpected data on it."""
 
     def send(self, data: bytes) -> None:
         """Sends a request. The node may answer and disconnect before it has received all of a large value."""
 
     async def responds(self, seconds: float) -> bool:
-        """Returns whether a response, or the end of the stream, arrives within some seconds. Reads nothing."""
+        """Returns whether data or EOF arrives within `seconds`. Consumes no data."""
 
     async def read_line(self) -> bytes:
-        """Returns the next line; less at the end of the stream."""
+        """Returns the next line with its line break. At EOF, returns the remaining bytes, without a line break."""
 
     async def read(self, count: int) -> bytes:
-        """Returns `count` bytes; fewer at the end of the stream."""
+        """Returns exactly `count` bytes, or fewer if EOF comes first."""
 
     async def read_some(self) -> bytes:
-        """Returns the bytes that have arrived, of which it awaits the first; none at the end of the stream."""
+        """Waits for at least one byte, and returns the bytes that are available. Returns empty bytes at EOF."""
 
     async def within(self, seconds: float, reading: Awaitable[T]) -> T:
-        """Awaits what reads from this stream. Raises TimeoutError if the node is silent for too long."""
+        """Awaits `reading`, a read from this stream, with a timeout of `seconds`. Raises TimeoutError."""
 
     def close(self) -> None: ...
 
 
 Connect = Callable[[str, int, float], Awaitable[Stream]]
-"""Connects to a host and port within some seconds. Raises OSError."""
+"""A function `(host, port, timeout in seconds)` that opens a TCP connection. It raises OSError on failure."""
 
 
 class Connection:
     """An HTTP connection to a node. Its methods raise OSError, also for malformed responses."""
 
     def __init__(self, stream: Stream, host: str) -> None:
-        """`host` is the value of the Host header."""
+        """Wraps an open TCP stream. `host` is the value of the Host header in each request."""
         self.stream = stream
         self._host = host
 
     def send(self, request: HttpRequest, headers: Mapping[str, str]) -> None:
+        """Sends a request, with `headers` added to its own.
+
+        Raises ValueError if a header value contains a line break.
+        """
         fields = {"Host": self._host, **request.headers, **headers}
         if request.body is not None or request.method == "POST":
             fields["Content-Length"] = str(len(request.body or b""))
@@ -157,6 +180,7 @@ class Connection:
         self.stream.send("\r\n".join(lines).encode("latin-1") + (request.body or b""))
 
     async def read_head(self) -> tuple[int, dict[str, str]]:
+        """Reads a response's status line and headers. Returns the status code, and the headers by lower-case name."""
         line = await self.stream.read_line()
         if not line:
             raise ConnectionResetError("the node closed the connection")
@@ -172,7 +196,10 @@ class Connection:
         raise OSError("the response has too many headers")
 
     async def read_body(self, headers: Mapping[str, str]) -> AsyncIterator[bytes]:
-        """Yields the body of the response in pieces, as they arrive."""
+        """Yields the response body in chunks, as they arrive.
+
+        The response's `headers` determine where the body ends.
+        """
         if headers.get("transfer-encoding", "").lower() == "chunked":
             while size := await self._read_size():
                 yield await self._read(size)
@@ -182,8 +209,8 @@ class Connection:
         elif "content-length" in headers:
             yield await self._read(int(headers["content-length"]))
         else:
-            while piece := await self.stream.read_some():
-                yield piece
+            while chunk := await self.stream.read_some():
+                yield chunk
 
     async def _read(self, count: int) -> bytes:
         data = await self.stream.read(count)
@@ -216,9 +243,10 @@ class Connections:
         token: str | None = None,
         per_owner: type[PerProcess[list[Connection]]] = PerProcess,
     ) -> None:
-        """Raises ValueError for a wrong URL, token or timeout. Without a URL, the first request finds the node.
+        """Creates an empty pool. Raises ValueError for an invalid URL, token or timeout.
 
-        `per_owner` separates the idle connections of processes, or also those of event loops.
+        Without a URL, the first request looks for a node at DEFAULT_URLS. `per_owner` is the class that keeps idle
+        connections apart: `PerProcess` for each process, or `PerLoop` for each event loop.
         """
         if token is not None and not re.fullmatch("[!-~]+", token):
             raise ValueError("a token is printable ASCII characters without spaces")
@@ -232,20 +260,25 @@ class Connections:
         self._url = url
         self._address = _parse_url(url) if url is not None else None
         self.timeout = HANG_SECONDS if timeout is None else timeout
-        self._patience = PATIENCE_SECONDS if timeout is None else timeout
+        self._live_node_timeout = PATIENCE_SECONDS if timeout is None else timeout
         self._headers = {} if token is None else {"Authorization": f"Bearer {token}"}
         self._idle = per_owner(list)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Connections, self._arguments  # without a URL, a pickled copy looks for the node of its own machine
+        # Pickle only the constructor's arguments, so that a copy without a URL looks for the node on its own machine.
+        return Connections, self._arguments
 
     async def send(self, request: HttpRequest) -> HttpResponse:
-        """Returns the response to a request. Raises NotReachable, or like `HttpResponse.check`."""
+        """Sends a request and returns its response.
+
+        Raises NotReachable if no node answers, RequestRefused for an error status, and NotConfirmed for too few acks.
+        """
         try:
             if idle := self._take_idle():
                 try:
                     return (await self._send_on(idle, request)).check()
-                except ConnectionError:  # the node closed it at the same moment
+                except ConnectionError:
+                    # The node closed the idle connection just as it was reused. Retry only idempotent requests.
                     if request.method == "POST" or request.headers.keys() & {"If-Match", "If-None-Match"}:
                         raise
             return (await self._send_on(await self._open(), request)).check()
@@ -253,7 +286,7 @@ class Connections:
             raise self._not_reachable(error) from error
 
     async def open_stream(self, request: HttpRequest) -> tuple[Connection, AsyncIterator[bytes]]:
-        """Sends a request on a connection of its own. Returns that and the pieces of the response's body.
+        """Sends a request on a dedicated connection. Returns the connection, and an iterator over the body's chunks.
 
         Raises NotReachable or RequestRefused.
         """
@@ -262,20 +295,22 @@ class Connections:
             try:
                 await self._send_and_wait(connection, request)
                 status, headers = await connection.stream.within(self.timeout, connection.read_head())
-                pieces = connection.read_body(headers)
+                chunks = connection.read_body(headers)
                 if status != 200:
-                    raise refusal(status, b"".join([piece async for piece in pieces]))
+                    raise refusal(status, b"".join([chunk async for chunk in chunks]))
             except BaseException:
                 connection.stream.close()
                 raise
         except OSError as error:
             raise self._not_reachable(error) from error
-        return connection, pieces
+        return connection, chunks
 
     def close(self) -> None:
         """Closes the idle connections. The next request opens a new one."""
         idle = self._idle.get()
-        with suppress(IndexError):  # another thread may take the last one
+        # Pop until IndexError instead of testing for an empty list, because another thread may take the last
+        # connection.
+        with suppress(IndexError):
             while True:
                 idle.pop().stream.close()
 
@@ -285,20 +320,28 @@ class Connections:
         return Connection(stream, f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
 
     async def _find_node(self) -> tuple[str, int]:
-        """Returns the first default address at which a node answers. Port 80 may belong to another program."""
+        """Returns the (host, port) of the first of DEFAULT_URLS at which a node answers, and remembers it.
+
+        Each URL is probed first, because port 80 may belong to another program. Raises NotReachable.
+        """
         for url in DEFAULT_URLS:
-            answer = await self._ask(url, self.timeout)
+            answer = await self._probe(url, self.timeout)
             if answer and answer.startswith(("upTimeSecs=", _TOKEN_WANTED)):
                 self._url, self._address = url, _parse_url(url)
                 return self._address
         raise NotReachable(f"no node answers at {' or '.join(DEFAULT_URLS)}")
 
-    async def _ask(self, url: str | None, seconds: float) -> str | None:
-        """Returns what answers a request that a node never holds back, or None if nothing does."""
+    async def _probe(self, url: str | None, seconds: float) -> str | None:
+        """Probes `url` with `GET /stats` and no token. Returns the response text, or None if nothing answers in
+        `seconds`.
+
+        A node answers this request even while it is bootstrapping.
+        """
         candidate = Connections(self._connect, self.sleep, url, seconds)
         try:
             response = await candidate.send(HttpRequest("GET", "/stats"))
-        except RequestRefused as refused:  # for example, because the node wants a token
+        except RequestRefused as refused:
+            # An error status, such as 401 for a missing token, also shows that a server is alive.
             return refused.sentence
         except GossipcarError:
             return None
@@ -307,18 +350,23 @@ class Connections:
         return response.body.decode(errors="replace")
 
     def _take_idle(self) -> Connection | None:
+        """Removes and returns the most recently used idle connection that is still open, or None if there is none."""
         idle = self._idle.get()
         with suppress(IndexError):
             while True:
                 connection = idle.pop()
                 if connection.stream.is_open:
-                    self._check_oldest(idle)
+                    self._prune_oldest(idle)
                     return connection
                 connection.stream.close()
         return None
 
-    def _check_oldest(self, idle: list[Connection]) -> None:
-        """Closes the connection that was idle for longest, if the node has closed it. It may never be taken again."""
+    def _prune_oldest(self, idle: list[Connection]) -> None:
+        """Discards the oldest idle connection if the node has closed it.
+
+        The pool reuses the newest connection first, so the oldest one might otherwise never be checked, and leak its
+        socket.
+        """
         with suppress(IndexError):
             oldest = idle.pop(0)
             if oldest.stream.is_open:
@@ -340,28 +388,33 @@ class Connections:
         return response
 
     async def _send_and_wait(self, connection: Connection, request: HttpRequest) -> None:
-        """Sends a request, and waits until the response begins. Raises TimeoutError if that takes too long."""
+        """Sends a request, and waits for the first byte of the response. Raises TimeoutError.
+
+        With the default timeout, a slow node gets a liveness probe, and the wait continues only if the node answers the
+        probe.
+        """
         connection.send(request, self._headers)
-        seconds = self._patience + request.extra_seconds
-        if self._patience > self.timeout:
+        seconds = self._live_node_timeout + request.extra_seconds
+        if self._live_node_timeout > self.timeout:
             half = self.timeout / 2
             if await connection.stream.responds(half):
                 return
-            seconds = JUST_ARRIVED_SECONDS if await self._ask(self._url, half) is None else seconds - half
+            is_alive = await self._probe(self._url, half) is not None
+            seconds = seconds - half if is_alive else JUST_ARRIVED_SECONDS
         if not await connection.stream.responds(seconds):
             raise TimeoutError("timed out")
 
     async def _read_response(self, connection: Connection) -> HttpResponse:
         status, headers = await connection.read_head()
-        pieces = [] if status == 204 else [piece async for piece in connection.read_body(headers)]
-        return HttpResponse(status, headers, b"".join(pieces))
+        chunks = [] if status == 204 else [chunk async for chunk in connection.read_body(headers)]
+        return HttpResponse(status, headers, b"".join(chunks))
 
     def _not_reachable(self, reason: OSError) -> NotReachable:
         return NotReachable(f"no node answers at {self._url}: {reason.strerror or reason}")
 
 
 def _parse_url(url: str) -> tuple[str, int]:
-    """Returns host and port of a URL, which may also be written as `host:port`, or as a port of localhost."""
+    """Returns the (host, port) of a node's URL. Also accepts `host:port`, and a bare port, which means localhost."""
     if re.fullmatch(r":?[0-9]+", url):
         url = f"localhost:{url.lstrip(':')}"
     try:

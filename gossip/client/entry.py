@@ -1,4 +1,4 @@
-"""Entries and other results, under the names that they had in an earlier release."""
+"""Backward compatibility: re-exports the result types and helpers of `results.py` under their earlier import names."""
 
 from .results import *  # noqa: F403
 from .results import encode_value as content  # noqa: F401

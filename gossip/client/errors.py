@@ -1,3 +1,3 @@
-"""The errors, under the name that their module had in an earlier release."""
+"""Backward compatibility: keeps `gossip.client.errors` importable. The exceptions are defined in `results.py`."""
 
 from .results import *  # noqa: F403

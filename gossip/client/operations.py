@@ -1,9 +1,11 @@
-"""What a client can ask of a node: which requests to send, and what their responses mean.
+"""The client's operations (`get`, `put` and so on): each builds HTTP requests and interprets the responses.
 
-Both clients have these methods. To add one, write it here, and add a line to `Client`.
+`AsyncClient` inherits these methods, and `Client` wraps them. To add an operation, write it here, and add a line to
+`Client`.
 """
 
-from __future__ import annotations  # so that `help` shows the types as they are written here
+# Keep annotations unevaluated, so that `help` shows the types as they are written here.
+from __future__ import annotations
 
 import json
 import re
@@ -30,23 +32,26 @@ _T = TypeVar("_T")
 
 _JSON = "application/json"
 _MAX_QUERY_BYTES = 7500
-"""Requests that name many keys are split at this length: by default a node accepts 8,192 bytes of path and query."""
+"""Maximum length of the keys in one query string; more keys are split over several requests. By default, a node accepts
+8,192 bytes of path and query."""
 
 _DELETED_AT_ONCE = 2000
-"""Keys that one request deletes by their prefix. It takes a fraction of the time limit."""
+"""Number of keys that `delete_prefix` deletes per request, so that each request stays well within the timeout."""
 
 _MAX_WAIT_SECONDS = 30.0
-"""How long a node waits for peers at most. It refuses a longer time at once."""
+"""The longest `wait_timeout` that a node accepts, in seconds. The node rejects a longer one immediately."""
 
 _CLAIM = "claim/"
-"""What the keys of claims begin with (`get_or_compute`)."""
+"""Prefix of the claim keys of `get_or_compute`. The client that creates `claim/<key>` is the one that computes the
+value."""
 _CLAIM_POLL_SECONDS = 0.05
+"""Seconds between polls while `get_or_compute` waits for another client to compute the value."""
 
 _LIMIT_HEADERS = ("RateLimit", "RateLimit-Policy", "Retry-After")
 
 
 class Operations:
-    """The operations by name. The examples are for `Client`; with `AsyncClient`, add `await`."""
+    """The map operations of both clients. The examples are for `Client`; with `AsyncClient`, add `await`."""
 
     def __init__(self, connections: Connections) -> None:
         self._connections = connections
@@ -62,12 +67,16 @@ class Operations:
         timeout: float | None = None,
         **parameters: object,
     ) -> HttpResponse:
-        """Sends a request with the headers and parameters that are not None. It takes longer if the node waits."""
+        """Sends a request, leaving out headers and query parameters that are None, and returns the response.
+
+        With `wait`, the client's timeout is extended by `timeout`, the seconds for which the node may wait for acks.
+        """
         seconds = 0.0
         if wait is not None:
-            seconds = 1.0 if timeout is None else max(0.0, min(_MAX_WAIT_SECONDS, timeout))  # 30 for nan
+            # The order of the arguments of `min` makes a NaN timeout count as _MAX_WAIT_SECONDS.
+            seconds = 1.0 if timeout is None else max(0.0, min(_MAX_WAIT_SECONDS, timeout))
         query = target(path, **parameters, wait=wait, timeout=timeout)
-        request = HttpRequest(method, query, body, _without_none(headers), seconds)
+        request = HttpRequest(method, query, body, _without_none(headers), extra_seconds=seconds)
         return await self._connections.send(request)
 
     async def get(self, key: str) -> bytes | None:
@@ -75,11 +84,12 @@ class Operations:
         response = await self._request("GET", _path(key))
         if not response.found:
             return None
-        response.header("ETag")  # so that the page of another program is not taken for a value
+        # Require the ETag header, so that a page from another web server is not mistaken for a value.
+        response.header("ETag")
         return response.body
 
     async def get_many(self, keys: Iterable[str]) -> dict[str, bytes]:
-        """Returns the values of many keys, without the absent ones. Together they may have up to 16 MiB."""
+        """Returns the values of `keys` as a dict, leaving out absent keys. The values may total up to 16 MiB."""
         entries = await self._entries(keys)
         return {key: entry.value for key, entry in entries.items()}
 
@@ -121,8 +131,8 @@ class Operations:
         >>> client.put("colour", "green", if_match=client.entry("colour").etag).created
         False
 
-        `wait` is a number of peers, `"majority"` or `"all"`: the call returns when so many have the value. After
-        `wait_timeout` seconds (1 by default) it raises NotConfirmed, but the value stays written.
+        `wait` is a number of peers, `"majority"` or `"all"`: the call returns when that many peers have acked the
+        write. After `wait_timeout` seconds (1 by default) it raises NotConfirmed, but the value stays written.
 
         >>> client.put("colour", "white", wait="all").confirmed
         0
@@ -131,7 +141,7 @@ class Operations:
         response = await self._request(
             "PUT", _path(key), encode_value(value), headers, wait=wait, timeout=wait_timeout, ttl=ttl
         )
-        return Written(response.status == 201, response.header("ETag"), response.confirmed)
+        return Written(created=response.status == 201, etag=response.header("ETag"), confirmed=response.confirmed)
 
     async def put_many(
         self,
@@ -142,9 +152,13 @@ class Operations:
         wait: int | str | None = None,
         wait_timeout: float | None = None,
     ) -> ManyWritten:
-        """Writes up to 1,000 values: all of them, or none if the node refuses. The options are those of `put`."""
+        """Writes up to 1,000 values: all of them, or none if the node refuses.
+
+        `ttl` (seconds) and `content_type` apply to each value. `wait` and `wait_timeout` wait for acks from peers, as
+        in `put`.
+        """
         if not values:
-            return ManyWritten(0, 0, None)
+            return ManyWritten(created=0, overwritten=0, confirmed=None)
         options = _without_none({"ttl": ttl and float(ttl), "contentType": content_type})
         items = {_check_key(key): {**value_to_json(value), **options} for key, value in values.items()}
         body, headers = json.dumps(items, ensure_ascii=False).encode(), {"Content-Type": _JSON}
@@ -161,14 +175,15 @@ class Operations:
     ) -> bool:
         """Deletes keys. Returns whether any of them had a value.
 
-        The options are those of `put`. `if_match` needs exactly one key.
+        With `if_match`, which needs exactly one key, the key is deleted only if its value has that ETag. `wait` and
+        `wait_timeout` wait for acks from peers, as in `put`.
         """
         if if_match is not None and len(keys) != 1:
             raise ValueError("if_match goes with exactly one key")
         headers = {"If-Match": if_match}
         found = False
         for batch in _batches(keys):
-            response = await self._request("DELETE", "/map", None, headers, wait=wait, timeout=wait_timeout, k=batch)
+            response = await self._request("DELETE", "/map", headers=headers, wait=wait, timeout=wait_timeout, k=batch)
             found |= response.found
         return found
 
@@ -187,8 +202,8 @@ class Operations:
     async def take(self, key: str) -> bytes | None:
         """Deletes a key and returns its value, or None if the key is absent. Use it for tokens that are valid once.
 
-        Of several clients of the same node, only one gets the value. Clients of two nodes can both get it if they ask
-        within some milliseconds.
+        Among concurrent callers at one node, only one gets the value. Callers at two different nodes can both get the
+        value if they call within a few milliseconds of each other.
 
         >>> client.put("token/8f3a", "ann").created
         True
@@ -209,7 +224,7 @@ class Operations:
     ) -> int:
         """Adds `n` to a counter and returns its new total. Concurrent additions at different nodes all count.
 
-        `wait` and `wait_timeout` are those of `put`.
+        `wait` and `wait_timeout` wait for acks from peers, as in `put`.
         """
         response = await self._request(
             "POST", "/map", wait=wait, timeout=wait_timeout, k=_check_key(key), add=n, ttl=ttl
@@ -219,20 +234,21 @@ class Operations:
     async def renew(self, key: str, ttl: float, *, if_match: str | None = None) -> str | None:
         """Makes a value expire in `ttl` seconds from now. Returns its ETag, or None if the key is absent.
 
-        A renewal doesn't undo a write or delete at another node. `if_match` is a condition as for `put`.
+        A renewal doesn't undo a concurrent write or delete at another node. With `if_match`, the call raises
+        ConditionFailed unless the value has that ETag.
 
         >>> client.put("session", "ann", ttl=5).created
         True
         >>> client.renew("session", 60) == client.entry("session").etag
         True
         """
-        response = await self._request("POST", "/map", None, {"If-Match": if_match}, k=_check_key(key), renew=ttl)
+        response = await self._request("POST", "/map", headers={"If-Match": if_match}, k=_check_key(key), renew=ttl)
         return response.header("ETag") if response.found else None
 
     async def limit(self, key: str, *, max: int, per: int, cost: int = 1) -> RateLimit:
-        """Counts a request if no more than `max` were allowed in the last `per` seconds, over all nodes.
+        """Checks one request against a cluster-wide rate limit of `max` requests per `per` seconds for `key`.
 
-        `cost` is for how many requests it counts. With 0, the call only looks.
+        An allowed request is counted as `cost` requests. With `cost=0`, the call checks the limit without counting.
 
         >>> [bool(client.limit("user/42", max=2, per=60)) for _ in range(3)]
         [True, True, False]
@@ -241,14 +257,14 @@ class Operations:
         headers = {name: response.headers[name.lower()] for name in _LIMIT_HEADERS if name.lower() in response.headers}
         available = re.search(r";a=(\d+)", response.header("RateLimit"))
         return RateLimit(
-            response.status == 200,
-            int(available[1]) if available else 0,
-            int(headers.get("Retry-After", 0)),
-            headers,
+            allowed=response.status == 200,
+            available=int(available[1]) if available else 0,
+            retry_after=int(headers.get("Retry-After", 0)),
+            headers=headers,
         )
 
     async def publish(self, channel: str, data: bytes | str) -> None:
-        """Sends a message to all clients that subscribe to a channel, in all pods. Nobody keeps it for later.
+        """Publishes a message to the current subscribers of a channel, in all pods. The message is not stored.
 
         >>> client.publish("news", "hello")
         """
@@ -264,18 +280,19 @@ class Operations:
     ) -> bytes:
         """Returns the value of a key. If it is missing, calls `compute()` and stores the result for `ttl` seconds.
 
-        If many clients need the value at the same time, one of them computes it. The others wait, or get the old value
-        if it has just expired. For this, a value stays in the map for `patience` seconds longer. After as many seconds
-        without a result, another client computes the value.
+        This prevents a cache stampede: if many clients need the value at once, one of them computes it. The others
+        wait, or get the stale value if there is one. To allow that, the value stays in the map for `patience` seconds
+        beyond `ttl`. If the computing client has no result after `patience` seconds, another client takes over.
 
-        Clients of two nodes can both compute it if they ask within some milliseconds. With `AsyncClient`, `compute` may
-        also be a coroutine function.
+        Clients of two different nodes can both compute the value if they call within a few milliseconds of each other.
+        With `AsyncClient`, `compute` may also be a coroutine function.
         """
         while True:
-            old, is_fresh = await self._get_with_age(key, patience)
+            old, is_fresh = await self._get_with_freshness(key, patience)
             if old is not None and is_fresh:
                 return old
-            try:  # the client that writes the claim computes; the claim expires, because a process may be killed
+            # The client that creates the claim key computes the value. The claim has a TTL, in case that client dies.
+            try:
                 claim = await self.put(_CLAIM + key, "", ttl=patience, if_none_match=True)
             except ConditionFailed:
                 if old is not None:
@@ -283,25 +300,32 @@ class Operations:
                 await self._connections.sleep(_CLAIM_POLL_SECONDS)
                 continue
             try:
-                latest, is_fresh = await self._get_with_age(key, patience)
-                if latest is not None and is_fresh:  # another client has just written it
+                latest, is_fresh = await self._get_with_freshness(key, patience)
+                # Another client may have stored a fresh value between the first read and this client's claim.
+                if latest is not None and is_fresh:
                     return latest
                 computed = compute()
                 value = encode_value(await computed if isawaitable(computed) else computed)
                 await self.put(key, value, ttl=ttl + patience)
                 return value
             finally:
-                with suppress(GossipcarError):  # another client may have taken over
+                # Release the claim only if it is still this client's: it may have expired and been taken by another.
+                with suppress(GossipcarError):
                     await self.delete(_CLAIM + key, if_match=claim.etag)
 
-    async def _get_with_age(self, key: str, patience: float) -> tuple[bytes | None, bool]:
-        """Returns the value of a key, if any, and whether it has more than `patience` seconds left."""
-        from email.utils import parsedate_to_datetime  # takes long to import, and commands don't need it
+    async def _get_with_freshness(self, key: str, patience: float) -> tuple[bytes | None, bool]:
+        """Returns (value or None, is_fresh) for a key.
+
+        A value is fresh if it has no TTL, or more than `patience` seconds of TTL left.
+        """
+        # Imported here, because importing `email` at the top would slow down the command line tool.
+        from email.utils import parsedate_to_datetime
 
         response = await self._request("GET", _path(key))
         if not response.found:
             return None, False
-        now = parsedate_to_datetime(response.header("Date")).timestamp()  # by the clock that the expiry refers to
+        # Take the current time from the node's Date header, because the expiry time is by the node's clock.
+        now = parsedate_to_datetime(response.header("Date")).timestamp()
         expiry = response.headers.get("gossip-expiry")
         return response.body, not expiry or int(expiry) / 1e6 - now > patience
 
@@ -315,7 +339,7 @@ class Operations:
         return dict(line.split("=", 1) for line in response.body.decode().splitlines())
 
     async def peers(self) -> dict[str, Any]:
-        """Returns what the node knows of its peers, such as how many have the same data.
+        """Returns the node's report on its peers (`GET /peers`), including how many peers have the same data.
 
         >>> client.peers()["agreeing"]
         0
@@ -330,7 +354,7 @@ class Operations:
                 yield key
 
     async def entries(self, prefix: str = "") -> AsyncIterator[tuple[str, Entry]]:
-        """Iterates over the keys that start with `prefix`, as `keys` does, together with their entries.
+        """Iterates over (key, entry) for the keys that start with `prefix`, sorted by key. Fetches them page by page.
 
         >>> client.put_many({"user/1": "ann", "user/2": "bob"}).created
         2
@@ -342,6 +366,7 @@ class Operations:
                 yield key, parse_entry(page["entries"][key])
 
     async def _pages(self, method: str, **parameters: Any) -> AsyncIterator[dict[str, Any]]:
+        """Yields each page of a paginated request to `/keys`, as parsed JSON."""
         page: dict[str, Any] = {"next": None}
         while True:
             response = await self._request(method, "/keys", **parameters, after=page["next"])
@@ -353,21 +378,25 @@ class Operations:
     async def _entries(self, keys: Iterable[str]) -> dict[str, Entry]:
         found: dict[str, Entry] = {}
         for batch in _batches(keys):
-            response = await self._request("GET", "/map", None, {"Accept": _JSON}, k=batch)
+            response = await self._request("GET", "/map", headers={"Accept": _JSON}, k=batch)
             if response.found:
                 found |= {key: parse_entry(fields) for key, fields in response.json().items()}
         return found
 
 
 def target(path: str, **parameters: object) -> str:
-    """Returns a path with a query of the parameters that are not None. Each may have several values."""
+    """Returns `path` with a query string of the `parameters` that are not None.
+
+    An iterable value repeats its parameter.
+    """
     query = urlencode({name: _to_query(value) for name, value in _without_none(parameters).items()}, doseq=True)
     return f"{path}?{query}" if query else path
 
 
 def _to_query(value: object) -> object:
     if isinstance(value, float):
-        return f"{value:.6f}"  # without an exponent, which nodes don't accept
+        # Format floats in fixed-point notation, because nodes reject exponents such as 1e-05.
+        return f"{value:.6f}"
     return [*value] if isinstance(value, Iterable) and not isinstance(value, str) else value
 
 

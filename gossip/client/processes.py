@@ -1,7 +1,8 @@
-"""What belongs to one process: sockets, locks and threads.
+"""Fork safety for the client: keeps sockets, locks and threads separate for each process.
 
-A forked process can't use those of its parent. Both would get parts of each other's responses, a lock may be held by a
-thread that exists only in the parent, and no thread continues. So the client keeps such things in a `PerProcess`.
+A forked child can't use its parent's resources. On a shared socket, each process would read parts of the other's
+responses. A lock may be held by a thread that exists only in the parent, and background threads don't survive a fork.
+So the client keeps each such resource in a `PerProcess`.
 """
 
 import os
@@ -12,13 +13,15 @@ from typing import Any, Generic, TypeVar
 T = TypeVar("T")
 
 _locks: dict[int, Any] = {}
-"""For each process, the lock under which it creates values."""
+"""By process ID, the lock that `PerProcess` holds while it creates a value. A forked child never uses its parent's
+lock."""
 
 
 class PerProcess(Generic[T]):
-    """A value that each process creates when it first needs it.
+    """Holds a separate, lazily created value for each process, as `threading.local` does for each thread.
 
-    A process leaves inherited values alone, because closing one could disturb its parent. Pickled copies have none.
+    A forked child never touches the value that it inherited, because closing that value could disturb the parent. A
+    pickled copy holds no values.
     """
 
     def __init__(self, create: Callable[[], T]) -> None:
@@ -26,6 +29,7 @@ class PerProcess(Generic[T]):
         self._values: dict[Any, T] = {}
 
     def get(self) -> T:
+        """Returns the calling process's value, which is created on first use."""
         owner = self._owner()
         if owner not in self._values:
             with _locks.setdefault(os.getpid(), threading.RLock()):
@@ -34,10 +38,13 @@ class PerProcess(Generic[T]):
         return self._values[owner]
 
     def set(self, value: T) -> None:
+        """Replaces the calling process's value."""
         self._values[self._owner()] = value
 
     def _owner(self) -> object:
-        return os.getpid()  # `os.register_at_fork` is not enough: uWSGI forks without telling Python
+        """Returns the key under which the caller's value is stored: the process ID."""
+        # Read the PID on each access, because uWSGI forks without running the hooks of `os.register_at_fork`.
+        return os.getpid()
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self._create,)

@@ -1,4 +1,4 @@
-"""What the client's methods return and raise, and how values look in JSON."""
+"""The client's result types and exceptions, and the JSON encoding of values."""
 
 import base64
 from collections.abc import Mapping
@@ -10,7 +10,8 @@ class GossipcarError(Exception):
     """The base class of the client's errors."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # By default, `pickle` calls `__init__` with the message. Process pools hang if that fails.
+        # Unpickle without calling `__init__`. By default, pickle passes it only the message, which fails for subclasses
+        # with other parameters, and that failure hangs a process pool.
         return type(self).__new__, (type(self), *self.args), vars(self)
 
 
@@ -32,7 +33,10 @@ class ConditionFailed(RequestRefused):
 
 
 class NotConfirmed(GossipcarError):
-    """The write was made and still spreads, but too few peers confirmed it in time. `confirmed` is their number."""
+    """The write was applied and keeps replicating, but too few peers acked it in time.
+
+    `confirmed` is the number of acks.
+    """
 
     def __init__(self, confirmed: int) -> None:
         super().__init__(f"written, but when the time was up {confirmed} peers were known to hold it")
@@ -40,26 +44,28 @@ class NotConfirmed(GossipcarError):
 
 
 def refusal(status: int, body: bytes) -> RequestRefused:
+    """Returns the exception for an HTTP error response: ConditionFailed for status 412, else RequestRefused."""
     sentence = body.decode(errors="replace").partition("\n")[0].strip() or HTTPStatus(status).phrase
     return ConditionFailed(status, sentence) if status == 412 else RequestRefused(status, sentence)
 
 
 class Entry(NamedTuple):
-    """A value with its metadata, as a client reads them. Nodes store entries of another class."""
+    """A value with its metadata, as the client returns it from `entry`, `entries` and watch events."""
 
     value: bytes
     stamp: int
-    """Time of the write in microseconds since 1970, by the clock of the node that made it."""
+    """Timestamp of the write, in microseconds since the Unix epoch, by the clock of the node that accepted the
+    write."""
     origin: str
-    """ID of the node that made the write. A node has a new ID after each start."""
+    """ID of the node that accepted the write. A node gets a new ID at each start."""
     expiry: int | None
-    """Time in microseconds since 1970 at which the value expires, or None."""
+    """Expiry time of the value, in microseconds since the Unix epoch, or None if the value has no TTL."""
     content_type: str | None
     """The `content_type` given to `put`, or None."""
 
     @property
     def etag(self) -> str:
-        """Identifies this version of the value, for `if_match`."""
+        """The ETag of this version of the value. Pass it as `if_match` to make a write or delete conditional."""
         return f'"{self.stamp}-{self.origin}"'
 
 
@@ -69,30 +75,30 @@ class Written(NamedTuple):
     created: bool
     """Whether the key had no value before."""
     etag: str
-    """Identifies the written version, for `if_match`."""
+    """The ETag of the written version. Pass it as `if_match` to make a later write or delete conditional."""
     confirmed: int | None
-    """Number of peers that confirmed the write, or None without `wait`."""
+    """Number of peers that acked the write, or None if the call had no `wait` argument."""
 
 
 class ManyWritten(NamedTuple):
-    """The result of writing many keys."""
+    """The result of `put_many`: the numbers of keys that were created and overwritten."""
 
     created: int
     overwritten: int
     confirmed: int | None
-    """Number of peers that confirmed the writes, or None without `wait`."""
+    """Number of peers that acked the writes, or None if the call had no `wait` argument."""
 
 
 class RateLimit(NamedTuple):
-    """The answer to one request under a rate limit. It is true if the request is allowed."""
+    """The result of `limit`, the rate limit check for one request. The object is truthy if the request is allowed."""
 
     allowed: bool
     available: int
-    """How many more requests are allowed now."""
+    """Number of further requests that the rate limit allows at this moment."""
     retry_after: int
-    """Seconds after which to try again; 0 if the request is allowed."""
+    """Seconds to wait before retrying a rejected request; 0 if the request is allowed."""
     headers: dict[str, str]
-    """`RateLimit`, `RateLimit-Policy` and `Retry-After`, to pass on to your own client."""
+    """The HTTP headers `RateLimit`, `RateLimit-Policy` and `Retry-After`, to copy into your own service's response."""
 
     def __bool__(self) -> bool:
         return self.allowed
@@ -104,7 +110,7 @@ class Event(NamedTuple):
     kind: str
     """`put`, `delete` or `reset`. After a `reset`, read your keys again: the watch may have missed changes."""
     id: str
-    """Resumes a watch after this event: `client.watch(since=event.id)`."""
+    """The event's ID. `client.watch(since=event.id)` resumes a watch after this event."""
     data: dict[str, Any]
     """The event's JSON, as described in docs/api.md."""
 
@@ -120,17 +126,19 @@ class Event(NamedTuple):
 
 
 class Message(NamedTuple):
-    """A message that a client has published."""
+    """A pub/sub message, as a subscription yields it: the channel's name and the payload."""
 
     channel: str
     data: bytes
 
 
 def parse_message(event: Event) -> Message:
+    """Converts an event of a subscription stream to a pub/sub `Message`."""
     return Message(event.data["channel"], _parse_value(event.data))
 
 
 def parse_entry(fields: Mapping[str, Any]) -> Entry:
+    """Converts the JSON object with which a node describes an entry to an `Entry`."""
     value = _parse_value(fields)
     return Entry(value, fields["stamp"], fields["origin"], fields.get("expiry"), fields.get("contentType"))
 
@@ -140,7 +148,7 @@ def _parse_value(fields: Mapping[str, Any]) -> bytes:
 
 
 def encode_value(value: bytes | str) -> bytes:
-    """Returns the bytes to store. Raises TypeError unless the value is bytes or text."""
+    """Returns a value as bytes; text is encoded as UTF-8. Raises TypeError unless the value is bytes-like or text."""
     if isinstance(value, str):
         return value.encode()
     if isinstance(value, (bytes, bytearray, memoryview)):
@@ -149,5 +157,8 @@ def encode_value(value: bytes | str) -> bytes:
 
 
 def value_to_json(value: bytes | str) -> dict[str, str]:
-    """Returns the JSON fields for a value. Raises TypeError unless the value is bytes or text."""
+    """Returns the JSON form of a value: `{"value": ...}` for text, `{"base64": ...}` for bytes.
+
+    Raises TypeError otherwise.
+    """
     return {"value": value} if isinstance(value, str) else {"base64": base64.b64encode(encode_value(value)).decode()}

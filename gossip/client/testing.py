@@ -23,17 +23,18 @@ from .client import Client
 
 _PROGRAM = Path(__file__).parents[1] / "commands" / "leash.py"
 _FLAGS = ("--client-host=127.0.0.1", "--client-port=0", "--peer-host=127.0.0.1", "--peer-port=0", "--gossip-interval=1")
-"""Free ports that only this machine can reach."""
+"""Default flags of a test node: listen on loopback only, on ports that the system picks."""
 _ENVIRONMENT = ("PATH", "LD_LIBRARY_PATH", "SYSTEMROOT")
-"""What Python may need to start. The node's settings must not come from the environment of the tests."""
+"""The only environment variables that a test node inherits: Python may need them to start. All others are dropped, so
+that the test's environment cannot change the node's settings."""
 _START_SECONDS = 30.0
 
 
 class PrivateNode(NamedTuple):
-    """A node that only this machine can reach."""
+    """A node started for a test, which only this machine can reach: its URL, and a client for it."""
 
     url: str
-    """Where your application finds the map."""
+    """The base URL of the node's HTTP API, to pass to the application under test."""
     client: Client
 
 
@@ -65,7 +66,7 @@ def running_node(*flags: str) -> Iterator[PrivateNode]:
 
 
 def _read_url(process: "subprocess.Popen[bytes]") -> str | None:
-    """Returns the URL for clients, which is in the first line that the node prints."""
+    """Returns the client URL from the first line that the node prints, or None if the node exits or times out first."""
     timer = threading.Timer(_START_SECONDS, process.kill)
     timer.start()
     try:
@@ -84,6 +85,6 @@ else:
 
     @pytest.fixture
     def gossipcar() -> Iterator[PrivateNode]:
-        """A node with an empty map, which runs until the end of the test."""
+        """The pytest fixture: a private node with an empty map, which runs until the end of the test."""
         with running_node() as node:
             yield node

@@ -1,4 +1,4 @@
-"""Watches, under the name that their module had in an earlier release."""
+"""Backward compatibility: keeps `gossip.client.watch` importable. `Watch` is defined in `client.py`."""
 
 from .background import *  # noqa: F403
 from .client import *  # noqa: F403

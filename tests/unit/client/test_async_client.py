@@ -1,4 +1,4 @@
-"""What asyncio does differently. `test_connections.py` has the rest, because both clients share it."""
+"""Behaviour specific to `AsyncClient`. `test_connections.py` covers the connection logic that both clients share."""
 
 import asyncio
 import socket

@@ -47,7 +47,7 @@ def test_many_keys_are_split_into_requests_that_a_node_accepts() -> None:
     assert (long, last) == (["x" * 9000], ["last"])
 
 
-def test_keys_with_a_prefix_are_deleted_in_steps() -> None:
+def test_keys_with_a_prefix_are_deleted_in_batches() -> None:
     steps = [b'{"deleted": 2000, "next": "a/2"}', b'{"deleted": 3, "next": null}']
     with scripted_node([response(200, step) for step in steps]) as node, Client(node.url) as client:
         assert client.delete_prefix("a/") == 2003
@@ -90,7 +90,7 @@ def test_failed_condition_raises() -> None:
         assert node.headers[0]["if-none-match"] == "*"
 
 
-def test_refusal_has_status_and_sentence() -> None:
+def test_error_response_raises_with_status_and_message() -> None:
     with scripted_node([response(507, b"the map is full\n"), response(500)]) as node, Client(node.url) as client:
         with pytest.raises(RequestRefused) as caught:
             client.put("a", "1")
@@ -107,7 +107,7 @@ def test_refusal_has_status_and_sentence() -> None:
         lambda client: client.add("a", wait=1),
     ],
 )
-def test_unconfirmed_write_raises_with_the_number_of_peers(write: Callable[[Client], object]) -> None:
+def test_write_with_too_few_acks_raises_with_their_number(write: Callable[[Client], object]) -> None:
     with scripted_node([response(202, b"", "Gossip-Confirmed: 1")]) as node, Client(node.url) as client:
         with pytest.raises(NotConfirmed) as caught:
             write(client)
@@ -219,13 +219,13 @@ def test_timeout_must_be_a_positive_number(timeout: float) -> None:
 
 
 @pytest.mark.parametrize("timeout", [1e300, float("inf")])
-def test_endless_timeout_is_possible(timeout: float) -> None:
+def test_infinite_timeout_is_accepted(timeout: float) -> None:
     with scripted_node([ABSENT]) as node, Client(node.url, timeout) as client:
         assert client.get("a") is None
 
 
 @pytest.mark.parametrize("seconds", [-1e300, 1e300, float("inf"), float("nan")])
-def test_node_says_what_is_wrong_with_the_time_to_wait_for_peers(seconds: float) -> None:
+def test_invalid_wait_timeout_is_left_to_the_node_to_reject(seconds: float) -> None:
     refusal = response(422, b"timeout must be a number of seconds, up to 30, for example timeout=1\n")
     with (
         scripted_node([refusal]) as node,

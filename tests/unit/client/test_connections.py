@@ -14,7 +14,7 @@ OK = response(200, b"1", ETAG)
 STATS = response(200, b"upTimeSecs=5\n")
 ABSENT = response(404, b"none of the keys asked for is in the map\n")
 DISCONNECT = b""
-"""The node reads the request and closes the connection."""
+"""A scripted empty response: the fake node reads the request and closes the connection without answering."""
 
 Call = Callable[[Client], object]
 
@@ -44,7 +44,7 @@ def test_connection_that_the_node_closed_while_idle_is_replaced() -> None:
     ],
     ids=["get", "put", "delete"],
 )
-def test_repeatable_request_is_sent_once_more_when_the_connection_breaks(call: Call) -> None:
+def test_idempotent_request_is_retried_once_when_the_connection_breaks(call: Call) -> None:
     with scripted_node([OK, DISCONNECT], [DISCONNECT], [OK]) as node, Client(node.url) as client:
         client.get("first")
         with pytest.raises(NotReachable):
@@ -63,7 +63,7 @@ def test_repeatable_request_is_sent_once_more_when_the_connection_breaks(call: C
     ],
     ids=["add", "put_many", "put if absent", "delete if unchanged"],
 )
-def test_other_requests_are_not_repeated(call: Call) -> None:
+def test_non_idempotent_request_is_not_retried(call: Call) -> None:
     with scripted_node([OK, DISCONNECT], [OK]) as node, Client(node.url) as client:
         client.get("first")
         with pytest.raises(NotReachable):
@@ -153,7 +153,7 @@ def test_another_program_at_the_url_is_not_taken_for_a_node(call: Call) -> None:
 
 
 @pytest.mark.parametrize("call", [lambda client: client.publish("news", "1"), lambda client: client.delete("a")])
-def test_refusal_of_a_proxy_is_no_success(call: Call) -> None:
+def test_error_from_a_proxy_raises(call: Call) -> None:
     with scripted_node([response(429, b"too many requests\n")]) as node:
         client = Client(node.url)
         with pytest.raises(RequestRefused, match="too many requests"):

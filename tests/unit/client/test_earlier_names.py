@@ -1,4 +1,4 @@
-"""Modules of an earlier release. Applications import them, and pickled results name them."""
+"""The client's old module names stay importable, because applications import them and pickled results refer to them."""
 
 from importlib import import_module
 
@@ -16,7 +16,7 @@ from gossip import client
         "watch": "Watch",
     }.items(),
 )
-def test_earlier_module_has_the_classes_of_today(module: str, names: str) -> None:
+def test_earlier_module_exports_the_current_classes(module: str, names: str) -> None:
     earlier = import_module(f"gossip.client.{module}")
     for name in names.split():
         assert getattr(earlier, name) is getattr(client, name)

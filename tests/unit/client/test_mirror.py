@@ -52,7 +52,7 @@ def test_mirror_reads_all_pages_and_then_follows_events() -> None:
         ]
 
 
-def test_event_older_than_the_mirrored_value_is_a_reason_to_read_the_key_again() -> None:
+def test_event_older_than_the_mirrored_value_rereads_the_key() -> None:
     answers = [page({"a": entry("new", 20)}), response(200, json.dumps({"a": entry("newest", 21)}).encode())]
     changes: list[bytes | None] = []
     with following(lambda _, value: changes.append(value), [HEAD + put("a", "old", 19)], answers):
