@@ -7,7 +7,10 @@ import trustme
 
 
 class Authority:
-    """Issues certificates as PEM files in a folder. Its own certificate is `ca.crt`."""
+    """A test certificate authority that issues certificates as PEM files in a folder.
+
+    Its own certificate is `ca.crt`.
+    """
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -19,7 +22,10 @@ class Authority:
         return str(self.folder / name)
 
     def issue(self, name: str = "tls", days: float = 1) -> tuple[str, str]:
-        """Writes a certificate that is valid for `days`, or replaces it. Returns its path and that of its key."""
+        """Writes, or atomically replaces, a certificate that expires in `days`.
+
+        Returns the paths of certificate and key.
+        """
         end = datetime.now(timezone.utc) + timedelta(days=days)
         issued = self._authority.issue_cert("gossipcar", not_before=end - timedelta(days=30), not_after=end)
         paths = self.path(f"{name}.crt"), self.path(f"{name}.key")
@@ -30,6 +36,6 @@ class Authority:
         return paths
 
     def flags(self, name: str = "tls") -> list[str]:
-        """Returns the flags by which a node uses the certificate of this name."""
+        """Returns the flags that make a node use the certificate `name` and this authority for peer TLS."""
         cert, key, authority = self.path(f"{name}.crt"), self.path(f"{name}.key"), self.path("ca.crt")
         return [f"--peer-tls-cert={cert}", f"--peer-tls-key={key}", f"--peer-tls-ca={authority}"]

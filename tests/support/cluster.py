@@ -12,7 +12,7 @@ from tests.support.nodes import ROOT, RunningNode, wait_until
 
 
 def peers_flag(ports: Sequence[int]) -> str:
-    """Return the flag that lists the nodes at these loopback ports as peers."""
+    """Returns the `--peers` flag that lists the nodes at these loopback ports."""
     return "--peers=" + ",".join(f"127.0.0.1:{port}" for port in ports)
 
 
@@ -20,10 +20,11 @@ def peers_flag(ports: Sequence[int]) -> str:
 def cluster(
     flags_by_node: Sequence[Sequence[str]], in_sync: bool = True, fast_gossip: bool = True, root: Path = ROOT
 ) -> Iterator[list[RunningNode]]:
-    """Run nodes that list each other as peers: one for each list of flags.
+    """Runs a cluster for a `with` block: one node for each list of flags, and each node lists all others as peers.
 
-    With `in_sync`, wait until all of them have met. Nodes that a test puts into the list are killed at the end, too.
-    Without `fast_gossip`, the nodes keep the default gossip interval. `root` is the folder with their code.
+    With `in_sync`, waits until each node is in sync with all its peers. Nodes that a test adds to the yielded list are
+    also killed at the end. Without `fast_gossip`, the nodes keep the default gossip interval. `root` is the folder with
+    the nodes' source code.
     """
     interval = ["--gossip-interval=0.1"] if fast_gossip else []
     ports = free_ports(len(flags_by_node))
@@ -40,13 +41,13 @@ def cluster(
 
 
 def are_in_sync(nodes: Sequence[RunningNode]) -> bool:
-    """Return whether each node has found each other node in sync."""
+    """Returns whether each node reports that all other nodes have the same data as itself."""
     counts = [requests.get(f"{node.url}/peers", timeout=5).json()["agreeing"] for node in nodes]
     return counts == [len(nodes) - 1] * len(nodes)
 
 
 def have_equal_stores(nodes: Sequence[RunningNode], entries: int) -> Callable[[], bool]:
-    """Return a condition for `wait_until`: all nodes store the same entries, and this many."""
+    """Returns a condition for `wait_until`: all nodes have the same fingerprint and exactly `entries` entries."""
 
     def condition() -> bool:
         stats = [node.stats() for node in nodes]
@@ -56,7 +57,7 @@ def have_equal_stores(nodes: Sequence[RunningNode], entries: int) -> Callable[[]
 
 
 class BackgroundWrites:
-    """Writes new keys, one after the other, at all nodes in turn. Runs until the end of the `with` block."""
+    """A background thread that writes new keys to the nodes, round robin, until the end of the `with` block."""
 
     def __init__(self, nodes: Sequence[RunningNode]) -> None:
         self._nodes = nodes
@@ -79,13 +80,16 @@ class BackgroundWrites:
         self._thread.join(20)
 
     def wait_for_more(self, count: int = 20) -> None:
-        """Wait until this many more writes were acknowledged."""
+        """Waits until `count` more background writes have succeeded."""
         target = self.count + count
         wait_until(lambda: self.count >= target, what="more writes")
 
 
 def authentication_failures(nodes: Sequence[RunningNode]) -> list[str]:
-    """Return the log lines about rejected peers and unusable credentials. A kind's first line is always logged."""
+    """Returns the nodes' log lines about rejected peers and unusable credentials.
+
+    The log suppresses repeats but always has the first line of each kind, so an empty result means no such failure.
+    """
     kinds = (
         'msg="missing signature"',
         'msg="wrong signature"',

@@ -1,4 +1,4 @@
-"""Runs `gossipcar.py COMMAND`."""
+"""Helpers that run `gossipcar.py COMMAND` for tests, in this process or in a subprocess."""
 
 import io
 import os
@@ -17,7 +17,7 @@ COMMAND = [sys.executable, str(ROOT / "gossipcar.py")]
 
 
 def run(arguments: Sequence[str | bytes], environ: Mapping[str, str]) -> tuple[int, bytes, str]:
-    """Runs a command in this process, which takes less time. Returns its exit status, output and errors."""
+    """Runs a command in this process, which is faster than a subprocess. Returns (exit status, stdout, stderr)."""
     output, errors = io.TextIOWrapper(io.BytesIO()), io.StringIO()
     with (
         patch.dict(os.environ, environ, clear=True),
@@ -27,13 +27,17 @@ def run(arguments: Sequence[str | bytes], environ: Mapping[str, str]) -> tuple[i
     ):
         try:
             status = main.main()
-        except SystemExit as ended:  # after --help
+        except SystemExit as ended:
+            # argparse raises SystemExit after it has printed --help.
             status = int(ended.code or 0)
     return status, output.buffer.getvalue(), errors.getvalue()
 
 
 def run_command(url: str, *arguments: str | bytes, stdin: bytes = b"") -> tuple[int, bytes, str]:
-    """Runs a command against the node at `url`. Returns its exit status, output and errors."""
+    """Runs a command against the node at `url`, in a subprocess only if it needs `stdin`.
+
+    Returns (exit status, stdout, stderr).
+    """
     environ = {"GOSSIPCAR_URL": url}
     if not stdin:
         return run(arguments, environ)
@@ -53,14 +57,14 @@ def started_command(*arguments: str) -> Iterator[subprocess.Popen[bytes]]:
 
 
 class DoctorReport(NamedTuple):
-    """What the doctor prints, and its exit status."""
+    """The result of `gossipcar doctor`: its exit status, the lines of its standard output, and its standard error."""
 
     status: int
     lines: list[str]
     errors: str
 
     def about(self, subject: str) -> list[str]:
-        """Returns the findings about a subject, such as "ok names: ..."."""
+        """Returns the output lines about `subject`, with runs of spaces collapsed, such as "ok names: ..."."""
         return [re.sub(" +", " ", line) for line in self.lines if line[9:].startswith(f"{subject}: ")]
 
 
@@ -71,6 +75,6 @@ def doctor(*flags: str, **environ: str) -> DoctorReport:
 
 
 def doctor_process(command: Sequence[str], environ: Mapping[str, str]) -> DoctorReport:
-    """Runs the doctor by this command line."""
+    """Runs the doctor in a subprocess with the given command line and environment, and returns its report."""
     process = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=30, check=False)
     return DoctorReport(process.returncode, process.stdout.splitlines(), process.stderr)

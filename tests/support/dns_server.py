@@ -1,4 +1,4 @@
-"""DNS servers for tests: a real dnsmasq, and one that answers every question with the same error, or not at all."""
+"""DNS servers for tests: a real dnsmasq, and a stub that answers every query with one error code, or never answers."""
 
 import getpass
 import shutil
@@ -56,7 +56,10 @@ class Dnsmasq:
     def __init__(
         self, folder: Path, prefix: Sequence[str] = (), listen: Sequence[str] = ("127.0.0.1",), port: int | None = None
     ) -> None:
-        """Keeps its files in `folder`. `prefix` goes before the command, such as `ip netns exec NAME`."""
+        """Prepares a dnsmasq that keeps its files in `folder`.
+
+        `prefix` is put before its command, such as `ip netns exec NAME`.
+        """
         self.port = free_port() if port is None else port
         self._folder = folder
         self._hosts = folder / "hosts"
@@ -66,7 +69,7 @@ class Dnsmasq:
         self._listen = listen
         self._process: subprocess.Popen[bytes] | None = None
         self.resolver = resolver_at(self.port)
-        """Asks only this server. Tests may set its search list."""
+        """A dnspython resolver that queries only this dnsmasq. Tests may set its search list."""
 
     def __enter__(self) -> "Dnsmasq":
         return self
@@ -77,7 +80,9 @@ class Dnsmasq:
         self.kill()
 
     def run(self, *config: str, hosts: Sequence[str] = (), ttl: int = 1) -> None:
-        """Starts or restarts it with these lines of configuration and of its hosts file (`ADDRESS NAME`)."""
+        """Starts or restarts dnsmasq with extra `config` lines, `hosts` records (`ADDRESS NAME`), and a record TTL in
+        seconds.
+        """
         self.kill()
         self._write_hosts(hosts)
         listen = [f"listen-address={address}" for address in self._listen]
@@ -90,7 +95,7 @@ class Dnsmasq:
         assert self._running(), self._log.read_text()
 
     def hosts(self, *lines: str) -> None:
-        """Replaces the lines of its hosts file while it runs."""
+        """Replaces the hosts file of the running dnsmasq with `lines`, and waits until dnsmasq has reloaded it."""
         assert self._process
         before = self._logged("read")
         self._write_hosts(lines)
@@ -98,15 +103,16 @@ class Dnsmasq:
         wait_until(lambda: self._logged("read") > before, what="reload of the hosts file")
 
     def questions(self, name: str, client: str) -> int:
-        """Returns how often this address has asked for the A records of a name. Needs the configuration log-queries."""
+        """Returns the number of A queries for `name` from the IP address `client`. Needs `log-queries`."""
         return self._logged(f"query[A] {name} from {client}")
 
     def silence(self) -> None:
-        """Stops answering until `speak`."""
+        """Suspends dnsmasq with SIGSTOP, so that queries time out until `speak` is called."""
         assert self._process
         self._process.send_signal(signal.SIGSTOP)
 
     def speak(self) -> None:
+        """Resumes a dnsmasq that `silence` has suspended."""
         assert self._process
         self._process.send_signal(signal.SIGCONT)
 
@@ -127,10 +133,10 @@ class Dnsmasq:
 
 
 class ErrorServer:
-    """A DNS server on loopback that answers every question with the same error, or not at all. A context manager."""
+    """A DNS server on loopback that answers every query with one error code, or never answers. A context manager."""
 
     def __init__(self, rcode: dns.rcode.Rcode | None) -> None:
-        """With None it is silent."""
+        """Binds a free UDP port. The server answers each query with `rcode`, or never answers if `rcode` is None."""
         self._rcode = rcode
         self._socket = socket.socket(type=socket.SOCK_DGRAM)
         self._socket.bind(("127.0.0.1", 0))

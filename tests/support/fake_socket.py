@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 
 class FakeSocket:
-    """A readable socket on which each of these chunks arrives by itself, and then the end of the stream."""
+    """A fake socket whose reads return the given chunks, never more than one chunk per read, and then EOF."""
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
         self._chunks = iter(chunks)
@@ -14,7 +14,10 @@ class FakeSocket:
         assert seconds > 0
 
     def recv(self, size: int, flags: int = 0) -> bytes:
-        """Return what has arrived. The only flag is MSG_PEEK."""
+        """Returns up to `size` bytes of the current chunk.
+
+        Any non-zero `flags` count as MSG_PEEK, which consumes nothing.
+        """
         chunk = self._unread or next(self._chunks, b"")
         self._unread = chunk if flags else chunk[size:]
         return chunk[:size]

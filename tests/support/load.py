@@ -9,24 +9,24 @@ from tests.support.nodes import RunningNode
 
 
 class Client:
-    """A minimal HTTP client with one connection, so that the client's own work does not count."""
+    """A minimal HTTP client with one connection, so that the client's own CPU time barely affects a measurement."""
 
     def __init__(self, node: RunningNode) -> None:
         self._socket = socket.create_connection(("127.0.0.1", node.client_port))
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def put(self, key: str, value: str) -> bool:
-        """Return whether the write was acknowledged."""
+        """Writes a key, and returns whether the node answered with a success status."""
         head = f"PUT /map?k={key} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(value)}\r\n\r\n"
         return self._send(head + value)[9:11] == b"20"
 
     def get(self, key: str) -> bytes:
-        """Return the value; empty if there is none."""
+        """Returns the value of a key, or empty bytes if the key is absent."""
         response = self._send(f"GET /map?k={key} HTTP/1.1\r\nHost: localhost\r\n\r\n")
         return response.partition(b"=")[2].rstrip(b"\n") if response[9:12] == b"200" else b""
 
     def limit(self, key: str, quota: int, seconds: int) -> bool:
-        """Return whether the request is within the rate limit."""
+        """Sends one request to the rate limiter (`quota` per `seconds`), and returns whether it was allowed."""
         target = f"/limit?k={key}&max={quota}&per={seconds}"
         response = self._send(f"POST {target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n")
         return response[9:12] == b"200"
@@ -37,7 +37,11 @@ class Client:
 
 
 def allowed_by_window(clients: list[Client], quota: int, seconds: int, load: float, windows: int) -> list[int]:
-    """Returns how many requests were allowed in each window, from the begin of the next one on."""
+    """Sends rate-limited requests at `load` times the quota, and returns the number allowed in each of `windows`
+    windows.
+
+    Each window lasts `seconds`. The run starts at the next window boundary.
+    """
     start = (time.time() // seconds + 1) * seconds
     allowed = [Counter[int]() for _ in clients]
     pause = seconds * len(clients) / (load * quota)

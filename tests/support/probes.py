@@ -8,18 +8,18 @@ KIB, MIB = 2**10, 2**20
 
 
 def resident(pid: int | str = "self") -> int:
-    """Return the resident memory of a process in bytes."""
+    """Returns the resident memory (RSS) of a process, in bytes."""
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
 def peak_memory(pid: int) -> int:
-    """Return the greatest resident memory that a process has had, in bytes."""
+    """Returns the peak resident memory of a process, in bytes."""
     kib = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
     assert kib
     return int(kib[1]) * KIB
 
 
 def cpu_seconds(pid: int) -> float:
-    """Return the processor time that a process has used."""
+    """Returns the CPU time, user plus system, that a process has used, in seconds."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")

@@ -1,4 +1,4 @@
-"""Programs that people use as HTTP clients."""
+"""Helpers that find and run external programs, such as curl, which tests use as clients."""
 
 import shutil
 import subprocess
@@ -15,7 +15,7 @@ def program(name: str) -> str:
 
 
 def run(*command: str, given: bytes = b"", seconds: float = 60.0) -> bytes:
-    """Returns what a program prints. It must succeed."""
+    """Runs a command with `given` as standard input, asserts that it succeeds, and returns its standard output."""
     done = subprocess.run(command, input=given, capture_output=True, timeout=seconds, check=False)
     assert done.returncode == 0, done.stderr.decode()
     return done.stdout

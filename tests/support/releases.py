@@ -15,17 +15,20 @@ RELEASES = {
     "0.4.0": "68b2d8b2e8b90016275ee4db0223fe9a20ebaf1e",
     "0.5.0": "ab8c14e1ec938df4a2a84ccf71e65af3930e791c",
 }
-"""The commits of earlier releases. People run two builds of 0.3.0."""
+"""The git commit of each earlier release, by version. Two different builds of 0.3.0 are in use, so both are listed."""
 
 
 def releases_to_test(config: pytest.Config) -> list[str]:
-    """Return all earlier releases for the full run, and otherwise the oldest and the newest."""
+    """Returns the versions to test against: all earlier releases with `--full`, otherwise the oldest and the newest."""
     oldest, *_, newest = RELEASES
     return [*RELEASES] if config.getoption("--full") else [oldest, newest]
 
 
 def write_release(version: str, folder: Path, *paths: str) -> None:
-    """Write the files of a release to a folder, by default all. Skip the test if that is impossible."""
+    """Extracts `paths` (by default all files) of a release from git into `folder`.
+
+    Skips the test if that is impossible.
+    """
     if not shutil.which("git") or not shutil.which("tar"):
         pytest.skip("unavoidable: an earlier release's code needs git and tar")
     command = ["git", "-C", str(ROOT), "archive", RELEASES[version], *paths]
@@ -36,7 +39,7 @@ def write_release(version: str, folder: Path, *paths: str) -> None:
 
 
 def check_out(version: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a folder with the program of a release. Skip the test if that is impossible."""
+    """Returns a temporary folder with the source code of a release. Skips the test if git cannot provide it."""
     folder = tmp_path_factory.mktemp("release")
     write_release(version, folder, "gossipcar.py", "gossip")
     return folder

@@ -1,4 +1,4 @@
-"""A client that shows replies as they are."""
+"""A minimal RESP (Redis protocol) client for tests, which returns replies with little conversion, errors included."""
 
 import socket
 from collections.abc import Iterator, Sequence
@@ -6,26 +6,27 @@ from contextlib import contextmanager
 from typing import BinaryIO, NamedTuple
 
 COUNTS = {b"*": 1, b">": 1, b"~": 1, b"%": 2}
+"""For each RESP aggregate type, the number of elements per counted item: a map has a key and a value."""
 
 
 class Servers(NamedTuple):
-    """The Redis port that each pod uses: that of its node, or that of one shared Redis server."""
+    """The servers under test: the Redis port for each pod, and whether the ports belong to a real Redis or to nodes."""
 
     ports: tuple[int, ...]
     is_redis: bool
 
 
 def encode(*words: bytes | str | int) -> bytes:
-    """Returns the bytes of a command."""
+    """Encodes a command and its arguments as a RESP array of bulk strings."""
     encoded = [word if isinstance(word, bytes) else str(word).encode() for word in words]
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in encoded)
 
 
 class Client:
-    """Sends one command after the other."""
+    """A blocking RESP client on one connection, for single commands and pipelines."""
 
     nulls: tuple[bytes, ...] = (b"$-1", b"*-1", b"_")
-    """The replies that `read` returns as None."""
+    """The RESP null replies, which `read` returns as None."""
 
     def __init__(self, stream: BinaryIO) -> None:
         self.stream = stream
@@ -36,7 +37,7 @@ class Client:
         return self.read()
 
     def pipeline(self, commands: Sequence[Sequence[bytes | str | int]]) -> list[object]:
-        """Send all commands before reading, and return their replies."""
+        """Sends all commands before reading any reply (pipelining), and returns the replies in order."""
         self.send(commands)
         return [self.read() for _ in commands]
 
@@ -45,7 +46,9 @@ class Client:
         self.stream.flush()
 
     def read(self) -> object:
-        """Return the next reply: numbers and None, bytes for values, and text for the others, such as `+OK`."""
+        """Reads one reply: an int, bytes for a bulk string, a list for an aggregate, None for null, else its line, such
+        as `+OK`.
+        """
         line = self.stream.readline().removesuffix(b"\r\n")
         kind, rest = line[:1], line[1:]
         if kind == b":":

@@ -14,7 +14,7 @@ _OUTPUT = re.compile(r"\x1b\[(?P<at>\d+);1H|\x1b(?P<code>\[2J|\[J|\[K|7|8)|(?P<c
 
 
 class Screen:
-    """A terminal of 24 lines."""
+    """An emulated terminal of 24 lines, on which a test types to a process and reads the process's screen."""
 
     def __init__(self, process: subprocess.Popen[bytes], terminal: int) -> None:
         self.process = process
@@ -27,7 +27,7 @@ class Screen:
         os.write(self._terminal, text.encode())
 
     def wait_for(self, pattern: str, seconds: float = 20.0) -> re.Match[str]:
-        """Waits until a line on the screen matches."""
+        """Waits until the screen's text matches the regular expression `pattern`, and returns the match."""
         wait_until(lambda: re.search(pattern, self.text, re.MULTILINE), seconds, f"{pattern!r} on\n{self.text}\n")
         found = re.search(pattern, self.text, re.MULTILINE)
         assert found
@@ -35,11 +35,13 @@ class Screen:
 
     @property
     def text(self) -> str:
-        """What the screen shows now."""
+        """The current text of the screen, after applying all pending output of the process."""
         while select.select([self._terminal], [], [], 0)[0]:
             try:
                 printed = os.read(self._terminal, 65536)
-            except OSError:  # Linux reports a closed terminal as an error
+            except OSError:
+                # On Linux, reading from a pseudo-terminal whose process has exited raises an error instead of returning
+                # EOF.
                 break
             if not printed:
                 break

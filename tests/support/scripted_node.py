@@ -8,7 +8,7 @@ from tests.support.fakes import TinyServer
 
 
 class ScriptedNode:
-    """The recorded requests."""
+    """A fake node's URL, and its record of the connections and requests that it has received."""
 
     def __init__(self) -> None:
         self.url = ""
@@ -41,7 +41,7 @@ def response(status: int, body: bytes = b"", *headers: str) -> bytes:
 
 @contextmanager
 def scripted_node(*connections: Sequence[bytes]) -> Iterator[ScriptedNode]:
-    """Serves one list of responses for each connection, and then closes that connection."""
+    """Runs a fake node. Each argument lists the responses for one connection, which closes after the last one."""
     node, scripts = ScriptedNode(), iter(connections)
 
     def serve(connection: socket.socket) -> None:

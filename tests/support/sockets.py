@@ -1,4 +1,4 @@
-"""Raw bytes to a port and what comes back; and the resources of a node's process."""
+"""Helpers that exchange raw bytes with a node's port, and check the node for leaked threads and file descriptors."""
 
 import os
 import re
@@ -15,7 +15,7 @@ def connect(port: int) -> socket.socket:
 
 
 def talk(port: int, raw: bytes) -> bytes:
-    """Send these bytes and return everything until the node closes the connection."""
+    """Sends `raw` on a new connection, and returns all bytes received until the node closes the connection."""
     with connect(port) as client:
         client.sendall(raw)
         return receive_all(client)
@@ -26,7 +26,7 @@ def statuses(responses: bytes) -> list[int]:
 
 
 class Resources:
-    """The threads and file descriptors of an idle node."""
+    """Records an idle node's numbers of threads and file descriptors, as the baseline for detecting leaks."""
 
     def __init__(self, node: RunningNode) -> None:
         wait_until(lambda: "is up" in node.log)
@@ -37,7 +37,10 @@ class Resources:
         return len(os.listdir(f"/proc/{self._pid}/task")), len(os.listdir(f"/proc/{self._pid}/fd"))
 
     def wait_until_released(self) -> None:
-        """Wait until there are no more than before. Idle threads end after a few seconds."""
+        """Waits until the node's thread and file descriptor counts are back at the baseline.
+
+        Idle threads exit within seconds.
+        """
         wait_until(
             lambda: all(now <= before for now, before in zip(self._count(), self._before, strict=True)),
             seconds=30,

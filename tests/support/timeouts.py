@@ -1,11 +1,11 @@
-"""Other timeouts for a node in its own process.
+"""Overrides timeout constants of a node that runs in a subprocess.
 
-A test shows that a node doesn't wait for a timeout by making the timeout endless. The result then doesn't depend on the
-machine's speed.
+To show that a node doesn't wait for a timeout, a test makes the timeout effectively infinite. The result then doesn't
+depend on the machine's speed.
 """
 
 ENDLESS = 3600.0
-"""Seconds of a timeout that no test outlasts."""
+"""A timeout, in seconds, that is longer than any test runs."""
 
 _PROGRAM = """
 import dataclasses, os, pkgutil, runpy, sys
@@ -29,9 +29,14 @@ runpy.run_path(sys.argv[0], run_name="__main__")
 """
 
 FIRST_SYNC_TIMEOUTS = [f"gossip.sync.bootstrap.{name}_SECONDS" for name in ("ANSWER", "SILENT", "PATIENCE", "JOIN")]
-"""The timeouts after which a new node stops waiting for its peers."""
+"""Dotted paths of the bootstrap timeouts, after which a new node stops waiting for its peers. Pass them to
+`endless`."""
 
 
 def endless(*paths: str) -> list[str]:
-    """Returns `python_flags` for `RunningNode` that make these constants, or defaults of fields, `ENDLESS`."""
+    """Returns `python_flags` for `RunningNode` that set each timeout in `paths` to ENDLESS.
+
+    A path is the dotted name of a module constant, or of a field of a dataclass or named tuple, whose default is
+    replaced.
+    """
     return ["-c", _PROGRAM.format(paths=paths, seconds=ENDLESS)]

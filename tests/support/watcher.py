@@ -23,10 +23,10 @@ class Event(NamedTuple):
 
 
 class Watcher:
-    """A watching client. A context manager: leaving it closes the connection."""
+    """A client of a node's `/watch` event stream. A context manager: leaving it closes the connection."""
 
     def __init__(self, url: str, query: str = "", last_id: str = "") -> None:
-        """Watch the node at this URL, from after the event with `last_id` if one is given."""
+        """Opens the event stream of the node at `url`. With `last_id`, resumes after the event with that ID."""
         headers = {"Last-Event-ID": last_id} if last_id else {}
         self.last_id = last_id
         self.response = requests.get(f"{url}/watch{query}", stream=True, timeout=TIMEOUT, headers=headers)
@@ -41,7 +41,7 @@ class Watcher:
         self.response.close()
 
     def next(self) -> Event:
-        """Return the next event, parsed as a browser does. Raises EOFError when the node ends the stream."""
+        """Returns the next event, parsed as a browser would. Raises EOFError when the node ends the stream."""
         fields: dict[str, str] = {}
         for line in self._lines:
             name, _, value = line.decode().partition(": ")
@@ -52,12 +52,12 @@ class Watcher:
         raise EOFError
 
     def take(self, count: int) -> list[tuple[str, str]]:
-        """Return the names and keys of the next `count` events."""
+        """Returns (event name, key) for each of the next `count` events."""
         events = [self.next() for _ in range(count)]
         return [(event.name, event.data.get("key", "")) for event in events]
 
     def keys_until_end(self) -> list[str]:
-        """Return the keys of all events until the node ends the stream."""
+        """Reads events until the node ends the stream, and returns their keys."""
         keys = []
         try:
             while True:

@@ -1,4 +1,4 @@
-"""What attacks have in common: many clients at once, and what must hold for the attacked node."""
+"""Shared parts of the tests with hostile clients: concurrent senders, and the limits that the tested node must keep."""
 
 import re
 import socket
@@ -19,46 +19,52 @@ from tests.support.sockets import statuses
 T = TypeVar("T")
 
 MAX_MIB = 128
-"""Memory that an attack may cost a node, besides what it stores (`docs/security.md`)."""
+"""Maximum growth of a node's peak memory during an attack, in MiB, besides the stored data (see `docs/security.md`)."""
 
 MAX_READ_SECONDS = 9.0
-"""How long a normal client may wait for a read. Below the 10 s after which the node disconnects slow clients, so that
-nobody has to wait for that. Nearly all of it is the node's work for 400 attackers on a busy machine."""
+"""Maximum latency, in seconds, of a normal client's read during an attack. It is below the 10 s after which the node
+disconnects slow clients, so a read must not depend on those disconnects. It is this high because the node serves 400
+attackers on a busy machine."""
 
 MAX_WORK_SECONDS = 1.0
-"""How much processor time the node may spend on others while a normal client waits. Unlike the time on the clock, this
-does not depend on what else the machine does."""
+"""Maximum CPU seconds that the node may spend while one read of a normal client waits. Unlike latency, CPU time does
+not depend on the machine's other load."""
 
 MAX_LOG_LINES = 12
-"""Lines that an attack may add to the log, however long it lasts: one for each kind of fault and minute."""
+"""Maximum number of log lines that an attack may cause. The node logs one line per kind of fault and minute."""
 
 PATIENCE = 120.0
-"""Seconds after which a test gives up. They only pass if the node hangs, or if the machine is very busy."""
+"""Timeout, in seconds, for each wait in these tests. It is reached only if the node hangs or the machine is very
+busy."""
 
 SERVED = b"served"
-"""The value that the normal client reads."""
+"""The value of the key `kept`, which a well-behaved client keeps reading during an attack."""
 
 
 class Attack:
-    """A context manager in which a node is attacked.
+    """A context manager around a test's attack on a node, which checks that the node stays healthy.
 
-    A client reads at the same port meanwhile. At the end the node must still gossip, and be within the limits above.
+    During the block, a normal client keeps reading from the node. On exit, the node must still replicate with the
+    `honest` node, and must have kept the limits on latency, CPU, memory and log lines.
     """
 
     def __init__(self, node: RunningNode, honest: RunningNode, port: Port = HTTP, max_mib: int = MAX_MIB) -> None:
         self._node, self._honest = node, honest
-        self._port = HTTP if port is PEERS else port  # peers wait for each other: one message is processed at a time
+        # If the peer port is attacked, the normal client reads over HTTP: the peer port handles one message at a time,
+        # so peers are expected to wait for each other.
+        self._port = HTTP if port is PEERS else port
         self._max_mib = max_mib
         self._over = threading.Event()
         self._reads = 0
-        self._longest = self._most_work = 0.0
+        self._max_latency = self._max_cpu_seconds = 0.0
         self._failure: BaseException | None = None
         self._reader = threading.Thread(target=self._read, daemon=True)
 
     def __enter__(self) -> "Attack":
         wait_until(lambda: connections(self._node) < 30, PATIENCE, "the end of the previous attack")
         with open(f"/proc/{self._node.process.pid}/clear_refs", "w") as peak:
-            peak.write("5")  # resets the peak memory
+            # Writing 5 to clear_refs resets the process's peak memory (VmHWM).
+            peak.write("5")
         self._mib_before = memory_mib(self._node, "VmRSS")
         self._lines_before = len(self._node.log.splitlines())
         self._reader.start()
@@ -75,7 +81,7 @@ class Attack:
             self._check_limits()
 
     def last(self, reads: int = 20) -> None:
-        """Let the attack last until the normal client has been served so many times more."""
+        """Blocks, while the attack continues, until the normal client has completed `reads` more reads."""
         enough = self._reads + reads
         wait_until(lambda: self._failure or self._reads >= enough, PATIENCE, "answers to a normal client")
 
@@ -93,8 +99,10 @@ class Attack:
                         assert piece, "a client was disconnected"
                         assert not self._port.refusal.search(answer), f"a client was answered {answer!r}"
                     waited = time.monotonic() - started
-                    self._longest = max(self._longest, waited)
-                    self._most_work = max(self._most_work, min(waited, processor_seconds(self._node) - worked))
+                    self._max_latency = max(self._max_latency, waited)
+                    self._max_cpu_seconds = max(
+                        self._max_cpu_seconds, min(waited, processor_seconds(self._node) - worked)
+                    )
                     self._reads += 1
                     self._over.wait(0.01)
         except BaseException as failure:
@@ -111,8 +119,8 @@ class Attack:
         if self._failure:
             raise self._failure
         mib = memory_mib(self._node, "VmHWM") - self._mib_before
-        assert self._longest < MAX_READ_SECONDS
-        assert self._most_work < MAX_WORK_SECONDS, "a client waited while the node worked for others"
+        assert self._max_latency < MAX_READ_SECONDS
+        assert self._max_cpu_seconds < MAX_WORK_SECONDS, "a client waited while the node worked for others"
         assert mib < self._max_mib
         lines = self._node.log.splitlines()[self._lines_before :]
         assert len(lines) <= MAX_LOG_LINES, lines
@@ -136,18 +144,20 @@ def connections(node: RunningNode) -> int:
 
 
 def memory_mib(node: RunningNode, field: str) -> int:
-    """Returns a field of `/proc/PID/status`: VmRSS is the current memory, VmHWM its peak."""
+    """Returns a memory field of the node's `/proc/PID/status`, in MiB: VmRSS is the resident memory, VmHWM its peak."""
     with open(f"/proc/{node.process.pid}/status") as status:
         return next(int(line.split()[1]) // 1024 for line in status if line.startswith(f"{field}:"))
 
 
 def processor_seconds(node: RunningNode) -> float:
-    """Returns how much processor time a node has used."""
-    return time.clock_gettime((~node.process.pid << 3) | 2)  # the clock that clock_getcpuclockid(3) returns
+    """Returns the CPU time that the node's process has used, in seconds."""
+    # Compute the ID of the process's CPU clock as clock_getcpuclockid(3) does on Linux; Python doesn't expose that
+    # call.
+    return time.clock_gettime((~node.process.pid << 3) | 2)
 
 
 def concurrently(count: int, act: Callable[[], T], seconds: float = PATIENCE) -> list[T]:
-    """Call `act` in so many threads and return the results. Raises the first exception of a thread."""
+    """Calls `act` in `count` threads at once, and returns the results. Raises the first exception of any thread."""
     results: list[T] = []
     failures: list[BaseException] = []
 
@@ -169,7 +179,7 @@ def concurrently(count: int, act: Callable[[], T], seconds: float = PATIENCE) ->
 
 
 class UnreadingClient:
-    """A client that sends what the node takes without waiting, and reads nothing."""
+    """A client that never drains its responses. It sends as much of `raw` as the node accepts without blocking."""
 
     def __init__(self, stack: ExitStack, port: int, raw: bytes) -> None:
         self.socket = stack.enter_context(socket.socket())
@@ -181,37 +191,41 @@ class UnreadingClient:
         self.send(len(raw))
 
     def wait(self) -> None:
-        """Wait until the node has begun to answer."""
+        """Waits until the first byte of the node's response arrives."""
         self.socket.settimeout(PATIENCE)
         assert self.socket.recv(1)
 
     def send(self, count: int) -> None:
-        """Send up to so many bytes more."""
-        with suppress(OSError):  # the node may have refused it, or may not read more now
+        """Sends up to `count` more bytes of the request, without blocking."""
+        # Ignore send errors: the node may have closed the connection, or the send buffer may be full.
+        with suppress(OSError):
             self._sent += self.socket.send(self._raw[self._sent : self._sent + count])
 
 
 def send(port: int, raw: bytes) -> bytes:
-    """Send these bytes while reading, close the sending side, and return all responses."""
+    """Sends `raw` from a thread while reading, half-closes the connection, and returns all response bytes."""
     with socket.create_connection(("127.0.0.1", port), timeout=PATIENCE) as client:
 
         def send_all() -> None:
-            with suppress(OSError):  # the node may refuse a request before all of it is sent
+            # Ignore send errors, because the node may reject a request and close before the whole request is sent.
+            with suppress(OSError):
                 client.sendall(raw)
                 client.shutdown(socket.SHUT_WR)
 
         sender = threading.Thread(target=send_all, daemon=True)
         sender.start()
         received = bytearray()
-        with suppress(ConnectionResetError):  # after a refusal, if the client goes on sending
+        # The node resets the connection if the client keeps sending after a rejection.
+        with suppress(ConnectionResetError):
             while piece := client.recv(65536):
                 received += piece
         with suppress(OSError):
-            client.shutdown(socket.SHUT_RDWR)  # ends `send_all`, if the node has refused the rest
+            # Unblock the sender thread, which is stuck if the node has stopped reading the request.
+            client.shutdown(socket.SHUT_RDWR)
         sender.join()
     return bytes(received)
 
 
 def status_of(port: int, raw: bytes) -> int:
-    """Send a request and return the status of its response."""
+    """Sends raw HTTP bytes on a new connection, and returns the status of the last response."""
     return statuses(send(port, raw))[-1]

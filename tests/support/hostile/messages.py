@@ -1,4 +1,4 @@
-"""Messages that no node would send."""
+"""Malformed and abusive peer messages, for testing that a node rejects or survives them."""
 
 import random
 import struct
@@ -20,10 +20,10 @@ from gossip.sync.wire.messages import (
 
 YEAR = 365 * 86_400 * 1_000_000
 MAX_BYTES = 3 * 2**20 - 1000
-"""The largest message that a node with default settings accepts, without its header."""
+"""Size, in bytes and without the header, of the largest peer message that a node with default settings accepts."""
 
 SUMMARIES, LISTINGS, WANTS, ENTRIES = 1, 2, 3, 4
-"""Tags of a message's sections."""
+"""The wire format's tags for the sections of a peer message."""
 
 
 def now() -> int:
@@ -31,7 +31,7 @@ def now() -> int:
 
 
 def sender(cluster: str = "gossipcar", latest_time: int = 0) -> NodeMeta:
-    """Returns an unknown node, which claims a different store each time."""
+    """Returns the metadata of a made-up node, with a new random node ID and store fingerprint on each call."""
     return NodeMeta(
         cluster,
         node_id=random.getrandbits(64),
@@ -40,18 +40,19 @@ def sender(cluster: str = "gossipcar", latest_time: int = 0) -> NodeMeta:
         fingerprint=random.getrandbits(64),
         max_value_bytes=2**20,
         leaving=False,
-        evicted=EvictionWatermark(
-            0, 0
-        ),  # otherwise it would be of an early release, and the node would evict nothing for a while
+        # Without an eviction watermark, the sender would look like an old release, and the node would pause eviction.
+        evicted=EvictionWatermark(0, 0),
     )
 
 
 PEER = sender()
-"""A node that sends several messages."""
+"""A fixed made-up sender, for tests in which several messages must come from one node."""
 
 
 def opening(entries: Iterable[tuple[bytes, Entry]] = (), by: NodeMeta | None = None) -> bytes:
-    """Returns the first message of an exchange."""
+    """Returns the encoded first message of an anti-entropy exchange, with `entries`, from the sender `by` or a random
+    one.
+    """
     return codec.encode(Message(by or sender(), opening=True, entries=[*entries]))
 
 
@@ -60,7 +61,7 @@ def section(tag: int, content: bytes) -> bytes:
 
 
 def random_summaries() -> bytes:
-    """Claims that all subtrees differ, whatever the node stores."""
+    """Returns an encoded message with random Merkle tree hashes, so that every subtree differs from the receiver's."""
     subtrees: dict[int, ChildHashes] = {part: tuple(random.getrandbits(64) for _ in range(16)) for part in range(4369)}
     return codec.encode(Message(sender(), opening=True, summaries=subtrees))
 
@@ -77,7 +78,10 @@ def tombstones(first: int, count: int) -> bytes:
 
 
 def broadcast_of_long_keys(salt: int) -> bytes:
-    """Asks the node to relay the longest keys that fit to all peers. Only the salt changes between messages."""
+    """Returns an encoded push of 45 keys of 65 kB each, which asks the node to relay them to all peers.
+
+    Only `salt`, which selects the broadcast tree, differs between such messages.
+    """
     entries = [(b"%02d" % number + b"k" * 65_000, Entry(1, 1, b"", b"")) for number in range(45)]
     return codec.encode(Message(sender(), entries=entries, relay_to=BroadcastRange(salt, 0, 2**64 - 1)))
 
@@ -104,7 +108,7 @@ BOMBS = {
         200,
     ),
 }  # fmt: skip
-"""Messages that are small when compressed, and the status of the response."""
+"""Decompression bombs by name, each as (uncompressed message, expected HTTP status of the node's response)."""
 
 FALSE_COUNTS = {
     "a section": opening() + struct.pack(">BI", WANTS, 2**32 - 1),
@@ -113,4 +117,4 @@ FALSE_COUNTS = {
     "a value": section(ENTRIES, struct.pack(">IQQHIHB", 1, 1, 1, 1, 2**32 - 1, 0, 0)),
     "random bytes": random.Random(1).randbytes(100_000),
 }
-"""Messages whose counts and lengths exceed what follows."""
+"""Malformed messages by name, in which a count or length field claims more data than the message contains."""

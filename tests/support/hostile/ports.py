@@ -1,4 +1,6 @@
-"""How clients use each port: one row for each, so that bad clients can try all of them in the same way."""
+"""A table of request builders for each of a node's ports, so that one test with hostile clients can run on every
+protocol.
+"""
 
 import re
 from collections.abc import Callable, Sequence
@@ -14,25 +16,25 @@ MIB = 2**20
 
 
 class Port(NamedTuple):
-    """A row of `PORTS`. Its functions return the bytes of a request."""
+    """Describes one port and protocol of a node for tests. `ask`, `write` and `claim` build the bytes of a request."""
 
     name: str
     number: Callable[[RunningNode], int]
     ask: Callable[[Sequence[bytes]], bytes]
-    """Asks for the values of these keys."""
+    """Builds a request that reads the given keys."""
     write: Callable[[bytes, bytes], bytes]
-    """Stores a value under a key."""
+    """Builds a request that writes a value, given (key, value)."""
     claim: Callable[[bytes], bytes]
-    """Begins a write whose value is this long, as a decimal number."""
+    """Builds only the head of a write request, which announces a value of the given length (as decimal digits)."""
     refusal: re.Pattern[bytes]
-    """Where a refusal begins in what the node answers."""
+    """Matches the beginning of an error response in this port's protocol."""
     max_value_bytes: int = MIB
     connections: int = 512
-    """How many clients the port allows."""
+    """Maximum number of concurrent connections that the port accepts by default."""
 
 
 def post(body: bytes, *headers: str, path: str = "/exchange", method: str = "POST") -> bytes:
-    """Returns a request with this body."""
+    """Returns the bytes of an HTTP request with `body`, by default a POST to the peer endpoint `/exchange`."""
     lines = (f"{method} {path} HTTP/1.1", "Host: localhost", f"Content-Length: {len(body)}", *headers, "", "")
     return "\r\n".join(lines).encode() + body
 
@@ -50,7 +52,9 @@ def _get(keys: Sequence[bytes]) -> bytes:
 
 
 def _evaluate(keys: Sequence[bytes]) -> bytes:
-    """Asks for one flag, or for all: providers can't choose."""
+    """Builds an OFREP request for one feature flag, or for all flags if given several keys: OFREP cannot request a
+    subset.
+    """
     return post(b"{}", path=f"/ofrep/v1/evaluate/flags/{keys[0].decode()}" if len(keys) == 1 else _ALL_FLAGS)
 
 
@@ -61,7 +65,7 @@ def _set(key: bytes, value: bytes) -> bytes:
     return b"set %b 0 0 %d\r\n%b\r\n" % (key, len(value), value)
 
 
-def _words(*words: bytes) -> bytes:
+def _resp_command(*words: bytes) -> bytes:
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
 
 
@@ -90,8 +94,8 @@ MEMCACHED = Port(
 REDIS = Port(
     "Redis",
     lambda node: node.redis_port,
-    lambda keys: _words(b"MGET", *keys),
-    lambda key, value: _words(b"SET", key, value),
+    lambda keys: _resp_command(b"MGET", *keys),
+    lambda key, value: _resp_command(b"SET", key, value),
     lambda length: b"*3\r\n$3\r\nSET\r\n$7\r\nclaimed\r\n$%b\r\n" % length,
     re.compile(rb"-[A-Z]+ "),
     connections=1024,

@@ -1,9 +1,7 @@
-"""Connects two links of a network so that each packet takes some time from one to the other.
+"""Adds network latency for tests: forwards packets between two tap devices, after a delay.
 
-    python distance.py NEAR FAR SECONDS
-
-It creates the tap devices NEAR and FAR, prints a line, and carries the packets between them until it is killed.
-`tc netem` would delay packets, too, but not every kernel has it.
+Usage: `python distance.py NEAR FAR SECONDS`. The script creates the tap devices NEAR and FAR, prints a line when it is
+ready, and forwards packets until it is killed. It replaces `tc netem`, which not every kernel has.
 """
 
 import fcntl
@@ -26,14 +24,15 @@ def open_tap(name: str) -> int:
 
 
 def carry(source: int, target: int, seconds: float) -> None:
-    """Start the threads for one direction."""
+    """Starts two threads that forward each frame from the tap device `source` to `target`, delayed by `seconds`."""
     frames: SimpleQueue[tuple[float, bytes]] = SimpleQueue()
 
     def receive() -> None:
         while True:
             try:
                 frame = os.read(source, _LONGEST_FRAME)
-            except OSError:  # the link is not up yet
+            except OSError:
+                # Reading from a tap device fails until its link is up, so retry.
                 time.sleep(0.01)
             else:
                 frames.put((time.monotonic() + seconds, frame))
@@ -45,7 +44,7 @@ def carry(source: int, target: int, seconds: float) -> None:
             try:
                 os.write(target, frame)
             except OSError:
-                pass  # the packet is lost
+                pass  # A frame that cannot be written is dropped, like a packet lost on a real network.
 
     for act in (receive, send):
         threading.Thread(target=act).start()

@@ -1,4 +1,4 @@
-"""Hosts for tests: network namespaces on one bridge, with a DNS server in the bridge's own namespace."""
+"""A virtual network for tests: the hosts are network namespaces on one bridge, and share a DNS server."""
 
 import ctypes
 import itertools
@@ -26,7 +26,8 @@ PEER_PORT = 46747
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 _CLONE_NEWNET = 0x40000000
 _CONFIG = Path("/etc/netns")
-"""`ip netns exec NAME` mounts the files in this folder's subfolder NAME over those in /etc."""
+"""The folder of per-namespace configuration: `ip netns exec NAME` mounts the files in /etc/netns/NAME over those in
+/etc."""
 
 _DISTANCE = Path(__file__).parent / "distance.py"
 
@@ -34,7 +35,7 @@ _numbers = itertools.count()
 
 
 def namespaces_or_skip() -> str:
-    """Return the path of `ip`. Skip the test if it cannot create network namespaces."""
+    """Returns the path of the `ip` program. Skips the test if network namespaces cannot be created."""
     program = shutil.which("ip", path=_PATH)
     if program is None:
         pytest.skip("ip is not installed (Debian: apt-get install iproute2)")
@@ -49,7 +50,7 @@ def namespaces_or_skip() -> str:
 
 
 def iptables_or_skip(name: str = "iptables-restore") -> str:
-    """Return the path of this program, which replaces a table at once. Skip the test if it is not installed."""
+    """Returns the path of the iptables program `name`. Skips the test if the program is not installed."""
     program = shutil.which(name, path=_PATH)
     if program is None:
         pytest.skip("iptables is not installed (Debian: apt-get install iptables)")
@@ -57,28 +58,31 @@ def iptables_or_skip(name: str = "iptables-restore") -> str:
 
 
 def ipv6_or_skip() -> None:
-    """Skip the test if new network namespaces have no IPv6."""
+    """Skips the test if new network namespaces have no IPv6."""
     disabled = Path("/proc/sys/net/ipv6/conf/default/disable_ipv6")
     if not disabled.exists() or disabled.read_text().strip() != "0":
         pytest.skip("this machine has no IPv6")
 
 
 class Confirmed(NamedTuple):
-    """What an application learns about a write that waits for other nodes."""
+    """The result of a write that waited for acks: whether enough came, their number, and the latency in seconds."""
 
     enough: bool
-    """Whether as many peers have the value as it asked for."""
+    """Whether as many peers acked the write as its `wait` parameter asked for."""
     peers: int
     seconds: float
 
     @property
     def is_slow(self) -> bool:
-        """Whether the write waited for the timeout of a peer, which is 1 s. Others take some milliseconds."""
+        """Whether the write ran into the 1 s timeout for a peer's ack. A normal write takes a few milliseconds."""
         return self.seconds > 0.9
 
 
 class HostNode(RunningNode):
-    """A node on a host of the network, on a pod's ports. Its clients are on the same host's loopback."""
+    """A node that runs on one host of the virtual network, on a pod's default ports.
+
+    Requests to it use that host's loopback.
+    """
 
     def __init__(self, network: "Network", host: int, environ: dict[str, str]) -> None:
         self.network = network
@@ -90,11 +94,11 @@ class HostNode(RunningNode):
             return super().put(key, value)
 
     def put_everywhere(self, key: str, value: bytes) -> int:
-        """Write a value, and wait for all peers for up to 5 s. Return how many have it."""
+        """Writes a value with `wait=all` and a timeout of 5 s. Returns the number of peers that acked."""
         return self.put_confirmed(key, value, timeout=5).peers
 
     def put_confirmed(self, key: str, value: bytes = b"value", wait: str = "all", timeout: float = 1) -> Confirmed:
-        """Write a value, and wait for other nodes, by default for as long as the API does."""
+        """Writes a value, and waits up to `timeout` seconds for the acks that `wait` asks for. Returns the outcome."""
         with self.network.at(self.host):
             url = f"{self.url}/map?k={key}&wait={wait}&timeout={timeout:g}"
             began = time.monotonic()
@@ -115,24 +119,24 @@ class HostNode(RunningNode):
         return int(self.stats()["peers"])
 
     def is_ready(self) -> bool:
-        """Return whether Kubernetes would send traffic to the pod."""
+        """Returns whether the node passes its readiness probe, so that Kubernetes would send traffic to the pod."""
         with self.network.at(self.host):
             return requests.get(f"{self.peer_url}/readyz", timeout=5).ok
 
     def last_level(self, host: int) -> str:
-        """Return the level of the last line in the log about another host; empty if there is none."""
+        """Returns the log level of this node's last log line that mentions `host`'s address, or "" if there is none."""
         address = re.escape(self.network.address(host))
         levels = re.findall(rf"level=(\w+) .*{address}\b", self.log)
         return levels[-1] if levels else ""
 
     def stop(self) -> None:
-        """Stop the node with SIGTERM. It must end by itself in time."""
+        """Stops the node with SIGTERM, and asserts that it exits with status 0 within 27 s."""
         self.process.terminate()
         assert self.process.wait(27) == 0, self.log
 
 
 def wait_for_entries(nodes: Sequence[HostNode], entries: dict[str, bytes], seconds: float = 10.0) -> None:
-    """Wait until all nodes have these values."""
+    """Waits up to `seconds` until every node returns the keys and values in `entries`."""
     deadline = time.monotonic() + seconds
     lines = b"".join(b"%s=%s\n" % (key.encode(), value) for key, value in entries.items())
     for node in nodes:
@@ -141,16 +145,19 @@ def wait_for_entries(nodes: Sequence[HostNode], entries: dict[str, bytes], secon
 
 
 def are_confirmed(nodes: Sequence[HostNode], wait: str = "all") -> bool:
-    """Return whether ten writes at each node are confirmed without waiting for a timeout."""
+    """Returns whether ten writes at each node all get enough acks, without running into a timeout."""
     writes = (node.put_confirmed("probe", wait=wait) for _ in range(10) for node in nodes)
     return all(write.enough and not write.is_slow for write in writes)
 
 
 class Network:
-    """Up to nine hosts on one network. A context manager: leaving it ends the nodes and removes the namespaces."""
+    """A virtual network of up to nine hosts.
+
+    A context manager: leaving it kills the nodes and removes the namespaces.
+    """
 
     def __init__(self, folder: Path, hosts: int, ipv6: bool = False) -> None:
-        """Prepare a network with addresses of one family. The DNS server keeps its files in `folder`."""
+        """Prepares an IPv4 or IPv6 network of `hosts` hosts. The DNS server keeps its files in `folder`."""
         dnsmasq_or_skip()
         self._ip = namespaces_or_skip()
         if ipv6:
@@ -183,23 +190,26 @@ class Network:
         return f"{self._prefix}{host + 11}"
 
     def records(self, *hosts: int) -> list[str]:
-        """Return the DNS server's host records with which these hosts form a cluster."""
+        """Returns the lines for the DNS server's hosts file that make the Service name resolve to `hosts`."""
         return [f"{self.address(host)} {NAME}" for host in hosts]
 
     def node(self, host: int, environ: dict[str, str] | None = None) -> HostNode:
-        """Start a node on a host. It ends with the network, if not before."""
+        """Starts a node on a host. The node is killed when the network is torn down."""
         settings = {"SERVICE_DNS_NAME": "gossip", "GOSSIP_INTERVAL": "0.2", **(environ or {})}
         node = HostNode(self, host, settings)
         self._cleanup.callback(node.kill)
         return node
 
     def command_prefix(self, host: int) -> list[str]:
-        """Return the words that run a command on this host when put before it."""
+        """Returns the arguments to put before a command so that it runs in the host's network namespace."""
         return [self._ip, "netns", "exec", self._namespace_of(host)]
 
     @contextmanager
     def at(self, host: int) -> Iterator[None]:
-        """Move this thread to the host until the end of the `with` block. Sockets that it opens stay there."""
+        """Moves the calling thread into the host's network namespace for a `with` block.
+
+        Sockets opened there stay on that host.
+        """
         previous = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
         try:
             target = os.open(f"/run/netns/{self._namespace_of(host)}", os.O_RDONLY)
@@ -215,7 +225,7 @@ class Network:
             os.close(previous)
 
     def move_away(self, host: int, seconds: float) -> None:
-        """Delay each packet to and from a host by this time. So a round trip takes twice as long."""
+        """Adds `seconds` of latency to each packet to and from a host, so a round trip takes 2 * `seconds` longer."""
         near, far, bridge = f"near{host}", f"far{host}", f"bridge{host}"
         command = [self._ip, "netns", "exec", self._hub, sys.executable, str(_DISTANCE), near, far, str(seconds)]
         process = self._cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
@@ -228,35 +238,42 @@ class Network:
             self._run("-n", self._hub, "link", "set", link, "master", master, "up")
 
     def drop(self, host: int, *packets: str, ipv6: bool = False) -> None:
-        """Drop incoming packets that match these iptables expressions, instead of those of the last call."""
+        """Makes a host drop incoming packets that match the iptables expressions `packets`.
+
+        Replaces the host's earlier rules.
+        """
         program = "ip6tables-restore" if ipv6 else "iptables-restore"
         self._set_table(host, "filter", "INPUT", [f"{match} -j DROP" for match in packets], program)
 
     def refuse(self, host: int, packets: str) -> None:
-        """Refuse connections whose packets match this iptables expression, until the next call of `drop`."""
+        """Makes a host reject TCP packets that match the iptables expression `packets`, until `drop` is called."""
         self._set_table(host, "filter", "INPUT", [f"-p tcp {packets} -j REJECT"])
 
     def vanish(self, node: HostNode, end: Callable[[], None]) -> None:
-        """End a node. From then on its address drops all packets, as that of a pod that has gone."""
+        """Stops a node by calling `end`, then drops all packets to its host, as happens to the address of a deleted
+        pod.
+        """
         end()
         self.drop(node.host, "-i eth0")
 
     def add_address(self, host: int, address: str, prefix_length: int) -> None:
-        """Give a host one more address, of either family."""
+        """Gives a host an additional IPv4 or IPv6 address."""
         self._add_address(self._namespace_of(host), "eth0", address, prefix_length)
 
     def redirect_peer_port(self, host: int, port: int | None) -> None:
-        """Redirect new connections from other hosts to the peer port to another local port. None ends it.
+        """Redirects new connections to a host's peer port to the local `port`. With None, removes the redirect.
 
-        Meanwhile, nothing arrives on connections that were open before, so that peers give them up.
+        While the redirect is active, packets of existing peer connections are dropped, so that peers abandon those
+        connections.
         """
         rules = [f"-p tcp --dport {PEER_PORT} -j REDIRECT --to-ports {port}"] if port else []
         self._set_table(host, "nat", "PREROUTING", rules)
-        # Redirected packets have the other port by now. The table `filter` is that of `drop`.
+        # Drop packets that still target the peer port: they belong to old connections, because redirected packets
+        # already have the new port. The rule is in the table `mangle`, because `drop` overwrites the table `filter`.
         self._set_table(host, "mangle", "INPUT", [f"! -i lo -p tcp --dport {PEER_PORT} -j DROP"] if port else [])
 
     def configure_dns(self, host: int, *first_lines: str, search: str = DOMAIN, ndots: int = 5) -> None:
-        """Write the host's /etc/resolv.conf, by default like that of a pod. Only nodes that start later read it."""
+        """Writes the host's /etc/resolv.conf, by default like a pod's. Only nodes that start afterwards read it."""
         lines = [*first_lines, f"nameserver {self.dns_address}", f"search {search}", f"options ndots:{ndots}", ""]
         text = "\n".join(lines)
         (_CONFIG / self._namespace_of(host) / "resolv.conf").write_text(text)
@@ -300,7 +317,7 @@ class Network:
 
 
 def _enter(namespace: int) -> None:
-    """Move this thread to a network namespace, given as an open file."""
+    """Moves the calling thread into the network namespace with the file descriptor `namespace`."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.setns(namespace, _CLONE_NEWNET):
         raise OSError(ctypes.get_errno(), "the network namespace cannot be entered")
@@ -311,4 +328,4 @@ def _remove_config(name: str) -> None:
     try:
         _CONFIG.rmdir()
     except OSError:
-        pass  # it does not exist, or other networks use it
+        pass  # /etc/netns does not exist, or still has the files of other test networks.

@@ -1,4 +1,4 @@
-"""A rolling update of three pods, while the requests of logged-in users go from pod to pod."""
+"""Simulates a rolling update of three pods, while user sessions are written at one pod and read at another."""
 
 import random
 import time
@@ -13,18 +13,18 @@ RECENT = 50
 
 
 class Visits:
-    """Writes sessions with `wait=all`, each at one pod, and reads them at another one at once.
+    """Background traffic: writes each session with `wait=all` at one pod, and immediately reads it at another pod.
 
-    A context manager: this goes on until the end of the `with` block.
+    A context manager: the traffic continues until the end of the `with` block.
     """
 
     def __init__(self, nodes: list[HostNode]) -> None:
         self.writes: list[Confirmed] = []
         self.missing: set[str] = set()
-        """Sessions that a pod didn't have, although the write was confirmed."""
+        """Keys of sessions that a pod did not have, although all peers had acked the write."""
         self._confirmed: list[str] = []
         self._nodes = nodes.copy()
-        """Those that get traffic, the newest last."""
+        """The nodes that currently receive traffic, ordered from oldest to newest."""
         self._lock = Lock()
         self._end = Event()
         self._thread = ThreadPoolExecutor(1)
@@ -39,24 +39,25 @@ class Visits:
         self._outcome.result()
 
     def add(self, node: HostNode) -> None:
-        """Send traffic to a new pod from the moment when it answers reads."""
+        """Waits until a new pod answers reads, checks that it has the recent sessions, and then sends traffic to it."""
         wait_until(lambda: node.get("key"), 60, "a pod with a copy of the map")
         self._read(node)
         with self._lock:
             self._nodes.append(node)
 
     def remove_oldest(self) -> HostNode:
-        """Send no more traffic to the oldest pod. Return its node when its last visit is over."""
+        """Stops sending traffic to the oldest pod, and returns its node once the request in progress has finished."""
         with self._lock:
             return self._nodes.pop(0)
 
     def _run(self) -> None:
-        while not self._end.wait(0.002):  # without a pause, other threads might never get the lock
+        # Sleep between visits, because otherwise other threads might never get the lock.
+        while not self._end.wait(0.002):
             with self._lock:
                 self._visit(f"session-{len(self.writes)}")
 
     def _visit(self, key: str) -> None:
-        # The newest pod gets every other read, because it is the most likely to miss something.
+        # The newest pod gets every second read, because it is the most likely to have missed a write.
         reader = self._nodes[-1] if len(self.writes) % 2 else random.choice(self._nodes)
         write = random.choice([node for node in self._nodes if node is not reader]).put_confirmed(key)
         self.writes.append(write)
@@ -71,10 +72,11 @@ class Visits:
 
 
 def roll_out(network: Network, seconds: float) -> Visits:
-    """Replace the pods one by one, with this time before and after each start. Return all visits.
+    """Replaces the pods one by one under traffic, waiting `seconds` before and after each start. Returns the traffic's
+    results.
 
-    The network needs six hosts. As in Kubernetes, DNS caches answers for 30 s. So DNS doesn't show new pods to the old
-    ones yet, and still shows pods that have gone to the new ones.
+    The network needs six hosts. As in Kubernetes, DNS answers are cached for 30 s, so old pods don't see the new pods
+    in DNS yet, and new pods still see the removed ones.
     """
 
     def start(host: int) -> HostNode:

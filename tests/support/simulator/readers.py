@@ -9,11 +9,11 @@ from gossip.store.entry import encode_attributes
 from tests.support.simulator.world import Node, World
 
 FLAGS = encode_attributes(flags=0)
-"""The attributes of a cache entry."""
+"""Encoded entry attributes with memcached flags, which make an entry a cache entry that LRU eviction may remove."""
 
 
 def some_keys(keys: int, exponent: float = 1.0, seed: int = 1) -> Iterator[bytes]:
-    """Yields random keys without end. The one with rank n comes in proportion to 1 / n^exponent (Zipf's law)."""
+    """Yields an endless Zipf-distributed sequence over `keys` distinct keys: rank n has the weight 1 / n^exponent."""
     weights = [*accumulate(rank**-exponent for rank in range(1, keys + 1))]
     names, rng = [b"%d" % number for number in range(keys)], random.Random(seed)
     while True:
@@ -21,7 +21,7 @@ def some_keys(keys: int, exponent: float = 1.0, seed: int = 1) -> Iterator[bytes
 
 
 class Readers:
-    """Clients that read keys at random nodes, and write those that are missing."""
+    """Simulated cache-aside clients: they read keys at random nodes, write each missing key, and count the hits."""
 
     def __init__(self, world: World, nodes: Sequence[Node], keys: Iterator[bytes], per_second: int) -> None:
         self.hits = 0
@@ -42,12 +42,12 @@ class Readers:
 
 
 class ExactLru:
-    """A cache that evicts exactly the key that was used least recently."""
+    """A reference cache with exact LRU eviction, whose hit count is the baseline for the cluster's approximate LRU."""
 
     def __init__(self, keys: Iterator[bytes], room: int) -> None:
         self.hits = 0
         self._keys = keys
-        self._room = room
+        self._capacity = room
         self._used: OrderedDict[bytes, None] = OrderedDict()
 
     def run(self, reads: int) -> None:
@@ -56,5 +56,5 @@ class ExactLru:
             self.hits += key in self._used
             self._used[key] = None
             self._used.move_to_end(key)
-            if len(self._used) > self._room:
+            if len(self._used) > self._capacity:
                 self._used.popitem(last=False)

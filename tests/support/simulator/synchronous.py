@@ -1,6 +1,7 @@
-"""Synchronous gossip rounds with the real code, as theory counts them.
+"""Runs the real gossip code in synchronous rounds, the model in which epidemic theory counts rounds.
 
-In such rounds, a node passes on only what it stored when the round began. So stores merge entries when the round ends.
+In a synchronous round, a node passes on only the entries that it had when the round began. So the stores here buffer
+received entries, and merge them when the round ends.
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,10 +19,10 @@ class RoundStore(Store):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        self._merge_now, self.merge = self.merge, self._keep
+        self._merge_now, self.merge = self.merge, self._buffer
         self._received: tuple[tuple[bytes, Entry], ...] = ()
 
-    def _keep(self, items: Iterable[tuple[bytes, Entry]]) -> MergeResult:
+    def _buffer(self, items: Iterable[tuple[bytes, Entry]]) -> MergeResult:
         self._received += tuple(items)
         return MergeResult()
 
@@ -31,7 +32,7 @@ class RoundStore(Store):
 
 
 def rounds(nodes: int, seed: int, loss: float = 0.0, churn: float = 0.0) -> Iterator[int]:
-    """Yields, without end, how many nodes store a write after each round.
+    """Writes one key, then runs gossip rounds forever, and yields after each round how many nodes have the key.
 
     After each round, the fraction `churn` of the nodes is replaced by empty ones, but never the writer.
     """
@@ -54,5 +55,5 @@ def rounds(nodes: int, seed: int, loss: float = 0.0, churn: float = 0.0) -> Iter
 
 
 def rounds_to_all(nodes: int, seed: int, loss: float = 0.0) -> int:
-    """Returns after how many rounds all nodes store a write."""
+    """Returns the number of synchronous gossip rounds until one write has reached all nodes."""
     return next(number for number, stored in enumerate(rounds(nodes, seed, loss), 1) if stored == nodes)
