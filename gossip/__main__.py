@@ -1,4 +1,4 @@
-"""The program: runs a node or, given a command, queries a running one; see `--help`.
+"""The entry point: runs a node or, if the first argument is a command such as `get`, runs that command.
 
 It starts as `gossipcar` after an installation, as `python -m gossip`, or as `python gossipcar.py` without one.
 """
@@ -9,14 +9,16 @@ import sys
 
 
 def main() -> int:
-    """Runs the program with the arguments of this process. Returns the exit status."""
+    """Runs a node or a command, as `sys.argv` asks, and returns the exit status of the process."""
     if sys.argv[1:2] and not sys.argv[1].startswith("-"):
-        signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C ends a command without a traceback
+        # Restore the default action of SIGINT, so that Ctrl-C ends a command without a traceback.
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
         from gossip.commands.main import main as run_command
 
         return run_command()
-    # Process 1 of a container ignores signals without a handler, and the imports take a while. They run callbacks, in
-    # which Python would ignore the exception that `sys.exit` raises.
+    # Install signal handlers before the slow imports, because PID 1 of a container ignores signals that have no
+    # handler. The handler calls `os._exit`, because it may run inside a callback of the import system, where Python
+    # would swallow the SystemExit from `sys.exit`.
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: os._exit(0))
     from gossip.cli import main as run_node
@@ -25,5 +27,6 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.argv[0] = "gossipcar"  # for the usage line
+    # argparse takes the program name for its usage line from argv[0], which would be `__main__.py`.
+    sys.argv[0] = "gossipcar"
     sys.exit(main())

@@ -1,11 +1,11 @@
-"""Addresses of nodes, and how users write them."""
+"""Network addresses of nodes (host and port), and the parser for addresses in settings."""
 
 import ipaddress
 import re
 from typing import NamedTuple
 
 ALL_INTERFACES = "::"
-"""The host that stands for all addresses of the machine, IPv4 and IPv6."""
+"""The wildcard host for a listening socket: binds every IPv4 and IPv6 address of the machine."""
 
 _ADDRESS = re.compile(
     r"(?:(?:tcp|https?)://)?"
@@ -16,6 +16,8 @@ _ADDRESS = re.compile(
 
 
 class Address(NamedTuple):
+    """A host and a TCP port. `str()` gives `host:port`, with an IPv6 address in brackets."""
+
     host: str
     """An IP address or a host name, without brackets."""
     port: int
@@ -25,14 +27,19 @@ class Address(NamedTuple):
 
 
 def parse_address(text: str, default_port: int) -> Address:
-    """Parses `host`, `host:port` or a URL of these, with IPv6 addresses in brackets. Raises ValueError for others."""
+    """Parses `host` or `host:port`, optionally prefixed by `tcp://`, `http://` or `https://`.
+
+    An IPv6 address must be in brackets. Without a port, the result has `default_port`. Raises ValueError for any other
+    text.
+    """
     match = _ADDRESS.fullmatch(text)
     if not match:
         raise ValueError(text)
     ipv6, name, port = match.groups()
     if ipv6:
         ipaddress.IPv6Address(ipv6.partition("%")[0])
-    elif not any(map(str.isalpha, name)):
+    elif not any(character.isalpha() for character in name):
+        # A host without letters must be a valid IPv4 address; the constructor raises ValueError otherwise.
         ipaddress.IPv4Address(name)
     if port is not None and not 0 < int(port) < 65536:
         raise ValueError(text)

@@ -1,4 +1,4 @@
-"""A dict that can't grow without bound."""
+"""A dict with a maximum number of items, for caches whose keys come from clients or peers."""
 
 from typing import TypeVar
 
@@ -7,10 +7,10 @@ V = TypeVar("V")
 
 
 class BoundedDict(dict[K, V]):
-    """Forgets all its items when another one would exceed the limit.
+    """A dict for caches that clears itself completely when a new key would exceed `limit` items.
 
-    That suits what can be found out again. To look for the oldest item would cost more, and each lookup would, too.
-    Needs no lock: threads that add at the same time may exceed the limit by a few.
+    Use it only for values that can be recomputed. LRU eviction would cost more on each insert and each lookup. The dict
+    needs no lock: threads that insert concurrently may exceed the limit by a few items.
     """
 
     __slots__ = ("_limit",)

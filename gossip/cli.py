@@ -40,11 +40,12 @@ from gossip.settings import (
 from gossip.sync.discovery import DnsUnavailable
 
 STOPPED, CANNOT_START, BAD_SETTING = 0, 1, 2
-"""Exit statuses."""
+"""Exit statuses of a node's process: a normal shutdown, a port or thread is unavailable, a setting is invalid."""
 
 SWITCH_SECONDS = 0.0002
-"""How long a thread may hold Python's global lock while another waits for it. With the default of 5 ms, requests wait
-that long at each receive and send while a peer's entries are merged. `bench/bootstrap.py` measures it."""
+"""The GIL switch interval: seconds for which a thread may hold the GIL while another thread waits for it. With Python's
+default of 5 ms, each receive and send of a request waits 5 ms while a peer's entries are merged. `bench/bootstrap.py`
+measures the effect."""
 
 _PASSWORD_FLAG = re.compile(r"--(requirepass|([a-z]+[-_])?password)\b")
 
@@ -55,7 +56,8 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
     """Runs a node until SIGTERM or SIGINT, and returns the exit status."""
     signals = _receive_signals()
     errors = LineWriter(sys.stderr)
-    atexit.register(errors.close)  # the log's last lines
+    # Flush the queued log lines when the process exits.
+    atexit.register(errors.close)
     environ = os.environ if environ is None else environ
     try:
         settings = load_settings(_parser().parse(argv), environ)
@@ -64,7 +66,8 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
             logging.getLogger("gossipcar.access").addFilter(logs.remove_keys)
         threading.stack_size(settings.thread_stack_bytes)
         sys.setswitchinterval(SWITCH_SECONDS)
-        raise_open_files_limit(2 * files_needed(settings))  # rejected clients keep theirs for a moment
+        # Ask for twice the needed file descriptors, because rejected connections stay open for a moment.
+        raise_open_files_limit(2 * files_needed(settings))
         node = Node(settings)
     except SettingError as error:
         return _fail(errors, str(error), BAD_SETTING)
@@ -82,26 +85,34 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
         node.start()
     except RuntimeError as error:
         return _fail(errors, f"{error}: raise the limit for threads (ulimit -u, or pids in a container)", CANNOT_START)
-    own = {"origin": f"{node.store.node_id:016x}", "cluster": settings.cluster_name}
-    log.info("node is up", extra={**own, "version": __version__})
+    identity = {"origin": f"{node.store.node_id:016x}", "cluster": settings.cluster_name}
+    log.info("node is up", extra={**identity, "version": __version__})
     _wait_for_signal(signals, handler)
-    with suppress(RuntimeError):  # the system allows no more threads
-        threading.Thread(target=lambda: os._exit(128 + signals.recv(1)[0]), daemon=True).start()  # at the next signal
+    # A second signal aborts the graceful shutdown, with the shell's exit status 128 + signal number. If the system
+    # refuses another thread (RuntimeError), the node shuts down without this shortcut.
+    with suppress(RuntimeError):
+        threading.Thread(target=lambda: os._exit(128 + signals.recv(1)[0]), daemon=True).start()
     node.stop()
     handler.summarize_repeats()
-    log.info("node is down", extra=own)
+    log.info("node is down", extra=identity)
     return STOPPED
 
 
 class _Parser(argparse.ArgumentParser):
+    """The parser of a node's flags. It raises SettingError instead of printing the usage and exiting."""
+
     def error(self, message: str) -> NoReturn:
         raise SettingError(f"{message}; see --help")
 
     def parse(self, argv: Sequence[str] | None) -> dict[str, str | None]:
-        """Returns the flags by the field of their setting. Raises SettingError."""
+        """Returns each flag's value (None if not given) by field name of `Settings`.
+
+        Raises SettingError for an unknown flag.
+        """
         flags, unknown = self.parse_known_args(argv)
         for argument in unknown:
-            if match := _PASSWORD_FLAG.match(argument):  # the general error would put the password into the log
+            # Report a password flag without its value: the error for unknown arguments would log the password.
+            if match := _PASSWORD_FLAG.match(argument):
                 raise SettingError(f"{match[0]} is not a setting; {USE_TOKEN_FILE}")
         if unknown:
             typed = unknown[0].partition("=")[0].lower().replace("_", "-")
@@ -111,7 +122,8 @@ class _Parser(argparse.ArgumentParser):
         return vars(flags)
 
     def format_help(self) -> str:
-        from gossip.commands.main import describe_commands  # a node doesn't need it
+        # Imported here, because only --help needs the commands, and a running node should not load them.
+        from gossip.commands.main import describe_commands
 
         usage, _, settings = super().format_help().partition("\n\n")
         return f"{usage}\n\n{describe_commands()}\n\n{settings}"
@@ -130,7 +142,11 @@ def _parser() -> _Parser:
 
 
 def _explain_port_error(error: PortUnavailable, settings: Settings) -> str:
-    """Adds advice for REDIS_PORT and MEMCACHED_PORT, which a node may inherit from an application's environment."""
+    """Returns the error message for a port that cannot be opened.
+
+    If REDIS_PORT or MEMCACHED_PORT came from the environment, the message says how to turn the port off, because the
+    node may have inherited the variable from an application.
+    """
     name = str(error).partition(" ")[0]
     if name not in ("REDIS_PORT", "MEMCACHED_PORT") or settings.sources[name.lower()] != ENVIRONMENT:
         return str(error)
@@ -138,8 +154,9 @@ def _explain_port_error(error: PortUnavailable, settings: Settings) -> str:
     return f"{error}; if the environment variable {name} is meant for another program, start the node with {flag}=''"
 
 
-def _fail(errors: LineWriter, sentence: str, status: int) -> int:
-    errors.write(f"gossipcar: {' '.join(sentence.split())}\n")
+def _fail(errors: LineWriter, message: str, status: int) -> int:
+    """Writes a startup error to standard error as one line, flushes it, and returns `status` as the exit status."""
+    errors.write(f"gossipcar: {' '.join(message.split())}\n")
     errors.close()
     return status
 
@@ -147,25 +164,26 @@ def _fail(errors: LineWriter, sentence: str, status: int) -> int:
 def _receive_signals() -> socket.socket:
     """Returns a socket that receives the number of each SIGTERM or SIGINT as a byte.
 
-    A handler that sets an event would not do: Python runs handlers on the main thread, which may just have begun to
-    wait for that event. A byte stays in the socket until it is read.
+    A signal handler that sets a `threading.Event` could deadlock or be missed: Python runs handlers on the main thread,
+    which may just have begun to wait for that event. A byte stays in the socket until it is read.
     """
-    signals, written = socket.socketpair()
-    written.setblocking(False)
-    signal.set_wakeup_fd(written.detach(), warn_on_full_buffer=False)
+    signals, wakeup = socket.socketpair()
+    wakeup.setblocking(False)
+    signal.set_wakeup_fd(wakeup.detach(), warn_on_full_buffer=False)
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: None)
     return signals
 
 
 def _wait_for_signal(signals: socket.socket, handler: logs.LogHandler) -> None:
+    """Blocks until SIGTERM or SIGINT arrives. Meanwhile, logs a summary of repeated warnings once a minute."""
     while not select.select([signals], [], [], logs.SUMMARY_SECONDS)[0]:
         handler.summarize_repeats()
     signals.recv(1)
 
 
 def _announce(node: Node, settings: Settings) -> None:
-    """Reports the addresses that the node listens on, the settings in force, and ports without access control."""
+    """Prints or logs the node's listening addresses, logs its settings, and warns of ports without authentication."""
     client_server = node.servers["clients"][0]
     fallback = settings.client_port not in (0, client_server.port)
     remark = f" (this process may not open port {settings.client_port})" if fallback else ""
@@ -191,13 +209,14 @@ def _announce(node: Node, settings: Settings) -> None:
 
 
 def _print(lines: str) -> bool:
-    """Returns whether standard output took the lines. It may be closed, or nobody reads it."""
+    """Writes lines to standard output. Returns False if standard output is closed, or is not read within a timeout."""
     output = LineWriter(sys.stdout)
     output.write(lines)
     return output.close()
 
 
 def _urls(servers: Sequence[Server], scheme: str) -> str:
+    """Returns the URLs at which `servers` listen, joined by "and", for the startup message."""
     urls = []
     for server in servers:
         host = str(server.server_address[0])

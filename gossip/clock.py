@@ -1,72 +1,85 @@
-"""Hybrid logical clock (Kulkarni et al. 2014, "Logical Physical Clocks"), packed into one number.
+"""Hybrid logical clock (Kulkarni et al. 2014, "Logical Physical Clocks"), with each timestamp packed into one integer.
 
-Rule 1: a time is issued once, and is above every time issued or observed before.
-Rule 2: times follow the wall clock unless an observed time is ahead of it, so that people can read them.
-Rule 3: this is the only module that reads the wall clock.
-Rule 4: times go back only if the wall clock was far ahead and is right again (see `gossip.store.clock_repair`).
+Invariants:
+- Strictly increasing: a timestamp is issued once, and is above every timestamp issued or observed before.
+- Close to real time: timestamps follow the wall clock, unless an observed timestamp is ahead of the wall clock.
+- One reader of the wall clock: no other module of the package reads the wall clock.
+- Only clock repair goes back: timestamps decrease only after a wall clock that was far ahead has been corrected (see
+  `gossip.store.clock_repair`).
 
-A clock has no lock of its own. The store calls it with the store's lock held.
+`HybridClock` has no lock of its own. The store calls it with the store's lock held.
 """
 
 import time
 from collections.abc import Callable
 
 MICROS = 1_000_000
-"""Microseconds in a second. Times are whole microseconds since the Unix epoch."""
+"""Microseconds in a second. Timestamps are whole microseconds since the Unix epoch."""
 
 SETTLED_MICROS = 5 * MICROS
-"""After this time, a wall clock that was set back counts as right. Before, it may soon be set forward again."""
+"""Microseconds for which a backward step of the wall clock must last before clock repair trusts the new time. Until
+then, the wall clock may still be stepped forward again."""
 
-_TENTH = MICROS // 10
+_ROUNDING_MICROS = MICROS // 10
+"""The measured size of a backward step of the wall clock is rounded down to a multiple of this (0.1 s)."""
 
 
 def wall_micros() -> int:
-    """The machine's wall clock, in microseconds since the Unix epoch."""
+    """Returns the machine's wall clock time, in microseconds since the Unix epoch."""
     return time.time_ns() // 1000
 
 
 def monotonic_micros() -> int:
-    """A clock that nobody sets, in microseconds since any moment."""
+    """Returns the monotonic clock in microseconds. Its origin is arbitrary, so use it only for intervals."""
     return time.monotonic_ns() // 1000
 
 
 class HybridClock:
-    """Issues strictly increasing times, even if the wall clock is set back or a peer's clock runs ahead."""
+    """Issues strictly increasing timestamps, even if the wall clock is set back or a peer's clock runs ahead."""
 
     def __init__(self, wall: Callable[[], int] = wall_micros, steady: Callable[[], int] = monotonic_micros) -> None:
         self.wall = wall
         self.monotonic = steady
         self.latest = 0
-        """The greatest time issued or observed so far; 0 before the first."""
-        self._fitted = steady(), wall()
-        """When the latest time last fitted the wall clock: the steady clock and the wall clock at that moment."""
+        """The greatest timestamp issued or observed so far, in microseconds since the Unix epoch; 0 before the
+        first."""
+        self._checkpoint = self.monotonic(), wall()
+        """Readings of (monotonic clock, wall clock) from the last time that `latest` was not far ahead of the wall
+        clock. `set_back_by` compares them with new readings to measure a backward step of the wall clock."""
 
     def issue(self) -> int:
-        """Returns a new time: the wall clock's, or one microsecond past the latest one."""
-        now, next_one = self.wall(), self.latest + 1
-        self.latest = issued = now if now > next_one else next_one  # `max` would take twice as long
-        return issued
+        """Returns a new timestamp: the wall clock time, or one microsecond past the latest timestamp if that is
+        greater.
+        """
+        self.latest = max(self.wall(), self.latest + 1)
+        return self.latest
 
     def observe(self, time: int) -> None:
-        """Makes sure that the next time issued here is above this one, which another node issued."""
+        """Records a timestamp from another node, so that every timestamp issued here afterwards is greater."""
         if time > self.latest:
             self.latest = time
 
     def check(self, max_lead: int) -> None:
-        """Notes the wall clock if the latest time is ahead of it by `max_lead` at most. Call this each second."""
+        """Saves the clock readings against which `set_back_by` measures a backward step. Call it once a second.
+
+        Saves nothing while the latest timestamp is more than `max_lead` microseconds ahead of the wall clock, so that
+        the readings from before a backward step are kept.
+        """
         wall = self.wall()
         if self.latest <= wall + max_lead:
-            self._fitted = self.monotonic(), wall
+            self._checkpoint = self.monotonic(), wall
 
     def set_back_by(self) -> int:
-        """By how much the wall clock was set back since the latest time fitted it; 0 if it may still be set again.
+        """Returns the microseconds by which the wall clock was stepped back since `check` last saved its readings.
 
-        Rounded, so that all nodes on a machine get the same result. Rounded down, so that a corrected time is not below
-        that of an earlier write.
+        Returns 0 until those readings are SETTLED_MICROS old, because the wall clock may be stepped forward again. The
+        result is rounded to 0.1 s, so that all nodes on one machine get the same result. It is rounded down, so that a
+        corrected timestamp is not below the timestamp of an earlier write.
         """
-        steady, wall = self._fitted
-        passed = self.monotonic() - steady
-        if passed < SETTLED_MICROS:
+        monotonic_then, wall_then = self._checkpoint
+        elapsed = self.monotonic() - monotonic_then
+        if elapsed < SETTLED_MICROS:
             return 0
-        expected = max(wall + passed, self.latest)  # a clock that was ahead for less than a second was never noted
-        return (expected - self.wall() - _TENTH // 2) // _TENTH * _TENTH
+        # If the wall clock was ahead only between two calls of `check`, the latest timestamp is the only evidence.
+        expected_wall = max(wall_then + elapsed, self.latest)
+        return (expected_wall - self.wall() - _ROUNDING_MICROS // 2) // _ROUNDING_MICROS * _ROUNDING_MICROS

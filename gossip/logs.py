@@ -1,11 +1,14 @@
-"""The log: one line per event, as logfmt or JSON. Texts from peers, clients and exceptions can't add lines.
+"""Structured logging: one line per event, as logfmt or JSON.
 
-Rule 1: the message of an event is a constant sentence. Details go into fields, by `extra`.
-Rule 2: in logfmt, a value that is not a plain word is written as a JSON string: ASCII, without line breaks.
-Rule 3: of a repeated warning or error only the first is written. The others are counted, and `summarize_repeats` writes
-        one line for them. Refusals of different commands, or for different reasons, are no repeats.
-        So a permanent failure cannot fill a disk. The ends of problems are counted, too (`log_end`),
-        and come after the last line about their problem.
+Invariants:
+- Constant messages: the message of an event is a constant string. Details go into fields, through `extra`.
+- No log injection: text from peers, clients and exceptions cannot add lines. In logfmt, a value that is not a plain
+  word is written as a JSON string: ASCII, without line breaks.
+- Repeats are suppressed: a repeated warning or error is written only the first time, so a permanent failure cannot fill
+  a disk. The repeats are counted, and `summarize_repeats` writes one line for them. Rejections of different commands,
+  or for different reasons, are not repeats of each other.
+- Recovery comes last: a recovery event (`log_end`) is written after the last line about its problem. Repeated recovery
+  events are suppressed like warnings.
 
 `FaultReporter` counts the faults of peers and of the network by kind, and logs them.
 """
@@ -24,20 +27,25 @@ from types import TracebackType
 from gossip.output import LineWriter
 
 SUMMARY_SECONDS = 60.0
-"""How often to call `LogHandler.summarize_repeats`."""
+"""Seconds between two summaries of suppressed log events (`LogHandler.summarize_repeats`)."""
 
 MAX_CHARACTERS = 4096
-"""Longer values are truncated in the middle, because log collectors split lines of more than 16 KiB."""
+"""Maximum length of one field's value in a log line. A longer value is truncated in the middle, because log collectors
+split lines of more than 16 KiB."""
 
 _MAX_KINDS = 100
+"""Once the log handler tracks this many kinds of events, it no longer tells rejected commands apart by error text."""
 _STANDARD_FIELDS = {*vars(logging.makeLogRecord({})), "message", "asctime", "taskName"}
+"""Attributes that every `LogRecord` has. Any other attribute came from `extra`, and is logged as a field."""
 _PLAIN_WORD = re.compile(r"[!#-<>-\[\]-~]+")
+"""Matches a logfmt value that needs no quotes: printable ASCII without space, quote, equals sign or backslash."""
 
 log = logging.getLogger("gossipcar.node")
 faults_log = logging.getLogger("gossipcar.faults")
 
 
 def log_end(message: str, **fields: object) -> None:
+    """Logs that a problem has ended, such as a peer that answers again, after any suppressed warnings about it."""
     faults_log.info(message, extra=fields)
 
 
@@ -52,6 +60,7 @@ class Logfmt(logging.Formatter):
         return " ".join(f"{name}={_quote(value)}" for name, value in self.fields(record).items())
 
     def fields(self, record: logging.LogRecord) -> dict[str, object]:
+        """Returns a log line's fields by name: time, level, logger, message, `extra` fields and any exception."""
         fields: dict[str, object] = {
             "time": self.formatTime(record),
             "level": record.levelname.lower(),
@@ -66,6 +75,8 @@ class Logfmt(logging.Formatter):
 
 
 class Json(Logfmt):
+    """Formats an event as one JSON object, with the same fields as the logfmt format."""
+
     def format(self, record: logging.LogRecord) -> str:
         return json.dumps(self.fields(record))
 
@@ -75,7 +86,7 @@ def _quote(value: object) -> str:
 
 
 def _truncate(value: object) -> object:
-    """Returns numbers as they are, and anything else as text of limited length."""
+    """Returns a number unchanged, and any other value as text, cut in the middle if it exceeds MAX_CHARACTERS."""
     if isinstance(value, (int, float)):
         return value
     text, half = str(value), MAX_CHARACTERS // 2
@@ -91,7 +102,7 @@ def _describe(error: BaseException) -> str:
 
 
 class LogHandler(logging.Handler):
-    """Writes events to an output, and counts repeated warnings and errors instead (rule 3)."""
+    """Writes log events to a `LineWriter`. Repeats of a warning or error are counted instead of written."""
 
     def __init__(self, log_format: str, output: LineWriter) -> None:
         super().__init__()
@@ -99,21 +110,22 @@ class LogHandler(logging.Handler):
         self.output = output
         output.describe_gap = self._describe_gap
         self._repeats: dict[tuple[object, ...], logging.LogRecord | None] = {}
-        """For each kind of event written: its latest repeat, whose `count` includes the earlier ones."""
+        """For each kind of event that was already logged: the latest suppressed record, or None if there is none. The
+        record's `count` field is the number of suppressed occurrences."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        is_end = record.levelno < logging.WARNING and record.name == faults_log.name
-        if record.levelno < logging.WARNING and not is_end:
+        is_recovery = record.levelno < logging.WARNING and record.name == faults_log.name
+        if record.levelno < logging.WARNING and not is_recovery:
             self._write(record)
         elif not self._is_repeat(record):
-            if is_end:
+            if is_recovery:
                 self._write_repeats()
             self._write(record)
 
     def summarize_repeats(self) -> None:
-        """Writes the latest repeat of each kind, with the count since the last summary.
+        """Logs one line for each kind of suppressed event: its latest repeat, and the count since the last summary.
 
-        A kind without repeats since then is forgotten, so its next event is written at once.
+        A kind that was not repeated since the last summary is no longer tracked, so its next event is logged at once.
         """
         self.acquire()
         try:
@@ -127,7 +139,8 @@ class LogHandler(logging.Handler):
         self._repeats = dict.fromkeys(self._repeats)
         for latest in sorted(repeats, key=lambda record: record.created):
             fields = {name: value for name, value in vars(latest).items() if name not in ("created", "msecs")}
-            self._write(logging.makeLogRecord(fields))  # with the time of the summary
+            # The copied record has no `created` and `msecs`, so its line shows the current time, not the repeat's.
+            self._write(logging.makeLogRecord(fields))
 
     def _write(self, record: logging.LogRecord) -> None:
         try:
@@ -136,29 +149,38 @@ class LogHandler(logging.Handler):
             self.handleError(record)
 
     def _describe_gap(self, count: int) -> str:
+        """Returns the formatted warning line which reports that `count` log lines were dropped."""
         message = "log lines were dropped, because nobody read them in time"
         event = {"name": log.name, "levelname": "WARNING", "msg": message, "count": count}
         return self.format(logging.makeLogRecord(event)) + "\n"
 
     def _is_repeat(self, record: logging.LogRecord) -> bool:
-        """Returns whether this kind of event was written before; if so, counts the record."""
+        """Returns whether an event of the same kind as `record` was already logged.
+
+        If so, counts `record` as suppressed.
+        """
         error = _exception_of(record)
-        kind = (record.name, str(record.msg), type(error), self._refusal_of(record))
+        kind = (record.name, str(record.msg), type(error), self._rejection_key(record))
         if kind not in self._repeats:
             self._repeats[kind] = None
             return False
-        if error:  # keep the text only: a traceback keeps all its frames alive
+        # Keep only the exception's text in a suppressed record, because a traceback keeps all its frames alive.
+        if error:
             record.error, record.exc_info = _describe(error), None
         record.count = getattr(record, "count", 1) + getattr(self._repeats[kind], "count", 0)
         self._repeats[kind] = record
         return True
 
-    def _refusal_of(self, record: logging.LogRecord) -> tuple[object, ...]:
-        """Returns what tells one refused command from another; nothing for other events."""
+    def _rejection_key(self, record: logging.LogRecord) -> tuple[object, ...]:
+        """Returns (protocol, command, reason) for an event about a rejected command, and () for any other event.
+
+        Events with different results are not treated as repeats of each other.
+        """
         fields = vars(record)
         if "command" not in fields:
             return ()
-        # The reason may quote a client. So its numbers are ignored, and all of it once there are many kinds.
+        # The error text may quote a client's input. To bound the number of tracked kinds, ignore the digits in the
+        # text, and ignore the whole text once _MAX_KINDS kinds are tracked.
         reason = re.sub("[0-9]+", "", str(fields.get("error"))) if len(self._repeats) < _MAX_KINDS else ""
         return fields.get("protocol"), fields["command"], reason
 
@@ -167,8 +189,10 @@ def configure(level: str, log_format: str, output: LineWriter) -> LogHandler:
     """Sets up the log for the whole process, including warnings and uncaught exceptions."""
     handler = LogHandler(log_format, output)
     logging.basicConfig(level=level.upper(), handlers=[handler])
-    logging.getLogger("gossipcar.access").setLevel(logging.INFO)  # ACCESS_LOG alone turns it on or off
-    logging.raiseExceptions = False  # if the log cannot be written, there is nowhere to report it
+    # The access log ignores LOG_LEVEL: only the ACCESS_LOG setting turns it on or off.
+    logging.getLogger("gossipcar.access").setLevel(logging.INFO)
+    # Ignore errors in writing the log, because there is nowhere to report them.
+    logging.raiseExceptions = False
     logging.captureWarnings(True)
     sys.excepthook = _log_uncaught
     threading.excepthook = lambda ended: _log_uncaught(ended.exc_type, ended.exc_value, ended.exc_traceback)
@@ -177,7 +201,9 @@ def configure(level: str, log_format: str, output: LineWriter) -> LogHandler:
 
 
 def remove_keys(record: logging.LogRecord) -> bool:
-    """Leaves keys out of an event of the access log."""
+    """Logging filter for ACCESS_LOG=without-keys: strips map keys from an access log record, and always keeps the
+    record.
+    """
     fields = vars(record)
     for name in ("query", "keys"):
         fields.pop(name, None)
@@ -197,9 +223,9 @@ def _log_uncaught(kind: type[BaseException], error: BaseException | None, trace:
 
 
 class FaultReporter:
-    """Counts and logs faults by kind. Safe to use from any thread.
+    """Counts and logs faults of peers and of the network, by kind. Thread-safe.
 
-    A kind is a short phrase from a fixed set, so that no peer can make the counts grow without bound.
+    A kind is a short phrase from a fixed set, so that no peer can make the table of counts grow without bound.
     """
 
     def __init__(self) -> None:
@@ -207,17 +233,21 @@ class FaultReporter:
         self._counts: Counter[str] = Counter()
 
     def note(self, kind: str, detail: str, count: int = 1) -> None:
+        """Counts `count` faults of one kind, and logs a warning with the message `kind` and the error `detail`."""
         with self._lock:
             self._counts[kind] += count
         faults_log.warning(kind, extra={"error": detail} if count == 1 else {"error": detail, "count": count})
 
     def note_all(self, faults: Iterable[tuple[str, str, int]]) -> None:
-        """Notes faults given as kind, detail and count."""
+        """Counts and logs several faults, each given as (kind, detail, count)."""
         for kind, detail, count in faults:
             self.note(kind, detail, count)
 
     def note_withheld(self, count: int) -> None:
-        """Notes entries that a peer would not accept. The two nodes differ until that is fixed."""
+        """Reports `count` entries that were not sent to a peer, because their values exceed the peer's MAX_VALUE_BYTES.
+
+        The two nodes stay out of sync until their settings match. Does nothing if `count` is 0.
+        """
         if count:
             self.note(
                 "entry withheld", "a peer accepts only smaller values; set the same MAX_VALUE_BYTES on all nodes", count
@@ -225,5 +255,6 @@ class FaultReporter:
 
     @property
     def counts(self) -> dict[str, int]:
+        """Number of faults since the node started, by kind."""
         with self._lock:
             return dict(self._counts)

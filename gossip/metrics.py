@@ -1,8 +1,8 @@
-"""What a node measures: requests, exchanges with peers, replication lag, and the process's memory and descriptors.
+"""A node's metrics: requests, exchanges with peers, replication lag, and the process's memory and file descriptors.
 
-Counting is on the hot path, so counters take no lock: each thread adds to a cell of its own, and readers add up the
-cells. Labels come from fixed sets, so that no client or peer can make the counts grow without bound.
-`gossip/api/metrics.py` exports all of it.
+`gossip/api/metrics.py` exports them. Invariants:
+- Lock-free counting: counting is on the hot path, so each thread adds to its own cell, and readers sum the cells.
+- Bounded cardinality: labels come from fixed sets, so that no client or peer can make the metrics grow without bound.
 """
 
 import os
@@ -11,27 +11,27 @@ from threading import get_ident
 from time import monotonic
 
 DURATION_BOUNDS = (1e-4, 2.5e-4, 5e-4, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
-"""Upper bounds of the histogram of request durations, in seconds. One more interval has no bound."""
-_SHORTEST = DURATION_BOUNDS[0]
+"""Upper bounds, in seconds, of the buckets of the request duration histogram. A final bucket (+Inf) is implied."""
 
 LAG_BOUNDS = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)
-"""Upper bounds of the histogram of replication lag, in seconds. One more interval has no bound."""
+"""Upper bounds, in seconds, of the buckets of the replication lag histogram. A final bucket (+Inf) is implied."""
 _LAG_BOUNDS_MICROS = tuple(round(bound * 1_000_000) for bound in LAG_BOUNDS)
 
 _METHODS = frozenset(("GET", "HEAD", "PUT", "POST", "DELETE"))
 OTHER_METHOD = "other"
-"""The label of all other methods, and of requests that could not be read."""
+"""The `method` label for HTTP methods other than GET, HEAD, PUT, POST and DELETE, and for unparsable requests."""
 
 
 def method_label(method: str) -> str:
+    """Returns the metric label for an HTTP method: the method itself if the API uses it, else "other"."""
     return method if method in _METHODS else OTHER_METHOD
 
 
 class Counter:
-    """A count that many threads add to without a lock.
+    """A counter that many threads increment without a lock: each thread adds to its own cell, and `total` sums them.
 
-    A thread's identity is reused after its end, and its cell with it. So there are never more cells than there were
-    threads at one time.
+    Cells are keyed by thread ID. A new thread reuses the ID, and so the cell, of a finished thread, so there are never
+    more cells than the peak number of threads.
     """
 
     def __init__(self) -> None:
@@ -49,7 +49,7 @@ class Counter:
 
 
 class LabelledCounter:
-    """A counter for each of a fixed set of labels."""
+    """A lock-free counter for each label of a fixed set, such as the protocols or the results of an exchange."""
 
     def __init__(self, *labels: str) -> None:
         self._counters = {label: Counter() for label in labels}
@@ -59,10 +59,12 @@ class LabelledCounter:
 
     @property
     def totals(self) -> dict[str, int]:
+        """The current count of each label."""
         return {label: counter.total for label, counter in self._counters.items()}
 
     @property
     def total(self) -> int:
+        """The sum of the counts of all labels."""
         return sum(self.totals.values())
 
 
@@ -80,29 +82,36 @@ class CommandCounter:
 
     @property
     def totals(self) -> dict[tuple[str, str], int]:
-        """Counts by protocol and command, the highest first."""
+        """The count of each (protocol, command) pair, sorted by descending count."""
         totals = {labels: counter.total for labels, counter in self._counters.copy().items()}
         return dict(sorted(totals.items(), key=lambda item: (-item[1], item[0])))
 
 
 class Tally:
-    """The requests that one thread answered. Only that thread changes it."""
+    """Counts and durations of the requests that one thread has answered. Only that thread writes to it, so it has no
+    lock.
 
-    __slots__ = ("_earlier", "counts", "durations", "seconds", "untimed")
+    `count` records each request. One later call of `time` records the duration of the whole batch, which saves a clock
+    reading per request.
+    """
+
+    __slots__ = ("_own_starts", "counts", "durations", "seconds", "untimed")
 
     def __init__(self) -> None:
-        self._earlier: list[float] = []
-        """When each request began that `began_earlier` was told of and that is not timed yet."""
+        self._own_starts: list[float] = []
+        """Monotonic start times, in seconds, of counted requests that began before the current batch and are not timed
+        yet."""
         self.counts: dict[str, dict[int, int]] = {}
         """Number of requests by method label and status."""
         self.durations = [0] * (len(DURATION_BOUNDS) + 1)
-        """Number of requests in each interval of the histogram."""
+        """Number of requests in each bucket of the duration histogram (DURATION_BOUNDS)."""
         self.seconds = 0.0
-        """Sum of all durations."""
+        """Sum of the durations of all timed requests, in seconds."""
         self.untimed = 0
-        """Number of other requests that are counted but not timed yet."""
+        """Number of requests in the current batch: counted by `count`, but not yet given a duration by `time`."""
 
     def count(self, method: str, status: int) -> None:
+        """Counts one answered request by method label and status. The next call of `time` records its duration."""
         self.untimed += 1
         try:
             self.counts[method][status] += 1
@@ -110,21 +119,27 @@ class Tally:
             self.counts.setdefault(method, {})[status] = 1
 
     def began_earlier(self, start: float) -> None:
-        """Says when the request that was counted last began, if that was before the others that are not timed yet."""
+        """Gives the most recently counted request its own monotonic start time, because it began before the current
+        batch.
+        """
         self.untimed -= 1
-        self._earlier.append(start)
+        self._own_starts.append(start)
 
     def time(self, start: float) -> float:
-        """Records that the untimed requests took from `start` until now, and returns the time now (monotonic)."""
+        """Records the durations of all requests that are counted but not yet timed. Returns the current monotonic time.
+
+        Each request is taken to have run from the monotonic time `start` until now, unless `began_earlier` gave it its
+        own start time.
+        """
         now = monotonic()
-        if self._earlier:
-            for earlier in self._earlier:
-                self.durations[bisect_left(DURATION_BOUNDS, now - earlier)] += 1
-                self.seconds += now - earlier
-            self._earlier.clear()
+        if self._own_starts:
+            for own_start in self._own_starts:
+                self.durations[bisect_left(DURATION_BOUNDS, now - own_start)] += 1
+                self.seconds += now - own_start
+            self._own_starts.clear()
         if untimed := self.untimed:
             duration = now - start
-            self.durations[bisect_left(DURATION_BOUNDS, duration) if duration > _SHORTEST else 0] += untimed
+            self.durations[bisect_left(DURATION_BOUNDS, duration)] += untimed
             self.seconds += untimed * duration
             self.untimed = 0
         return now
@@ -138,6 +153,7 @@ class RequestMetrics:
 
     @property
     def of_this_thread(self) -> Tally:
+        """The calling thread's own request counters, created on first use."""
         tally = self._tallies.get(get_ident())
         if tally is None:
             tally = self._tallies[get_ident()] = Tally()
@@ -155,7 +171,7 @@ class RequestMetrics:
 
     @property
     def durations(self) -> tuple[list[int], float]:
-        """Number of requests in each interval of the histogram, and the sum of all durations in seconds."""
+        """The duration histogram over all threads: (number of requests in each bucket, sum of durations in seconds)."""
         tallies = self._tallies.copy().values()
         columns = zip([0] * (len(DURATION_BOUNDS) + 1), *(tally.durations for tally in tallies), strict=True)
         return [sum(column) for column in columns], sum(tally.seconds for tally in tallies)
@@ -172,60 +188,71 @@ class RequestMetrics:
 
 
 class Metrics:
+    """All counters and histograms of one node, except replication lag, which the store records."""
+
     def __init__(self) -> None:
         self.requests = RequestMetrics()
-        """Client requests."""
+        """Counts and durations of HTTP requests from clients."""
         self.commands = RequestMetrics()
-        """Commands of memcached clients. They have a name instead of a method, and the status that HTTP would have."""
+        """Counts and durations of memcached commands, by command name and equivalent HTTP status."""
         self.redis_commands = RequestMetrics()
-        """Commands of Redis clients, by name and by the status that HTTP would have."""
+        """Counts and durations of Redis commands, by command name and equivalent HTTP status."""
         self.refused_commands = CommandCounter()
-        """Redis and memcached commands that the node does not support. The command is `unknown` if no table has it."""
+        """Number of Redis and memcached commands rejected as unsupported. An unrecognized name is counted as
+        `unknown`."""
         self.unacked_writes = LabelledCounter("http", "redis", "memcached")
-        """Writes whose wait for peers ended with too few acks, by protocol."""
+        """Number of writes whose wait for replication ended with too few acks from peers, by protocol."""
         self.evicted_clients = Counter()
-        """Clients that were disconnected because all clients together held too much memory."""
+        """Number of clients that were disconnected because all client connections together used too much memory."""
         self.cache_hits = Counter()
-        """Keys that clients of memcached and Redis read and that had a value."""
+        """Number of keys that memcached and Redis clients read and that had a value."""
         self.cache_misses = Counter()
+        """Number of keys that memcached and Redis clients read and that had no value."""
         self.exchanges_started = LabelledCounter("agreed", "complete", "partial")
-        """Exchanges that this node started and finished, by result."""
+        """Number of anti-entropy exchanges that this node initiated and finished, by result."""
         self.exchanges_failed = Counter()
-        """Exchanges that this node started and that failed because of the peer."""
+        """Number of anti-entropy exchanges that this node initiated and that failed because of the peer."""
         self.exchanges_answered = Counter()
-        """Exchanges that peers started."""
+        """Number of anti-entropy exchanges that peers initiated with this node."""
         self.bytes_sent = Counter()
-        """Size of the messages sent to peers, after compression."""
+        """Total bytes of the messages sent to peers, after compression."""
         self.bytes_received = Counter()
-        """Size of the messages received from peers, before decompression."""
+        """Total bytes of the messages received from peers, before decompression."""
         self.entries_sent = Counter()
         self.entries_received = Counter()
         self.pushes_sent = Counter()
-        """Pushed updates that peers confirmed."""
+        """Number of replication pushes that peers have acked."""
         self.pushes_dropped = Counter()
-        """Pushed updates that were not relayed, because too many were waiting. Gossip rounds deliver their entries."""
+        """Number of replication pushes that were not relayed, because the queue was full. Anti-entropy delivers their
+        entries later."""
 
 
 class ReplicationLag:
-    """Histogram of the time from an entry's write, by its writer's clock, to its arrival here.
+    """Histogram of replication lag: the time from an entry's timestamp to the entry's arrival at this node.
 
-    The lag includes the difference between the two clocks. Entries of a full sync count from their write, too.
-    There is no lock: the store adds to it under its own.
+    The lag includes the clock skew between the two nodes. Entries that arrive in a full sync are also measured from
+    their original write. The histogram has no lock: the store updates it under the store's lock.
     """
 
     def __init__(self) -> None:
         self.counts = [0] * (len(LAG_BOUNDS) + 1)
-        """Number of entries in each interval of the histogram."""
+        """Number of entries in each bucket of the replication lag histogram (LAG_BOUNDS)."""
         self.total_micros = 0
 
     def add(self, micros: int) -> None:
-        """Counts an entry. A negative lag, because clocks differ, counts as none."""
+        """Records one entry's replication lag, in microseconds.
+
+        A negative lag, caused by clock skew, counts as zero.
+        """
         self.counts[bisect_left(_LAG_BOUNDS_MICROS, micros)] += 1
         if micros > 0:
             self.total_micros += micros
 
     def percentile(self, fraction: float) -> float:
-        """Returns the least bound, in seconds, within which this fraction of the entries arrived; 0 without entries."""
+        """Returns the upper bound, in seconds, of the bucket that holds the lag percentile `fraction` (0.99 for p99).
+
+        Returns 0 if no entry was recorded.
+        """
         counts = self.counts.copy()
         needed, arrived = fraction * sum(counts), 0
         for count, bound in zip(counts, (*LAG_BOUNDS, float("inf")), strict=True):
@@ -236,7 +263,7 @@ class ReplicationLag:
 
 
 def resident_bytes() -> int | None:
-    """Returns the resident memory of this process, or None if the system has no /proc."""
+    """Returns the resident memory (RSS) of this process in bytes, or None if the system has no /proc."""
     try:
         with open("/proc/self/statm", "rb") as pages:
             return int(pages.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
@@ -247,6 +274,7 @@ def resident_bytes() -> int | None:
 def open_descriptors() -> int | None:
     """Returns the number of open files and sockets, or None if the system has no /proc."""
     try:
-        return len(os.listdir("/proc/self/fd")) - 1  # without the one that lists them
+        # Subtract the file descriptor that `listdir` itself opens.
+        return len(os.listdir("/proc/self/fd")) - 1
     except OSError:
         return None

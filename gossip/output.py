@@ -1,7 +1,8 @@
-"""Standard output and standard error, without waiting for whoever reads them.
+"""Non-blocking writes to standard output and standard error.
 
-A write to a pipe that nobody empties blocks for as long as that lasts. So one thread writes, and the others only queue
-their lines.
+A write to a full pipe blocks until the reader, such as a log collector, drains the pipe. Invariants:
+- Callers never block: one background thread writes, and all other threads only queue their lines.
+- Bounded queue: when MAX_LINES lines are queued, further lines are dropped and counted.
 """
 
 import os
@@ -14,48 +15,55 @@ from queue import SimpleQueue
 from typing import TextIO
 
 MAX_LINES = 10_000
-"""Lines that may wait. Further ones are dropped and counted."""
+"""Capacity of a `LineWriter`'s queue, in lines. Further lines are dropped and counted."""
 
 PAUSE_SECONDS = 0.01
-"""The pause after each write. Lines that come during it are written together, because in Python, switching to another
-thread takes longer than writing a line."""
+"""Seconds that the writer thread sleeps after each write. Lines queued meanwhile are written as one batch, because in
+Python a thread switch costs more than writing a line."""
 
 CLOSE_SECONDS = 2.0
-"""How long `LineWriter.close` waits for somebody to read."""
+"""Maximum seconds that `LineWriter.close` waits for the queued lines to be written."""
 
 
 class LineWriter:
     """Writes lines to a stream, in their order, on a daemon thread."""
 
     def __init__(self, stream: TextIO | None) -> None:
-        # Not the stream itself: a write that blocks holds its lock, and Python waits for that when it exits.
+        # Write to the file descriptor, not the stream object: a blocked write would hold the stream's lock, and Python
+        # waits for that lock at exit.
         self._descriptor = stream.fileno() if stream else os.open(os.devnull, os.O_WRONLY)
         self._queue: SimpleQueue[str] = SimpleQueue()
         self._closing = False
         self._overflowed = 0
         self._failed = 0
         self.describe_gap: Callable[[int], str] = "{} lines were dropped\n".format
-        """Returns the line that stands in for so many dropped ones."""
+        """Formats the line which reports dropped lines; its argument is their number. The log handler replaces this
+        default."""
         self._thread = threading.Thread(target=self._run, name="output", daemon=True)
-        with suppress(RuntimeError):  # the system allows no more threads; then `close` writes the lines
+        # If the system refuses another thread (RuntimeError), lines stay queued until `close` writes them.
+        with suppress(RuntimeError):
             self._thread.start()
 
     @property
     def dropped(self) -> int:
-        """The number of lines that were dropped, because too many were waiting or the stream failed."""
+        """The number of lines that were dropped, because the queue was full or a write to the stream failed."""
         return self._overflowed + self._failed
 
     def write(self, line: str) -> None:
-        """Queues a line, with its line break. Doesn't block."""
+        """Queues a line, which must end with a line break. Never blocks: if the queue is full, the line is dropped."""
         if self._queue.qsize() < MAX_LINES:
             self._queue.put(line)
         else:
             self._overflowed += 1
 
     def close(self) -> bool:
-        """Ends the thread once all lines are written. Returns whether they are, after CLOSE_SECONDS at most."""
+        """Flushes the queue and stops the writer thread, waiting CLOSE_SECONDS at most.
+
+        Returns whether every line was written.
+        """
         if not self._closing:
             self._closing = True
+            # The empty string wakes the writer thread if it is blocked on an empty queue.
             self._queue.put("")
             if self._thread.ident:
                 self._thread.join(CLOSE_SECONDS)
@@ -80,5 +88,6 @@ class LineWriter:
         while rest:
             try:
                 rest = rest[os.write(self._descriptor, rest) :]
-            except BlockingIOError:  # another process that shares the stream wants it so
+            except BlockingIOError:
+                # A process that shares the stream has made it non-blocking, so wait until the stream is writable.
                 select.select((), (self._descriptor,), ())

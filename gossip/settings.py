@@ -1,9 +1,9 @@
-"""The settings: what users can configure, and the values in force.
+"""Declares a node's settings, and parses them from flags and environment variables.
 
-To add a setting, add a field to `Settings`. The flag, the environment variable, `--help` and the error messages follow
-from it. docs/configuration.md says more about each; a test compares the two.
-
-A flag overrides the environment variable, which overrides the default.
+Invariants:
+- One declaration: to add a setting, add a field to `Settings`. The flag, the environment variable, `--help` and the
+  error messages are derived from the field. docs/configuration.md describes each setting; a test compares the two.
+- Precedence: a flag overrides the environment variable, which overrides the default.
 """
 
 import argparse
@@ -13,7 +13,7 @@ import re
 import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
-from itertools import combinations, product, starmap
+from itertools import combinations
 from typing import Any, NamedTuple
 
 from gossip.address import ALL_INTERFACES, Address, is_ip, parse_address
@@ -22,34 +22,37 @@ from gossip.units import to_bytes, to_seconds, to_whole
 DEFAULT_PEER_PORT = 46747
 DEFAULT_HEALTH_PORT = 46748
 FALLBACK_CLIENT_PORT = 8080
-"""The client port if the user chose none and the process may not bind the default one."""
+"""The client port to use if CLIENT_PORT is not set and the process lacks permission to bind the default port 80."""
 
 PEER_COUNT = re.compile(r"[0-9]{1,5}|majority|all")
-"""For how many peers a write may wait."""
+"""Matches the number of peers whose acks a write waits for: a number, `majority` or `all`."""
 
 MIN_ROUNDS_PER_TOMBSTONE = 10
 """Tombstones last at least this many gossip rounds, so that a node may miss a few rounds without becoming stale."""
 
 WITHOUT_KEYS = "without-keys"
-"""The value of ACCESS_LOG that hides keys."""
+"""The value of ACCESS_LOG that logs each request without the keys that it names."""
 
 _MIB, _GIB = 2**20, 2**30
 
-# How people write values
+# Helpers that clean up and split the text of a setting's value.
 
-_AROUND = " \t\r\n\u00a0\"'`\u201c\u201d\u201e\u2018\u2019"
-"""Spaces and quotes, which env files and copied text leave around a value."""
+_PADDING = " \t\r\n\u00a0\"'`\u201c\u201d\u201e\u2018\u2019"
+"""Whitespace and quote characters to strip from both ends of a value; env files and copied text leave them there."""
 _INVISIBLE = re.compile("[\u00ad\u200b-\u200f\u2060\ufeff]")
-_COMMENT = re.compile(rf"(^|[\s{_AROUND}])#[ \t].*", re.MULTILINE)
+_COMMENT = re.compile(rf"(^|[\s{_PADDING}])#[ \t].*", re.MULTILINE)
 
 
-def _tidy(text: str) -> str:
-    """Returns the value alone: without quotes, a comment after it, or characters that nobody sees."""
-    return _COMMENT.sub("", _INVISIBLE.sub("", text)).lstrip(_AROUND).rstrip(_AROUND + ",;")
+def _strip_value(text: str) -> str:
+    """Returns a setting's text without surrounding quotes and whitespace, a trailing `# comment`, or invisible
+    characters.
+    """
+    return _COMMENT.sub("", _INVISIBLE.sub("", text)).lstrip(_PADDING).rstrip(_PADDING + ",;")
 
 
-def _items(text: str) -> list[str]:
-    return [item for item in re.split(rf"[\s,;{_AROUND}]+", text) if item]
+def _split_list(text: str) -> list[str]:
+    """Splits the text of a list setting into items, at commas, semicolons, whitespace and quotes."""
+    return [item for item in re.split(rf"[\s,;{_PADDING}]+", text) if item]
 
 
 def _to_ip(text: str) -> str:
@@ -57,47 +60,52 @@ def _to_ip(text: str) -> str:
     return str(ipaddress.ip_address(bare))
 
 
-# Types of values
+# The types of settings: for each type, a parser and a description of the allowed values.
 
 
 class ValueType(NamedTuple):
-    """What a setting's value may be, and how to read it."""
+    """The type of a setting: the parser for its text, and a description of the allowed values."""
 
     unit: str
+    """The name of the value in `--help`, such as "seconds" or "port"."""
     allowed: str
-    """Completes the error message "... is not allowed: give ..."."""
+    """Describes the allowed values, to complete the error message "<setting> is not allowed: give <allowed>"."""
     parse: Callable[[str], Any]
-    """Converts the text to a value. Raises ValueError, LookupError or OverflowError if it is not allowed."""
-    is_exact: bool = False
-    """Whether quotes and comments are part of the value."""
+    """Converts a setting's text to its value. Raises ValueError, LookupError or OverflowError for invalid text."""
+    is_verbatim: bool = False
+    """Whether quotes and a trailing `# comment` are kept as part of the value, instead of being stripped."""
 
 
-def _within(least: float, most: float, convert: Callable[[str], float]) -> Callable[[str], float]:
+def _in_range(minimum: float, maximum: float, convert: Callable[[str], float]) -> Callable[[str], float]:
+    """Returns a parser that applies `convert`, and raises ValueError for a result outside `minimum` to `maximum`."""
+
     def parse(text: str) -> float:
         value = convert(text)
-        if not least <= value <= most:
+        if not minimum <= value <= maximum:
             raise ValueError(text)
         return value
 
     return parse
 
 
-def _count(unit: str, least: int, most: int) -> ValueType:
-    return ValueType(unit, f"a whole number of {unit} from {least} to {most}", _within(least, most, to_whole))
+def _count_type(unit: str, minimum: int, maximum: int) -> ValueType:
+    return ValueType(
+        unit, f"a whole number of {unit} from {minimum} to {maximum}", _in_range(minimum, maximum, to_whole)
+    )
 
 
-def _time(least: float, most: float) -> ValueType:
-    allowed = f"a number of seconds from {least} to {most}, or a time such as 500ms, 30s or 1h30m"
-    return ValueType("seconds", allowed, _within(least, most, to_seconds))
+def _duration_type(minimum: float, maximum: float) -> ValueType:
+    allowed = f"a number of seconds from {minimum} to {maximum}, or a time such as 500ms, 30s or 1h30m"
+    return ValueType("seconds", allowed, _in_range(minimum, maximum, to_seconds))
 
 
-def _size(least: int, most: int) -> ValueType:
+def _size_type(minimum: int, maximum: int) -> ValueType:
     units = "Ki, Mi, Gi (powers of 1024), k, M or G (powers of 1000)"
-    allowed = f"a whole number of bytes from {least} to {most}, or a size with {units}"
-    return ValueType("bytes", allowed, _within(least, most, to_bytes))
+    allowed = f"a whole number of bytes from {minimum} to {maximum}, or a size with {units}"
+    return ValueType("bytes", allowed, _in_range(minimum, maximum, to_bytes))
 
 
-def _text(unit: str, allowed: str, max_bytes: int | None = None) -> ValueType:
+def _text_type(unit: str, allowed: str, max_bytes: int | None = None) -> ValueType:
     def parse(text: str) -> str:
         if not text.isprintable() or (max_bytes and len(text.encode()) > max_bytes):
             raise ValueError(text)
@@ -106,15 +114,15 @@ def _text(unit: str, allowed: str, max_bytes: int | None = None) -> ValueType:
     return ValueType(unit, allowed, parse)
 
 
-def _choice(unit: str, allowed: str, values: Mapping[str, object]) -> ValueType:
+def _choice_type(unit: str, allowed: str, values: Mapping[str, object]) -> ValueType:
     return ValueType(unit, allowed, lambda text: values[text.lower()])
 
 
 def _parse_listen_hosts(text: str) -> tuple[str, ...]:
     found: list[str] = []
-    for item in _items(text):
+    for item in _split_list(text):
         found += ("127.0.0.1", "::1") if item.lower() == "localhost" else (_to_ip(item),)
-    # The address of all interfaces covers the others. Opening the port again at those would fail.
+    # Drop hosts that a wildcard address (:: or 0.0.0.0) covers, because binding the same port there again would fail.
     if ALL_INTERFACES in found:
         return (ALL_INTERFACES,)
     if "0.0.0.0" in found:  # noqa: S104
@@ -130,25 +138,27 @@ def _parse_dns_name(text: str) -> str:
 
 
 def _parse_host_names(text: str) -> tuple[str, ...]:
-    found = tuple(item if item == "*" else parse_address(item, 0).host for item in _items(text))
-    if not all(map(str.isascii, found)):  # browsers send another spelling of such names
+    found = tuple(item if item == "*" else parse_address(item, 0).host for item in _split_list(text))
+    # Reject non-ASCII names: browsers send them in Punycode, so they would never match the Host header.
+    if not all(map(str.isascii, found)):
         raise ValueError(text)
     return tuple(host.lower().removesuffix(".") for host in found)
 
 
 def _parse_origins(text: str) -> tuple[str, ...]:
-    """Returns web origins as browsers send them: in lower case, without a default port."""
-    found = tuple(item.lower().removesuffix("/") for item in _items(text))
+    """Parses a list of CORS origins, and normalizes each as browsers send it: in lower case, without a default port."""
+    found = tuple(item.lower().removesuffix("/") for item in _split_list(text))
     if not all(re.fullmatch(r"https?://([a-z0-9._-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?", item) for item in found):
         raise ValueError(text)
     return tuple(item.removesuffix(":443" if item.startswith("https:") else ":80") for item in found)
 
 
 def _parse_peers(text: str) -> tuple[Address, ...]:
-    """Returns addresses; those without a port have port 0."""
-    found = {item: parse_address(item, 0) for item in _items(text)}
+    """Parses the PEERS list. An address without a port gets port 0, which `load_settings` replaces by the peer port."""
+    found = {item: parse_address(item, 0) for item in _split_list(text)}
     if any("://" in item and not address.port for item, address in found.items()):
-        raise ValueError(text)  # http://a means port 80, where no peer listens
+        # Reject a URL without a port: http://host means port 80, where no peer listens.
+        raise ValueError(text)
     return tuple(found.values())
 
 
@@ -159,15 +169,19 @@ def _parse_peer_count(text: str) -> str:
 
 
 def _parse_port(text: str) -> int:
-    """Also reads `80/tcp`, as Docker writes it, and `:80`, as Go does."""
+    """Parses a port number. Also accepts Docker's notation `80/tcp` and Go's notation `:80`."""
     return to_whole(re.sub(r"^:|/tcp$", "", text, flags=re.IGNORECASE))
 
 
-_PORT = ValueType("port", "a whole number from 0 to 65535, where 0 means any free port", _within(0, 65535, _parse_port))
+_PORT = ValueType(
+    "port", "a whole number from 0 to 65535, where 0 means any free port", _in_range(0, 65535, _parse_port)
+)
 _OPTIONAL_PORT = _PORT._replace(parse=lambda text: _PORT.parse(text) if text else None)
-_FILE = _text("file", "the path of a file that can be read")
-_NAME = _text("name", "up to 255 printable bytes", max_bytes=255)  # messages between peers give its length in one byte
-_EXACT_NAME = _NAME._replace(is_exact=True)  # peers compare it with theirs, and those of 0.3.0 keep the quotes
+_FILE = _text_type("file", "the path of a file that can be read")
+# A name has at most 255 bytes, because the wire format encodes its length in one byte.
+_NAME = _text_type("name", "up to 255 printable bytes", max_bytes=255)
+# The cluster name keeps its quotes, because peers compare it byte for byte, and nodes of release 0.3.0 keep them.
+_VERBATIM_NAME = _NAME._replace(is_verbatim=True)
 _LISTEN_HOSTS = ValueType(
     "addresses", "IP addresses or localhost without port, separated by commas; :: means all", _parse_listen_hosts
 )
@@ -177,60 +191,71 @@ _PEERS = ValueType("addresses", "host:port or host, separated by commas, IPv6 in
 _DNS_NAME = ValueType("DNS name", "one DNS name without port; IP addresses belong in PEERS", _parse_dns_name)
 _IP = ValueType("address", "one IP address", lambda text: _to_ip(text) if text else "")
 _PEER_COUNT = ValueType("peers", "a number of peers, majority or all", _parse_peer_count)
-_LEVEL = _choice("level", "debug, info, warning, error or critical", {
+_LEVEL = _choice_type("level", "debug, info, warning, error or critical", {
     "debug": "debug", "info": "info", "warning": "warning", "error": "error", "critical": "critical",
     "trace": "debug", "verbose": "debug", "information": "info", "notice": "info", "warn": "warning", "err": "error",
     "crit": "critical", "fatal": "critical", "panic": "critical",
 })  # fmt: skip
-_FORMAT = _choice("format", "logfmt or json", {"logfmt": "logfmt", "text": "logfmt", "json": "json"})
+_FORMAT = _choice_type("format", "logfmt or json", {"logfmt": "logfmt", "text": "logfmt", "json": "json"})
 
-_ACCESS_LOG = _choice("on or off", "on, off or without-keys", {
+_ACCESS_LOG = _choice_type("on or off", "on, off or without-keys", {
     "on": True, "true": True, "yes": True, "enabled": True, "1": True,
     "off": False, "false": False, "no": False, "disabled": False, "0": False,
     WITHOUT_KEYS: WITHOUT_KEYS,
 })  # fmt: skip
 
-# The settings
+# The declarations of all settings, and the functions that load and validate them.
 
 
 class Setting(NamedTuple):
+    """The declaration of one setting. `field` is the name of its attribute in `Settings`."""
+
     field: str
     default: str
-    """As the user would write it; empty for none."""
+    """The default value, as the text that a user would write; empty if the setting has no default."""
     type: ValueType
     meaning: str
-    """What the setting is. docs/configuration.md adds its consequence, or the reason for its default."""
+    """The setting's one-line description for `--help`. docs/configuration.md repeats it and adds details."""
 
     @property
     def name(self) -> str:
-        """The environment variable. The flag is the same in lower case, with dashes."""
+        """The name of the setting's environment variable, such as CLIENT_PORT."""
         return self.field.upper()
 
     @property
     def flag(self) -> str:
+        """The setting's command-line flag, such as --client-port."""
         return "--" + self.field.replace("_", "-")
 
 
 def _setting(default: str, type: ValueType, meaning: str) -> Any:
+    """Declares a field of `Settings`, with its default text, type and description.
+
+    `SETTINGS` collects the declarations.
+    """
     return field(metadata={"setting": (default, type, meaning)})
 
 
 FLAGS, ENVIRONMENT, DEFAULTS = SOURCES = ("flags", "environment", "defaults")
+"""The places that a setting's value can come from, in order of precedence."""
 
 _SERVICE_LINK = re.compile(r"(tcp|udp|sctp)://\S+:[0-9]+")
-"""Kubernetes sets HEALTH_PORT=tcp://10.0.0.1:80 in all pods of a namespace that has a Service named `health`."""
+"""Matches the value of a Kubernetes service link variable, which must not be taken for a setting: a Service named
+`health` causes HEALTH_PORT=tcp://10.0.0.1:80 in all pods of its namespace."""
 
 
 class SettingError(Exception):
-    """A value is not allowed. The text names the setting, the value, and what is allowed."""
+    """A setting has an invalid value. The message names the setting, the value, and the allowed values."""
 
 
 @dataclass(frozen=True)
 class Settings:
+    """The parsed value of each setting of one node. `load_settings` creates it."""
+
     sources: Mapping[str, str]
-    """For each field, which of SOURCES its value comes from."""
+    """The source of each setting's value ("flags", "environment" or "defaults"), by field name."""
     ignored: Mapping[str, str]
-    """Environment variables that Kubernetes made from Services. They count as not set."""
+    """Environment variables, with their values, that were ignored because they are Kubernetes service links."""
 
     # fmt: off
     client_host: tuple[str, ...] = _setting("localhost", _LISTEN_HOSTS, "Addresses to listen on for client requests")
@@ -265,37 +290,38 @@ class Settings:
     service_dns_name: str = _setting("", _DNS_NAME, "Name whose A and AAAA records are the peers: a headless Service")
     my_pod_name: str = _setting("", _NAME, "Name of this node in its statistics")
     my_pod_ip: str = _setting("", _IP, "This node's own IP address, so that it does not call itself")
-    cluster_name: str = _setting("", _EXACT_NAME,
+    cluster_name: str = _setting("", _VERBATIM_NAME,
         "Name of the cluster: nodes exchange entries only with nodes of the same cluster")
-    gossip_interval: float = _setting("1.0", _time(0.01, 3600), "Time between gossip rounds")
-    gossip_fanout: int = _setting("8", _count("peers", 0, 64),
+    gossip_interval: float = _setting("1.0", _duration_type(0.01, 3600), "Time between gossip rounds")
+    gossip_fanout: int = _setting("8", _count_type("peers", 0, 64),
         "Number of peers to which a node pushes each write at once; each of them forwards it to as many others")
-    max_value_bytes: int = _setting(str(_MIB), _size(1, 16 * _MIB), "Maximum size of a value, the same on all nodes")
-    max_store_bytes: int = _setting(str(64 * _MIB), _size(1024, 1024 * _GIB),
+    max_value_bytes: int = _setting(str(_MIB), _size_type(1, 16 * _MIB),
+        "Maximum size of a value, the same on all nodes")
+    max_store_bytes: int = _setting(str(64 * _MIB), _size_type(1024, 1024 * _GIB),
         "Maximum size of all keys and values together, the same on all nodes")
-    max_clock_skew: float = _setting("60", _time(0.1, 86400),
+    max_clock_skew: float = _setting("60", _duration_type(0.1, 86400),
         "Maximum time by which an entry's timestamp may be ahead of this node's clock")
     seed_file: str = _setting("", _FILE,
         "File of values to start with, as JSON: keys that nobody has written have these values")
-    tombstone_ttl: float = _setting("86400", _time(10, 31_536_000),
+    tombstone_ttl: float = _setting("86400", _duration_type(10, 31_536_000),
         "Maximum time for which nodes remember deleted keys, so that older values cannot return")
-    max_connections: int = _setting("512", _count("connections", 1, 100_000),
+    max_connections: int = _setting("512", _count_type("connections", 1, 100_000),
         "Maximum number of client connections at each address of CLIENT_HOST")
-    max_watchers: int = _setting("256", _count("watchers", 0, 100_000),
+    max_watchers: int = _setting("256", _count_type("watchers", 0, 100_000),
         "Maximum number of clients that watch the map or get messages, out of MAX_CONNECTIONS")
-    max_head_bytes: int = _setting(str(16 * 1024), _size(256, _MIB),
+    max_head_bytes: int = _setting(str(16 * 1024), _size_type(256, _MIB),
         "Maximum size of a client's request line and headers; larger ones get 431")
-    max_target_bytes: int = _setting(str(8 * 1024), _size(64, _MIB),
+    max_target_bytes: int = _setting(str(8 * 1024), _size_type(64, _MIB),
         "Maximum length of a client's path and query; longer ones get 414")
-    max_fields: int = _setting("100", _count("headers", 1, 10_000),
+    max_fields: int = _setting("100", _count_type("headers", 1, 10_000),
         "Maximum number of headers in a client's request; more get 431")
-    idle_seconds: float = _setting("75", _time(0.1, 86400),
+    idle_seconds: float = _setting("75", _duration_type(0.1, 86400),
         "Time after which the node closes an idle client connection")
-    request_seconds: float = _setting("10", _time(0.1, 3600),
+    request_seconds: float = _setting("10", _duration_type(0.1, 3600),
         "Time limit for each step of a client's request: sending its headers, sending its body, reading the response")
-    stop_seconds: float = _setting("25", _time(1, 3600),
+    stop_seconds: float = _setting("25", _duration_type(1, 3600),
         "Maximum time for a stop, in which the node hands its entries over to a peer")
-    thread_stack_bytes: int = _setting(str(256 * 1024), _size(128 * 1024, 64 * _MIB), "Stack size of each thread")
+    thread_stack_bytes: int = _setting(str(256 * 1024), _size_type(128 * 1024, 64 * _MIB), "Stack size of each thread")
     log_level: str = _setting("info", _LEVEL, "Minimum level of the events to log")
     log_format: str = _setting("logfmt", _FORMAT, "Format of the log: logfmt for people, json for log collectors")
     access_log: bool | str = _setting("off", _ACCESS_LOG, "Whether to log each client request, without values")
@@ -303,18 +329,21 @@ class Settings:
 
     @property
     def explicit(self) -> set[str]:
+        """The field names of the settings that the user has set, by flag or environment variable."""
         return {field for field, source in self.sources.items() if source != DEFAULTS}
 
     def by_source(self) -> dict[str, dict[str, object]]:
-        """Returns the values in force by source and setting name, as users write them."""
+        """Returns the value of each setting, formatted as a user would write it, grouped as {source: {setting name:
+        value}}.
+        """
         found: dict[str, dict[str, object]] = {source: {} for source in SOURCES}
         for setting in SETTINGS:
-            found[self.sources[setting.field]][setting.name] = _as_written(getattr(self, setting.field))
+            found[self.sources[setting.field]][setting.name] = _format_value(getattr(self, setting.field))
         return {source: values for source, values in found.items() if values}
 
     @property
     def default_peer_port(self) -> int:
-        """The port of peers whose address has none."""
+        """The port to assume for a peer whose address names no port."""
         return self.peer_port or DEFAULT_PEER_PORT
 
     @property
@@ -324,7 +353,9 @@ class Settings:
 
     @property
     def ports(self) -> dict[str, tuple[tuple[str, ...], int]]:
-        """The addresses and the port that the node opens for each setting."""
+        """The (hosts, port) on which the node listens, by setting name, such as "PEER_PORT". Disabled ports are left
+        out.
+        """
         ports = {
             "CLIENT_PORT": (self.client_host, self.client_port),
             "PEER_PORT": (self.peer_host, self.peer_port),
@@ -345,10 +376,11 @@ _TOPICS = {
     "max_connections": "time and resource limits",
     "log_level": "logs",
 }
-"""Each topic by its first setting."""
+"""Headings of the sections of `--help`, keyed by the field name of the first setting in each section."""
 
 
-def _as_written(value: object) -> object:
+def _format_value(value: object) -> object:
+    """Formats a setting's value as a user would write it: booleans as on or off, and tuples with commas."""
     if isinstance(value, bool):
         return "on" if value else "off"
     if value is None:
@@ -357,7 +389,10 @@ def _as_written(value: object) -> object:
 
 
 def add_flags(parser: argparse.ArgumentParser) -> None:
-    """Adds a flag for each setting, such that `load_settings` takes the parsed arguments. The help is by topic."""
+    """Adds a flag for each setting to `parser`, grouped by topic for `--help`.
+
+    Pass the parsed flags to `load_settings`.
+    """
     group = None
     for setting in SETTINGS:
         if setting.field in _TOPICS or group is None:
@@ -368,10 +403,10 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def find_misspelled(environ: Mapping[str, str]) -> dict[str, str]:
-    """Returns environment variables that are no settings, each with the setting that was probably meant.
+    """Returns {variable name: setting name} for each environment variable that looks like a misspelled setting.
 
-    A setting that has a value was not meant. Other programs have variables, too, so only names that differ in a letter
-    or two count.
+    Only settings that are not set in the environment are suggested. The names must differ in just a letter or two,
+    because the environment also holds the variables of other programs.
     """
     absent = [setting.name for setting in SETTINGS if not environ.get(setting.name)]
     settings = {setting.name for setting in SETTINGS}
@@ -386,11 +421,15 @@ _PASSWORD_VARIABLES = {
     "REDIS_PORT": re.compile(r"(REDIS|VALKEY)_((PASSWORD|PASS|AUTH|REQUIREPASS)(_FILE)?=.|\w+=.*requirepass)", re.S),
     "MEMCACHED_PORT": re.compile(r"MEMCACHED_(PASSWORD|PASSWORD_FILE|SASL_PWDB)=."),
 }
-"""For each port, how images of the original server take a password from the environment, as `NAME=value`."""
+"""For REDIS_PORT and MEMCACHED_PORT, a pattern for the environment variables (`NAME=value`) through which the container
+images of Redis and memcached take a password. A node ignores these passwords, and warns about them."""
 
 
 def find_ignored_passwords(settings: Settings, environ: Mapping[str, str]) -> list[str]:
-    """Returns the names of environment variables that hold a password for a port that is open without a token."""
+    """Returns the names of environment variables that set a Redis or memcached password, which the node ignores.
+
+    A variable is reported only if the matching port is open and requires no token.
+    """
     if settings.client_token_file:
         return []
     patterns = [pattern for port, pattern in _PASSWORD_VARIABLES.items() if port in settings.ports]
@@ -400,8 +439,8 @@ def find_ignored_passwords(settings: Settings, environ: Mapping[str, str]) -> li
 def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -> Settings:
     """Returns the settings from flags (by field name, None if not given), the environment and the defaults.
 
-    An empty environment variable counts as not set, because manifests often have them. So does one that Kubernetes
-    made from a Service. Raises SettingError.
+    An empty environment variable counts as not set, because manifests often have empty ones. A Kubernetes service link,
+    such as HEALTH_PORT=tcp://10.0.0.1:80, also counts as not set. Raises SettingError for an invalid value.
     """
     values: dict[str, Any] = {}
     sources = {}
@@ -409,11 +448,14 @@ def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -
     for setting in SETTINGS:
         flag = flags.get(setting.field)
         written = (environ.get(setting.name, "") if flag is None else flag).strip()
-        text = written if setting.type.is_exact else _tidy(written)
+        text = written if setting.type.is_verbatim else _strip_value(written)
         if flag is None and setting.name.endswith("_PORT") and _SERVICE_LINK.fullmatch(text):
             ignored[setting.name] = text
             text = ""
-        sources[setting.field] = DEFAULTS if not text else ENVIRONMENT if flag is None else FLAGS
+        if not text:
+            sources[setting.field] = DEFAULTS
+        else:
+            sources[setting.field] = ENVIRONMENT if flag is None else FLAGS
         try:
             values[setting.field] = setting.type.parse(text or setting.default)
         except (LookupError, OverflowError, ValueError):
@@ -432,16 +474,26 @@ def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -
 
 
 def _first_line(text: str) -> str:
-    """Further lines stay out of the log, because they may be a private key, given in place of its path."""
+    """Returns only the first line of an invalid value, for an error message.
+
+    The other lines must stay out of the log, because the value may be a private key that was given instead of its path.
+    """
     first, *others = text.splitlines()
     return f"{first} (the first of {len(others) + 1} lines)" if others else first
 
 
 def _check_limits(settings: Settings) -> None:
+    """Raises SettingError if TOMBSTONE_TTL is too short for GOSSIP_INTERVAL, or MAX_VALUE_BYTES exceeds
+    MAX_STORE_BYTES.
+    """
     if settings.tombstone_ttl < MIN_ROUNDS_PER_TOMBSTONE * settings.gossip_interval:
-        shown, least = f"TOMBSTONE_TTL={settings.tombstone_ttl:g}", MIN_ROUNDS_PER_TOMBSTONE * settings.gossip_interval
-        raise SettingError(f"{shown} is not allowed: give at least {least:g} seconds, ten times GOSSIP_INTERVAL")
-    # The default may exceed a small store: writes that don't fit get 507.
+        shown, minimum = (
+            f"TOMBSTONE_TTL={settings.tombstone_ttl:g}",
+            MIN_ROUNDS_PER_TOMBSTONE * settings.gossip_interval,
+        )
+        raise SettingError(f"{shown} is not allowed: give at least {minimum:g} seconds, ten times GOSSIP_INTERVAL")
+    # Check MAX_VALUE_BYTES only if the user set it. Its default may exceed a small store; a write that doesn't fit then
+    # gets status 507.
     if "max_value_bytes" in settings.explicit and settings.max_value_bytes > settings.max_store_bytes:
         shown = f"MAX_VALUE_BYTES={settings.max_value_bytes}"
         raise SettingError(f"{shown} is not allowed: give at most MAX_STORE_BYTES, {settings.max_store_bytes} bytes")
@@ -450,11 +502,13 @@ def _check_limits(settings: Settings) -> None:
 def _check_ports(settings: Settings) -> None:
     """Raises SettingError if the node would listen twice on the same port of an address."""
     for (first, (first_hosts, first_port)), (name, (hosts, port)) in combinations(settings.ports.items(), 2):
-        if port == first_port != 0 and any(starmap(_overlap, product(first_hosts, hosts))):
+        if port != 0 and port == first_port and any(_overlap(one, other) for one in first_hosts for other in hosts):
             raise SettingError(f"{name}={port} is not allowed: {first} has it; give each a port of its own")
 
 
 def _overlap(one: str, other: str) -> bool:
-    """Whether listening on both addresses with the same port fails."""
+    """Returns whether two listen addresses conflict on one port: they are equal, or one is a wildcard that covers the
+    other.
+    """
     both_v4 = ":" not in one + other
     return one == other or ALL_INTERFACES in (one, other) or (both_v4 and "0.0.0.0" in (one, other))  # noqa: S104

@@ -1,6 +1,7 @@
-"""The commands of `gossipcar`, such as `get KEY`. Only the doctor loads modules of the node.
+"""The subcommands of `gossipcar`, such as `get KEY`, and their shared exit statuses and output helpers.
 
-Each returns an exit status, and writes results to standard output and errors to standard error, as defined here.
+Each command returns an exit status, and writes results to standard output and errors to standard error. Only `doctor`
+imports the node's modules, so that the other commands start quickly.
 """
 
 import errno
@@ -8,11 +9,13 @@ import os
 import sys
 
 DONE, NEGATIVE, WRONG_USAGE, NOT_REACHABLE, FAILED = range(5)
+"""Exit statuses 0 to 4. NEGATIVE means that the command ran, but its answer is no: for example, the key is absent."""
 
 
 def write(data: bytes) -> None:
     """Writes to standard output. Raises OSError."""
-    if sys.stdout is None:  # the process was started with standard output closed
+    # `sys.stdout` is None if the process was started with standard output closed.
+    if sys.stdout is None:
         raise OSError(errno.EBADF, os.strerror(errno.EBADF))
     sys.stdout.buffer.write(data)
 
@@ -23,7 +26,7 @@ def write_line(text: str, end: str = "\n") -> None:
     sys.stdout.flush()
 
 
-def fail(sentence: str, status: int) -> int:
+def fail(message: str, status: int) -> int:
     """Prints an error as one line on standard error. Returns the exit status."""
-    print(f"gossipcar: {' '.join(sentence.split())}", file=sys.stderr)
+    print(f"gossipcar: {' '.join(message.split())}", file=sys.stderr)
     return status

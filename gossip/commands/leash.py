@@ -1,7 +1,7 @@
-"""Runs a node that stops when standard input ends, which happens when the parent process dies.
+"""Runs a node that cannot outlive its parent process: it stops at EOF on standard input, a pipe from the parent.
 
-Usage: `python leash.py FLAG...`, with the flags of a node. It runs the code that this file belongs to, whether that is
-installed or not. This works on any system with pipes, and the node doesn't notice it.
+Usage: `python leash.py FLAG...`, with the flags of a node. The script runs the `gossip` package that contains this
+file, installed or not. It works on any system with pipes, and needs no support from the node.
 """
 
 import os
@@ -22,6 +22,8 @@ if __name__ == "__main__":
     sys.path[0] = str(Path(__file__).parents[2])
     import gossip  # noqa: F401
 
-    del sys.path[0]  # other packages in that folder must not hide modules of the standard library
+    # `gossip` is imported now. Remove its parent folder from the path, so that other packages in that folder cannot
+    # shadow the standard library.
+    del sys.path[0]
     threading.Thread(target=_terminate_at_end_of_input, name="leash", daemon=True).start()
     runpy.run_module("gossip", run_name="__main__", alter_sys=True)

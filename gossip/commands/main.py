@@ -1,6 +1,7 @@
-"""The command line of `gossipcar COMMAND`: arguments, the commands that ask a node, and exit statuses.
+"""The command line of `gossipcar COMMAND`: argument parsing, the commands that call a node's HTTP API, and exit
+statuses.
 
-To add such a command, write a function like `_get` and declare its arguments in `_parser`.
+To add a command that calls a node, write a function like `_get` and declare its arguments in `_parser`.
 """
 
 import argparse
@@ -33,13 +34,14 @@ _DOCTOR = (
     "flags and environment of the node, before the node starts or beside it. It changes nothing."
 )
 _TIMEOUT_SECONDS = 5.0
-"""Longer than the default of the client: nobody's request waits for a command, and a node that starts needs 4 s."""
+"""Request timeout of the commands, in seconds. It is longer than the client's default, because latency doesn't matter
+here, and a bootstrapping node may hold a request for 4 s."""
 _MAX_DEMO_NODES = 50
-"""Each node takes about 25 MiB, and the table should fit on a screen."""
+"""Maximum for `demo --nodes`: each node takes about 25 MiB, and the table of nodes should fit on a screen."""
 
 
 def main() -> int:
-    """Runs a command and returns its exit status. Unless that is 0, a line on standard error says why."""
+    """Runs the command in `sys.argv` and returns its exit status. On failure, a line on standard error says why."""
     try:
         try:
             return _run(sys.argv[1:])
@@ -47,8 +49,10 @@ def main() -> int:
             if sys.stdout is not None:
                 sys.stdout.flush()
     except OSError as error:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Python flushes standard output again when it exits
-        if isinstance(error, BrokenPipeError):  # the reader, such as `head`, has enough
+        # Point standard output at /dev/null, because Python flushes it again at exit, which would fail again.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+        # A broken pipe is not an error: the reader, such as `head`, has read all that it wants.
+        if isinstance(error, BrokenPipeError):
             return DONE
         return fail(f"standard output: {error.strerror}", FAILED)
 
@@ -70,12 +74,14 @@ def _run(argv: Sequence[str]) -> int:
 
 
 class WrongUsage(Exception):
-    """The command line cannot be used. The message says why."""
+    """The command's arguments are invalid. The message says why."""
 
 
 def describe_commands() -> str:
-    """Returns a line for each command, for the help of the whole program."""
-    commands = _parser(with_node_settings=False).texts
+    """Returns the "commands" section of `gossipcar --help`: each command's name and the first sentence of its
+    description.
+    """
+    commands = _parser(with_node_settings=False).descriptions
     width = shutil.get_terminal_size().columns - 2  # as argparse does
     lines = [
         textwrap.fill(
@@ -87,27 +93,36 @@ def describe_commands() -> str:
 
 
 class _Parser(argparse.ArgumentParser):
+    """An argument parser that raises WrongUsage instead of printing the usage and exiting."""
+
     texts: dict[str, str]
-    """What each command does, by name."""
+    """The description of each subcommand, by command name."""
 
     def error(self, message: str) -> NoReturn:
         raise WrongUsage(f"{message}; see {self.prog} --help")
 
 
 def _parser(with_node_settings: bool) -> _Parser:
-    """Returns the parser of all commands. `with_node_settings` is for the doctor: it loads modules of the node."""
+    """Returns the argument parser for all commands.
+
+    `with_node_settings` adds the node's flags to `doctor`. It is optional, because it imports the node's modules.
+    """
     parser = _Parser(description="Read and write the map through a running node, try a cluster, or find problems.")
-    parser.texts = {}
+    parser.descriptions = {}
     commands = parser.add_subparsers(dest="command", metavar="COMMAND", required=True)
 
     def add(name: str, text: str, statuses: str) -> _Parser:
-        parser.texts[name] = text
+        parser.descriptions[name] = text
         epilog = f"Exit status: {statuses}."
         return commands.add_parser(name, help=text, description=text, epilog=epilog, allow_abbrev=False)
 
     def add_client(name: str, run: Callable[[Client, Namespace], int], text: str, negative: str = "") -> _Parser:
-        """`negative` says what status 1 means, if the command has it."""
-        statuses = f"0 done; {negative and f'1 {negative}; '}2 wrong usage; 3 no node answers; 4 the node refused the "
+        """Adds a command that calls a node, with --url and --token-file.
+
+        `negative` explains its exit status 1, if it has one.
+        """
+        negative_status = f"1 {negative}; " if negative else ""
+        statuses = f"0 done; {negative_status}2 wrong usage; 3 no node answers; 4 the node refused the "
         command = add(name, text, f"{statuses}request, or standard output cannot be written")
         command.set_defaults(run=run)
         command.add_argument(
@@ -234,11 +249,13 @@ def _key(argument: str) -> str:
 
 
 def _etag(argument: str) -> str:
+    """Returns an ETag argument in the double quotes that HTTP requires, which the shell may have removed."""
     return f'"{argument}"' if re.fullmatch(r"[\w-]+", argument) else argument
 
 
 def _seconds(argument: str) -> float:
-    for convert in (float, to_seconds):  # float also reads 1e-05, as programs print numbers
+    # Try `float` first, because it also parses exponents such as 1e-05, which scripts may pass.
+    for convert in (float, to_seconds):
         with suppress(OverflowError, ValueError):
             seconds = convert(argument)
             if 0 < seconds < math.inf:
@@ -259,6 +276,7 @@ def _node_count(argument: str) -> int:
 
 
 def _run_client_command(args: Namespace) -> int:
+    """Runs a command that calls a node, and maps the client's exceptions to an error message and an exit status."""
     token_file = args.token_file or os.environ.get("GOSSIPCAR_TOKEN_FILE")
     token = _read_token(token_file) if token_file else None
     try:
@@ -280,13 +298,19 @@ def _run_client_command(args: Namespace) -> int:
 
 
 def _own_port() -> str | None:
-    """Returns the port of the node in whose container this runs, if its settings name one."""
-    port = os.environ.get("CLIENT_PORT", "")  # of a Service named `client`, Kubernetes makes CLIENT_PORT=tcp://...
+    """Returns the port in the environment variable CLIENT_PORT, or None.
+
+    In a node's container, it is that node's port.
+    """
+    # Accept only a number: for a Service named `client`, Kubernetes sets CLIENT_PORT=tcp://... in every pod.
+    port = os.environ.get("CLIENT_PORT", "")
     return port if re.fullmatch("[1-9][0-9]*", port) else None
 
 
 def _read_token(path: str) -> str:
-    """Returns the first line that is not empty, so that the node's own file can be used."""
+    """Returns the first token in a file, skipping empty lines and comments, so that the node's CLIENT_TOKEN_FILE works
+    too.
+    """
     from gossip.security.secret_files import UnusableFile, read_lines
 
     try:
@@ -317,6 +341,7 @@ def _print_value(value: bytes | None) -> int:
 
 
 def _status(found: bool) -> int:
+    """Returns exit status 0 if a key was found. Otherwise prints an error, and returns exit status 1."""
     return DONE if found else fail("none of the keys asked for is in the map", NEGATIVE)
 
 
@@ -346,6 +371,7 @@ def _put(client: Client, args: Namespace) -> int:
 
 
 def _read_value(argument: str) -> bytes:
+    """Returns a value argument as bytes, or all of standard input if the argument is `-`."""
     if argument != "-":
         return os.fsencode(argument)
     try:
@@ -356,9 +382,10 @@ def _read_value(argument: str) -> bytes:
 
 
 def _delete(client: Client, args: Namespace) -> int:
-    if (args.prefix is None) == (not args.keys) or (args.prefix is not None and args.wait):
+    by_prefix, by_keys = args.prefix is not None, bool(args.keys)
+    if by_prefix == by_keys or (by_prefix and args.wait):
         raise WrongUsage("name the keys to delete, or their --prefix, which doesn't go with --wait")
-    if args.prefix is not None:
+    if by_prefix:
         write(b"%d\n" % client.delete_prefix(args.prefix))
         return DONE
     return _status(client.delete(*args.keys, wait=args.wait, wait_timeout=args.timeout))

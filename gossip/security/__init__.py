@@ -1,1 +1,1 @@
-"""How nodes and clients authenticate: signatures, certificates, tokens."""
+"""Authentication of peers and clients: message signatures, TLS certificates and access tokens."""

@@ -1,12 +1,10 @@
-"""The credentials that the settings name: secrets and certificates of peers, tokens of clients.
+"""Loads a node's credentials from files: shared secrets and TLS certificates for peers, access tokens for clients.
 
-Without any, a node trusts every peer and client that reaches its ports.
-
-All files are loaded again when they change, as mounted Kubernetes Secrets do. A change that cannot be used is logged,
-and the value loaded before stays in force.
-
-With mutual TLS, every node has a certificate from the cluster's own authority. The authority alone decides which nodes
-belong to the cluster. Host names aren't checked, because peers call each other by IP addresses.
+Without credentials, a node trusts every peer and client that reaches its ports. Invariants:
+- Hot reload: a file is loaded again when it changes, as a mounted Kubernetes Secret does. If the new content is
+  unusable, the node logs a warning and keeps the previous value.
+- The CA defines the cluster: with mutual TLS, any node with a certificate from the cluster's own certificate authority
+  is a member. Host names are not verified, because peers connect to each other by IP address.
 """
 
 import ipaddress
@@ -27,12 +25,12 @@ from gossip.security.signing import Signer
 from gossip.settings import SettingError, Settings
 
 CHECK_SECONDS = 1.0
-"""How often to check the files for changes, at most."""
+"""Minimum seconds between two checks of whether a credential file has changed."""
 
 TLS_SETTINGS = "PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA"
 
 _NOT_YET_VALID, _HAS_EXPIRED, _NO_ISSUER, _INVALID_PURPOSE = 9, 10, 20, 26
-"""OpenSSL's codes X509_V_ERR_*."""
+"""OpenSSL's certificate verification error codes (X509_V_ERR_*), as found in `SSLCertVerificationError.verify_code`."""
 
 _REASONS = {
     _NO_ISSUER: "it is not signed by an authority in PEER_TLS_CA",
@@ -47,14 +45,20 @@ certificates_log = logging.getLogger("gossipcar.certificates")
 
 
 def describe_error(error: Exception) -> str:
-    """Returns the reason why a file cannot be used: its path and the system's words, without an error number."""
+    """Returns the message for an error in loading a file.
+
+    For an OSError, this is the path and `strerror`, without errno.
+    """
     if not isinstance(error, OSError):
         return str(error)
     return f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror)
 
 
 class ReloadingValue(Generic[_Value]):
-    """A value loaded from files, at most a second old. Safe to use from any thread."""
+    """A value that is loaded from files, and reloaded when the files change. Thread-safe.
+
+    `get` checks the files at most once every CHECK_SECONDS.
+    """
 
     def __init__(
         self,
@@ -63,17 +67,22 @@ class ReloadingValue(Generic[_Value]):
         name: str,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
-        """Loads the value with `load`, which may raise UnusableFile or OSError. The log calls the files `name`."""
+        """Loads the value by calling `load`, which may raise UnusableFile or OSError.
+
+        `name` identifies the files in log events.
+        """
         self._paths = paths
         self._load = load
         self._name = name
         self._now = now
         self._lock = threading.Lock()
-        self._versions = self._read_versions()  # before loading: a change in between is found by the next check
+        # Read the file versions before loading, so that the next check detects a change made during the load.
+        self._versions = self._read_versions()
         self._value = load()
         self._next_check = now() + CHECK_SECONDS
 
     def get(self) -> _Value:
+        """Returns the current value, after reloading it if a check is due and the files have changed."""
         if self._now() >= self._next_check:
             with self._lock:
                 if self._now() >= self._next_check:
@@ -93,32 +102,42 @@ class ReloadingValue(Generic[_Value]):
             files_log.warning("changed files cannot be used; the node keeps the old content", extra=reason)
 
     def _read_versions(self) -> list[tuple[int, ...]]:
-        """Returns numbers that differ after a file, or a symbolic link on its path, has changed."""
+        """Returns `stat` fields for each file that change when the file, or a symbolic link on its path, changes."""
         states = [os.stat(path) for path in self._paths]
         for path, state in zip(self._paths, states, strict=True):
-            if not stat.S_ISREG(state.st_mode):  # reading a pipe could block forever
+            # Accept only regular files, because reading a pipe could block forever.
+            if not stat.S_ISREG(state.st_mode):
                 raise UnusableFile(f"{path}: it is not a regular file")
         return [(state.st_dev, state.st_ino, state.st_size, state.st_mtime_ns, state.st_ctime_ns) for state in states]
 
 
 class Certificates(ReloadingValue[tuple[ssl.SSLContext, ssl.SSLContext]]):
-    """TLS contexts for connections with peers: that of the server, and that of the client."""
+    """The (server, client) pair of TLS contexts for mutual TLS between peers, reloaded when the certificate files
+    change.
+    """
 
     def __init__(self, cert: str, key: str, authority: str, now: Callable[[], float] = time.monotonic) -> None:
-        """Loads PEM files. The first may have intermediate certificates, too. Raises UnusableFile or OSError."""
+        """Loads the PEM files at the paths of the node's certificate, its private key, and the certificate authority.
+
+        The `cert` file may include intermediate certificates. Raises UnusableFile or OSError.
+        """
         super().__init__((cert, key, authority), self._load_contexts, TLS_SETTINGS, now)
 
     def server(self) -> ssl.SSLContext:
+        """Returns the current TLS context for accepting connections from peers."""
         return self.get()[0]
 
     def client(self) -> ssl.SSLContext:
+        """Returns the current TLS context for connecting to peers."""
         return self.get()[1]
 
     def _load_contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
         for path in self._paths:
-            open(path, "rb").close()  # its errors name the path, unlike those of `ssl`
+            # Open each file first, because the errors of `open` name the path, and the errors of `ssl` do not.
+            open(path, "rb").close()
         server, client = self._context(ssl.PROTOCOL_TLS_SERVER), self._context(ssl.PROTOCOL_TLS_CLIENT)
-        server.num_tickets = 0  # without session resumption, each connection shows a certificate that is valid now
+        # Disable session resumption, so that each connection must present a certificate that is valid now.
+        server.num_tickets = 0
         server.options |= ssl.OP_NO_TICKET | ssl.OP_NO_RENEGOTIATION
         _check_handshake(server, client)
         return server, client
@@ -129,13 +148,14 @@ class Certificates(ReloadingValue[tuple[ssl.SSLContext, ssl.SSLContext]]):
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.check_hostname = False
         context.verify_mode = ssl.CERT_REQUIRED
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the authority may be an intermediate one
-        _load_own(context, cert, key)
+        # Trust the configured certificate authority even if it is an intermediate CA, not a root.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        _load_cert_and_key(context, cert, key)
         _load_authority(context, authority)
         return context
 
 
-def _load_own(context: ssl.SSLContext, cert: str, key: str) -> None:
+def _load_cert_and_key(context: ssl.SSLContext, cert: str, key: str) -> None:
     try:
         context.load_cert_chain(cert, key, _refuse_encrypted_key)
     except ssl.SSLError as error:
@@ -149,7 +169,7 @@ def _load_own(context: ssl.SSLContext, cert: str, key: str) -> None:
 
 
 def _refuse_encrypted_key() -> NoReturn:
-    """Called by OpenSSL for the password of an encrypted key. By default, it would ask at the terminal."""
+    """Password callback that rejects an encrypted private key. Without it, OpenSSL would prompt at the terminal."""
     raise UnusableFile("the key is encrypted; use one without a password")
 
 
@@ -165,22 +185,27 @@ def _load_authority(context: ssl.SSLContext, path: str) -> None:
 
 
 def _check_pem(path: str, label: str) -> None:
-    """Raises UnusableFile if a file that OpenSSL refused is in another format, in UTF-16, or on one line."""
+    """Raises UnusableFile if the file has no PEM line `-----BEGIN <label>-----`.
+
+    This explains why OpenSSL rejected a file that is in another format, in UTF-16, or joined into one line.
+    """
     with open(path, "rb") as file:
         if not re.search(rb"^-----BEGIN [A-Z0-9 ]*%b-----\s*$" % label.encode(), file.read(), re.MULTILINE):
             raise UnusableFile(f"{path}: it has no line -----BEGIN {label}-----; save it in PEM, as UTF-8")
 
 
 def _check_handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
-    """Shakes hands with itself in memory. Raises UnusableFile if that fails, because it would fail with any peer.
+    """Runs an in-memory TLS handshake between the node's own server and client contexts, to validate its certificate.
 
-    A certificate outside its time of validity is only logged: it will be renewed, or the clock will be set.
+    Raises UnusableFile if verification fails, because it would fail with every peer. An expired or not yet valid
+    certificate is only logged: the certificate will be renewed, or the clock will be corrected.
     """
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     server_side = server.wrap_bio(to_server, to_client, server_side=True)
     client_side = client.wrap_bio(to_client, to_server)
     try:
-        for side in (client_side, server_side) * 3:  # TLS 1.2 takes five turns, TLS 1.3 four
+        # Client and server take six turns in all: a TLS 1.2 handshake needs five, and TLS 1.3 needs four.
+        for side in (client_side, server_side) * 3:
             with suppress(ssl.SSLWantReadError):
                 side.do_handshake()
     except ssl.SSLCertVerificationError as error:
@@ -192,23 +217,30 @@ def _check_handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
 
 
 class Credentials(NamedTuple):
+    """A node's credentials. `signer` is None without PEER_SECRET_FILE, and `certificates` is None without peer TLS."""
+
     signer: Signer | None
     certificates: Certificates | None
     tokens: Callable[[], tuple[bytes, ...]]
-    """Returns the tokens that are valid now. Clients need none if it is empty."""
+    """Returns the access tokens that are currently valid. An empty result means that clients need no token."""
 
     @property
     def client_tls(self) -> Callable[[], ssl.SSLContext] | None:
+        """A function that returns the current TLS context for connecting to peers, or None without peer TLS."""
         return self.certificates.client if self.certificates else None
 
 
 def load_credentials(settings: Settings) -> Credentials:
-    """Raises SettingError for files that cannot be used."""
+    """Loads the secrets, certificates and tokens that the settings name. Raises SettingError if a file is unusable."""
     secrets = _load_lines("PEER_SECRET_FILE", settings.peer_secret_file, read_secrets)
     signer = Signer(secrets, settings.cluster_name) if secrets else None
     certificates = _load_certificates(settings)
     tokens = _load_lines("CLIENT_TOKEN_FILE", settings.client_token_file, read_tokens)
-    return Credentials(signer, certificates, tokens or tuple)
+    return Credentials(signer, certificates, tokens or _no_tokens)
+
+
+def _no_tokens() -> tuple[bytes, ...]:
+    return ()
 
 
 def warn_about_open_ports(settings: Settings, credentials: Credentials) -> None:
@@ -222,13 +254,19 @@ def warn_about_open_ports(settings: Settings, credentials: Credentials) -> None:
 
 
 def _is_reachable(hosts: Sequence[str]) -> bool:
+    """Returns whether other machines can reach a port that listens on `hosts`, that is, whether any host is not
+    loopback.
+    """
     return not all(ipaddress.ip_address(host).is_loopback for host in hosts)
 
 
 def _load_lines(
     name: str, path: str, read: Callable[[str], tuple[bytes, ...]]
 ) -> Callable[[], tuple[bytes, ...]] | None:
-    """Returns a function for the current lines of the file, or None if the setting `name` gives no path."""
+    """Returns a function that gives the current secrets or tokens in the file at `path`, or None if `path` is empty.
+
+    `read` parses the file. `name` is the setting, for error messages.
+    """
     return _load(name, lambda: ReloadingValue([path], partial(read, path), name)).get if path else None
 
 
@@ -242,6 +280,7 @@ def _load_certificates(settings: Settings) -> Certificates | None:
 
 
 def _load(name: str, load: Callable[[], _Value]) -> _Value:
+    """Returns the result of `load`. Turns a file error into a SettingError that names the setting `name`."""
     try:
         return load()
     except (UnusableFile, OSError) as error:

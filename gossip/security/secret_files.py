@@ -1,11 +1,11 @@
-"""Files of secrets and tokens, one per line, however people save them.
+"""Parses the files of peer secrets and client tokens, which have one secret or token per line.
 
-A byte order mark, UTF-16, Windows line ends, empty lines and comments don't change what a file says. A comment begins
-with # and contains a space.
-
-But nodes of 0.3.0 take the bytes of each line for a secret, with the byte order mark, and even those of a comment. They
-sign with the first line and accept all. To form one cluster with them, a node signs with a line that they accept, and
-accepts all lines that they may sign with.
+Invariants:
+- Tolerant parsing: a byte order mark (BOM), UTF-16, Windows line endings, empty lines and comments don't change a
+  file's secrets or tokens. A comment is a line that begins with # and contains a space.
+- Compatible with 0.3.0: nodes of release 0.3.0 use the raw bytes of each line as a secret, including a BOM and comment
+  lines. They sign with the first line and accept every line. To form one cluster with them, a node signs with a line
+  that they accept, and accepts every line that they may sign with.
 """
 
 import codecs
@@ -16,23 +16,27 @@ from contextlib import suppress
 from itertools import chain
 
 MAX_FILE_BYTES = 64 * 1024
-"""A longer file of secrets or tokens is certainly the wrong file."""
+"""Maximum size of a file of secrets or tokens. A larger file is rejected, because it is certainly the wrong file."""
 
 MIN_SECRET_BYTES = 16
-"""128 bits, if the secret is random."""
+"""Minimum length of a peer secret: 16 random bytes give 128 bits of security."""
 
 MAX_SECRETS = 16
-"""The node tries all secrets before it refuses a message, so their number bounds the cost of a forged one."""
+"""Maximum number of secrets in a file. A node tries every secret before it rejects a message, so this limit bounds the
+CPU cost of a forged message."""
 
 _COMMENT = re.compile(rb"[\xef\xbb\xbf\xff\xfe\0]*#.*\s", re.DOTALL)
-"""Possibly with a byte order mark, and in UTF-16."""
+"""Matches a comment line: # and later whitespace. The # may follow a byte order mark, or a zero byte of UTF-16."""
 _TOKEN = re.compile(rb"[!-~]+")
 
 log = logging.getLogger("gossipcar.files")
 
 
 class UnusableFile(Exception):
-    """A file has unusable content. The text gives the reason, but nothing of the content, which may be secret."""
+    """A credential file has unusable content.
+
+    The message gives the reason, but never quotes the content, which may be secret.
+    """
 
 
 def read_secrets(path: str) -> tuple[bytes, ...]:
@@ -41,14 +45,17 @@ def read_secrets(path: str) -> tuple[bytes, ...]:
     lines = _split(_to_utf8(content))
     secrets = _without_comments(lines)
     try:
-        released = _check_secrets(path, _split(content))
+        # `raw_secrets` are the lines as a node of release 0.3.0 reads them: undecoded, and including comments.
+        raw_secrets = _check_secrets(path, _split(content))
         _warn_about_comments(path, lines)
-    except UnusableFile:  # so no node of 0.3.0 has this file
-        released = []
+    except UnusableFile:
+        # A node of release 0.3.0 would reject this file, so the raw lines are not needed for compatibility.
+        raw_secrets = []
         _check_secrets(path, secrets)
         _warn_about_comments(path, secrets)
     plain = list(filter(None, secrets))
-    found = [*sorted(released, key=_is_comment), *plain, *chain.from_iterable(map(_marked, plain))]
+    # The node signs with the first secret, so sort comment lines behind the other raw lines.
+    found = [*sorted(raw_secrets, key=_is_comment), *plain, *chain.from_iterable(map(_with_byte_order_marks, plain))]
     return tuple(dict.fromkeys(found))
 
 
@@ -66,11 +73,18 @@ def read_tokens(path: str) -> tuple[bytes, ...]:
 
 
 def read_lines(path: str) -> list[bytes]:
-    """Returns the lines of a small file, with an empty one for each comment. Raises UnusableFile or OSError."""
+    """Returns the stripped lines of a credential file as UTF-8. Raises UnusableFile or OSError.
+
+    Each comment is replaced by an empty line, so that line numbers stay right.
+    """
     return _without_comments(_split(_to_utf8(_read(path))))
 
 
 def _check_secrets(path: str, lines: Sequence[bytes]) -> list[bytes]:
+    """Returns the non-empty lines.
+
+    Raises UnusableFile if a secret is too short, or if there are no or too many secrets.
+    """
     for number, secret in enumerate(lines, 1):
         if 0 < len(secret) < MIN_SECRET_BYTES:
             raise UnusableFile(
@@ -82,8 +96,11 @@ def _check_secrets(path: str, lines: Sequence[bytes]) -> list[bytes]:
     return found
 
 
-def _marked(secret: bytes) -> Iterator[bytes]:
-    """Returns what other nodes may sign with, if this secret follows a byte order mark in their file."""
+def _with_byte_order_marks(secret: bytes) -> Iterator[bytes]:
+    """Yields `secret` with a leading byte order mark, in UTF-8 and both UTF-16 encodings.
+
+    A peer whose file has a byte order mark may sign with one of these variants.
+    """
     yield codecs.BOM_UTF8 + secret
     with suppress(UnicodeDecodeError):
         text = "\ufeff" + secret.decode()
@@ -92,6 +109,9 @@ def _marked(secret: bytes) -> Iterator[bytes]:
 
 
 def _warn_about_comments(path: str, lines: Sequence[bytes]) -> None:
+    """Warns of each line that begins with # but is used as a secret or token, because it may have been meant as a
+    comment.
+    """
     for number, line in enumerate(lines, 1):
         if line.startswith(b"#"):
             log.warning(
@@ -110,7 +130,8 @@ def _read(path: str) -> bytes:
 
 def _to_utf8(content: bytes) -> bytes:
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        with suppress(UnicodeDecodeError):  # random bytes may begin like this
+        # A random binary secret may begin like a UTF-16 byte order mark; if decoding fails, keep the bytes.
+        with suppress(UnicodeDecodeError):
             return content.decode("utf-16").encode()
     return content.removeprefix(codecs.BOM_UTF8)
 

@@ -1,7 +1,7 @@
 from gossip.bounded import BoundedDict
 
 
-def test_item_beyond_the_limit_replaces_all_others() -> None:
+def test_new_key_beyond_the_limit_clears_the_dict() -> None:
     known: BoundedDict[str, int] = BoundedDict(2)
     known["a"], known["b"] = 1, 2
     known["a"] = 3

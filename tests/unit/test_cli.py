@@ -16,13 +16,13 @@ USE_A_TOKEN = "put the password into a file, and set CLIENT_TOKEN_FILE to its pa
 
 @pytest.fixture(autouse=True)
 def keep_logging(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only a process of its own may set up logging for all of Python."""
+    """Keeps `main` from configuring the global logging of the test process."""
     monkeypatch.setattr(logs, "configure", lambda level, log_format, output: logs.LogHandler(log_format, output))
 
 
 @pytest.fixture(autouse=True)
 def keep_signal_handlers() -> Iterator[None]:
-    """Otherwise, Ctrl-C would no longer end the tests."""
+    """Restores the signal handlers that `main` replaces, so that Ctrl-C still ends the test run."""
     handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
     yield
     signal.set_wakeup_fd(-1)

@@ -1,4 +1,4 @@
-"""The log: one line per event whatever is in it, repeats are summarized, faults are counted."""
+"""The log: each event is one line whatever it contains, repeats are summarized, and faults are counted."""
 
 import ast
 import io
@@ -33,14 +33,14 @@ class Log:
         self._logger.warning("command refused", extra={"command": command, "error": reason})
 
     def read(self) -> str:
-        """Returns what was written since the last call."""
+        """Returns the log output written since the previous read."""
         text = self._output.getvalue()
         self._output.truncate(0)
         self._output.seek(0)
         return text
 
     def messages(self) -> list[str]:
-        """Returns the lines written since the last call, from the message on."""
+        """Returns the log lines written since the previous read, without the fields that precede the message."""
         return [line.partition("msg=")[2] for line in self.read().splitlines()]
 
     def objects(self) -> list[dict[str, Any]]:
@@ -140,7 +140,7 @@ def test_repeated_warnings_are_counted_and_summarized() -> None:
     assert log.messages() == ["broken why=5"]
 
 
-def test_end_of_a_problem_comes_after_its_last_repeat() -> None:
+def test_recovery_is_logged_after_the_last_repeat_of_its_problem() -> None:
     log = Log()
 
     def end(peer: str) -> None:

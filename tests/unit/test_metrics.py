@@ -1,4 +1,4 @@
-"""Counters that many threads add to, histograms, and what the system says about this process."""
+"""Lock-free counters, histograms, and the process's memory and file descriptor metrics."""
 
 import os
 import subprocess
@@ -89,7 +89,7 @@ def test_replication_lag_counts_new_entries_of_peers() -> None:
     assert store.replication_lag.total_micros == 3_000
 
 
-def test_replication_lag_ignores_renewals_and_values_to_start_with() -> None:
+def test_replication_lag_ignores_ttl_renewals_and_seed_values() -> None:
     here, there = make_store(1), make_store(2)
     there.seed({b"flag": (b"off", b"")})
     there.write(b"session", b"ann", encode_attributes(NOON + 1))
@@ -110,7 +110,7 @@ def test_replication_lag_ignores_renewals_and_values_to_start_with() -> None:
         ([301], 0.99, float("inf")),
     ],
 )
-def test_percentile_is_the_bound_of_its_interval(seconds: list[float], fraction: float, bound: float) -> None:
+def test_percentile_is_the_upper_bound_of_its_bucket(seconds: list[float], fraction: float, bound: float) -> None:
     lag = ReplicationLag()
     for each in seconds:
         lag.add(round(each * MICROS))
@@ -119,7 +119,7 @@ def test_percentile_is_the_bound_of_its_interval(seconds: list[float], fraction:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="unavoidable: only Linux has /proc")
 def test_memory_and_descriptors_of_the_process() -> None:
-    """In a process of its own, because other tests leave sockets that close at any time."""
+    """Measures in a subprocess, because other tests leave sockets that may close at any time."""
     program = """
 import socket
 from gossip.metrics import open_descriptors, resident_bytes

@@ -1,4 +1,4 @@
-"""Lines on their way to a stream that may be slow, closed or full."""
+"""`LineWriter` with streams that are slow, closed or full."""
 
 import os
 import threading
@@ -37,7 +37,7 @@ def test_lines_that_cannot_be_written_are_counted() -> None:
     assert output.dropped == 1
 
 
-def test_closed_stream_takes_everything() -> None:
+def test_lines_for_a_missing_stream_are_discarded() -> None:
     output = LineWriter(None)
     output.write("a\n")
     assert output.close()

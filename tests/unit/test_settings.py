@@ -1,4 +1,4 @@
-"""Settings: which values are allowed, what error messages say, and where the values in force come from."""
+"""Settings: the allowed values, the error messages, and the precedence of flags, environment and defaults."""
 
 import socket
 from dataclasses import replace
@@ -74,7 +74,7 @@ AROUND = [
     '"{}"', "'{}'", "`{}`", "\u201c{}\u201d", '"{}', '"{}",', "{};", "{}\r", "{}\r\n", "\xa0{}\xa0", "\ufeff{}",
     "{}\u200b", "{} # a comment", '"{}" # a comment',
 ]  # fmt: skip
-"""What env files and copied text leave around a value."""
+"""Templates that wrap a value in the quotes, whitespace and comments that env files and copied text leave."""
 
 PLAIN = [
     ("CLIENT_HOST", "127.0.0.2", ("127.0.0.2",)),
@@ -225,7 +225,7 @@ def test_private_key_in_place_of_its_path_is_not_shown() -> None:
 
 
 @pytest.mark.parametrize("value", ["tcp://10.96.190.168:80", "udp://10.96.0.1:53", "sctp://[fd00::1]:9"])
-def test_variable_that_kubernetes_made_from_a_service_counts_as_not_set(value: str) -> None:
+def test_kubernetes_service_link_counts_as_not_set(value: str) -> None:
     made = dict.fromkeys(["CLIENT_PORT", "PEER_PORT", "HEALTH_PORT"], value)
     settings = load_settings({}, made)
     assert settings == replace(load_settings({}, {}), ignored=made)
@@ -238,7 +238,7 @@ def test_peer_may_be_a_url(text: str) -> None:
     assert (settings.peers, settings.ignored) == ((Address("10.0.0.1", 7000),), {})
 
 
-def test_flag_may_not_have_the_form_of_a_service() -> None:
+def test_service_link_in_a_flag_is_rejected() -> None:
     assert error_of({"client_port": "tcp://10.0.0.1:80"}, {}).startswith("--client-port 'tcp://10.0.0.1:80' is not")
 
 
@@ -250,7 +250,7 @@ def test_default_that_the_user_sets_is_explicit() -> None:
     assert load_settings({}, {"CLIENT_PORT": "80"}).explicit == {"client_port"}
 
 
-def test_values_in_force_are_listed_by_source() -> None:
+def test_effective_values_are_listed_by_source() -> None:
     flags = {"client_port": "7000", "access_log": "yes", "max_fields": None}
     environ = {"CLIENT_PORT": "8000", "PEERS": "a, tcp://[::1]:5", "GOSSIP_INTERVAL": "", "LOG_LEVEL": "WARN"}
     environ |= {"TOMBSTONE_TTL": "1h", "MAX_STORE_BYTES": "64Mi"}

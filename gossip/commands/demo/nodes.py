@@ -1,6 +1,6 @@
 """The demo's nodes: processes on loopback ports that never outlive the demo.
 
-The demo kills its nodes when it ends. If it is killed itself, `leash.py` stops them.
+The demo kills its nodes when it exits. If the demo itself is killed, `leash.py` stops the nodes.
 """
 
 import os
@@ -16,22 +16,26 @@ from pathlib import Path
 from gossip.client import Client, GossipcarError
 
 STARTING, UP, KILLED, ENDED = "starting", "up", "killed", "ended"
+"""States of a demo node, as the table shows them. KILLED means killed by the demo; ENDED means that the process
+exited."""
 
 GREETING = "greeting"
-"""The key that users are asked to write."""
+"""The key that the demo invites the user to write, and whose value it shows for each node."""
 
 _LOOPBACK = "127.0.0.1"
 _PORTS = range(20_000, 30_000)
-"""Below the ports for outgoing connections, one of which might take the port of a killed node."""
+"""Ports for the demo's nodes. They are below the ephemeral range, so that no outgoing connection takes the port of a
+killed node before the node restarts."""
 
 _TIMEOUT_SECONDS = 1.0
-"""A node that takes longer to respond is shown as silent."""
+"""Timeout, in seconds, of the demo's requests to a node. A node that takes longer is shown as "silent"."""
 
 _WITHOUT_CREDENTIALS = [
     f"--{name}="
     for name in ("client-token-file", "peer-secret-file", "peer-tls-cert", "peer-tls-key", "peer-tls-ca", "health-port")
 ]
-"""Overrides the environment: the nodes are reachable only from this machine, and the demo has no credentials."""
+"""Empty flags that turn off tokens, secrets and TLS, even if the environment sets them. The demo's nodes listen on
+loopback only, and the demo has no credentials."""
 
 _PROGRAM = Path(__file__).parents[1] / "leash.py"
 
@@ -40,7 +44,7 @@ class DemoNode:
     """A node that can be killed and started again. It keeps its ports, so that its peers find it."""
 
     def __init__(self, number: int, ports: Sequence[int], peers: str, cluster: str) -> None:
-        """`ports` are those for HTTP, clients of memcached and Redis, and peers."""
+        """Prepares a node without starting it. `ports` are its HTTP, memcached, Redis and peer ports, in that order."""
         client_port, self.memcached_port, self.redis_port, peer_port = ports
         self.number = number
         self.url = f"http://{_LOOPBACK}:{client_port}"
@@ -49,7 +53,8 @@ class DemoNode:
         self.stats: dict[str, str] | None = None
         """The node's statistics at the last `refresh`, or None if it didn't respond."""
         self.greeting: str | None = None
-        """What the node had for the key `greeting` then, shortened to fit into a table."""
+        """The node's value for the key `greeting` at the last `refresh`, escaped and cut to fit the table; None if
+        absent."""
         self._command = [
             *(sys.executable, str(_PROGRAM), f"--cluster-name={cluster}", f"--peers={peers}"),
             *(f"--client-host={_LOOPBACK}", f"--client-port={client_port}"),
@@ -61,17 +66,19 @@ class DemoNode:
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
+        """Starts the node's process, without waiting for the node to be ready."""
         self._process = subprocess.Popen(  # noqa: S603
             self._command,
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=self._log,
-            start_new_session=True,  # Ctrl-C at the terminal reaches only the demo
+            # Run the node in its own session, so that Ctrl-C at the terminal reaches only the demo.
+            start_new_session=True,
         )
         self.state = STARTING
 
     def kill(self) -> None:
-        """Kills the process with SIGKILL, so that the node cannot say goodbye to its peers."""
+        """Kills the process with SIGKILL, like a crash: the node cannot tell its peers that it is leaving."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
@@ -80,7 +87,7 @@ class DemoNode:
         self._process, self.stats, self.state = None, None, KILLED
 
     def refresh(self) -> None:
-        """Updates `state`, `stats` and `greeting`."""
+        """Checks the node's process and queries the node, to update `state`, `stats` and `greeting`."""
         self.stats = self.greeting = None
         if self._process is None:
             return
@@ -90,6 +97,7 @@ class DemoNode:
         try:
             value = self.client.get(GREETING)
             if value is not None:
+                # `ascii` escapes control characters; [1:-1] removes the quotes that it adds.
                 self.greeting = ascii(value.decode(errors="replace"))[1:-1][:20]
             self.stats = self.client.stats()
             self.state = UP
@@ -98,6 +106,7 @@ class DemoNode:
 
     @property
     def last_log_line(self) -> str:
+        """The last line that the node wrote to standard error, to explain why the node stopped."""
         size = os.fstat(self._log.fileno()).st_size
         lines = os.pread(self._log.fileno(), 1000, max(0, size - 1000)).decode(errors="replace").splitlines()
         return lines[-1] if lines else "it said nothing"
@@ -109,8 +118,9 @@ def running_nodes(count: int) -> Iterator[list[DemoNode]]:
     ports = free_ports(4 * count)
     own_ports = [ports[number::count] for number in range(count)]
     peers = ",".join(f"{_LOOPBACK}:{peer_port}" for *_, peer_port in own_ports)
-    cluster = f"demo-{os.getpid()}"  # a node of another demo may later get one of these ports
-    nodes = [DemoNode(number, four, peers, cluster) for number, four in enumerate(own_ports, 1)]
+    # The cluster name is unique, so that a node of another demo that later gets one of these ports cannot join.
+    cluster = f"demo-{os.getpid()}"
+    nodes = [DemoNode(number, node_ports, peers, cluster) for number, node_ports in enumerate(own_ports, 1)]
     try:
         for node in nodes:
             node.start()
@@ -121,7 +131,7 @@ def running_nodes(count: int) -> Iterator[list[DemoNode]]:
 
 
 def free_ports(count: int) -> list[int]:
-    """Returns random ports on which no program listens."""
+    """Returns `count` random loopback ports that are free at this moment."""
     found: list[int] = []
     for port in random.sample(_PORTS, len(_PORTS)):
         with socket.socket() as probe:

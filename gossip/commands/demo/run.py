@@ -1,6 +1,6 @@
-"""The demo's main loop: it checks the nodes, writes to them, shows the result and obeys the user.
+"""The demo's main loop: polls the nodes, writes test keys, displays their replication, and runs the user's commands.
 
-On a terminal, it shows a table that is redrawn in place; elsewhere, it prints lines of text.
+On a terminal, the demo shows a table that is redrawn in place; elsewhere, it prints lines of text.
 """
 
 import math
@@ -27,27 +27,32 @@ HINT = "Type kill 3 and Enter to kill node 3, start 3 to start it again, quit to
 
 _HEADINGS = ("node", "address", "state", "keys", "in sync", "last write", GREETING)
 _ALIGNED_RIGHT = ("node", "keys")
-_MESSAGES = 6
-"""Number of recent messages below the table."""
+_MAX_MESSAGES = 6
+"""Number of recent status messages that the terminal display shows below the table of nodes."""
 
 _CLEAR_SCREEN, _CLEAR_BELOW, _CLEAR_LINE = "\x1b[2J", "\x1b[J", "\x1b[K"
 _SAVE_CURSOR, _RESTORE_CURSOR, _MOVE_TO = "\x1b7", "\x1b8", "\x1b[{};1H"
 
-_TURN_SECONDS = 0.2
+_REFRESH_SECONDS = 0.2
+"""Seconds that the main loop waits for user input between two updates of the display."""
 _START_SECONDS = 30.0
-"""The demo gives up unless all nodes are up within this time."""
+"""Seconds to wait for all nodes to start, before the demo exits with an error."""
 
 _FIRST_WRITE_SECONDS = 1.0
-"""Delay after the start: nodes retry peers that weren't up yet after a second."""
+"""Seconds between the start of the last node and the demo's first write. Nodes need a second to retry peers that were
+not up yet."""
 _WRITE_SECONDS = 2.0
 _POLL_SECONDS = 0.3
-"""How long the demo polls for a new write without a pause, to measure its replication lag."""
+"""Seconds after a write during which the demo polls the other nodes in a tight loop, to measure replication lag."""
 _WRITE_TIMEOUT = 10.0
+"""Seconds after which the demo stops waiting for a write to reach all nodes."""
 
 _QUIT = "q"
 
 
 class Row(NamedTuple):
+    """One node's row in the demo's table, as text."""
+
     node: str
     address: str
     state: str
@@ -67,36 +72,41 @@ def format_table(rows: Sequence[Row]) -> list[str]:
 
 
 class Lines:
-    """Prints each message as a line, and no table."""
+    """The demo's display when standard output is not a terminal: prints each message as a line, and draws no table."""
 
     def introduce(self, example: str, addresses: Sequence[str]) -> None:
-        """Shows the addresses of all nodes, once they are up, and a command that writes."""
+        """Shows the introduction once all nodes are up: an example `curl` command, and the address of each node."""
         for line in (TITLE, example, *addresses, HINT):
             write_line(line)
 
     def say(self, message: str) -> None:
+        """Shows a status message to the user."""
         write_line(message)
 
     def draw(self, rows: Sequence[Row], typed: bool) -> None:
-        """Shows the state of the nodes. `typed` is whether the user entered a line since the last call."""
+        """Redraws the table of nodes; this display has none.
+
+        `typed` is whether the user entered a line since the last call.
+        """
 
 
 class Screen(Lines):
-    """A terminal with the table, the latest messages and a line to type on, which redrawing leaves alone."""
+    """The terminal display: the table of nodes, the latest messages, and a prompt that redrawing preserves."""
 
     def __init__(self) -> None:
-        self._messages: deque[str] = deque(maxlen=_MESSAGES)
+        self._messages: deque[str] = deque(maxlen=_MAX_MESSAGES)
         self._drawn = False
         self._example = ""
 
     def introduce(self, example: str, addresses: Sequence[str]) -> None:
-        self._example = example  # the table has the addresses
+        # `addresses` is not needed on a terminal, because the table shows each node's address.
+        self._example = example
 
     def say(self, message: str) -> None:
         self._messages.append(message)
 
     def draw(self, rows: Sequence[Row], typed: bool) -> None:
-        blank = [""] * (_MESSAGES - len(self._messages))
+        blank = [""] * (_MAX_MESSAGES - len(self._messages))
         lines = [TITLE, self._example, "", *format_table(rows), "", *self._messages, *blank, "", HINT]
         width = shutil.get_terminal_size().columns
         table = "".join(f"{_MOVE_TO.format(row)}{line[:width]}{_CLEAR_LINE}" for row, line in enumerate(lines, 1))
@@ -109,7 +119,10 @@ class Screen(Lines):
 
 
 def run_demo(count: int, seconds: float | None) -> int:
-    """Runs the demo until Ctrl-C, SIGTERM or `q`, or for some seconds. Returns the exit status."""
+    """Runs the demo with `count` nodes until Ctrl-C, SIGTERM or `q`, or until `seconds` have passed.
+
+    Returns the exit status.
+    """
     typed: SimpleQueue[str] = SimpleQueue()
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: typed.put(_QUIT))
@@ -122,15 +135,19 @@ def run_demo(count: int, seconds: float | None) -> int:
             while demo.is_running and time.monotonic() < end:
                 demo.update()
                 with suppress(Empty):
-                    demo.obey(typed.get(timeout=_TURN_SECONDS))
+                    demo.run_command(typed.get(timeout=_REFRESH_SECONDS))
     except NodeNotStarted as error:
         return fail(str(error), FAILED)
     return DONE
 
 
 def _read_input(typed: SimpleQueue[str]) -> None:
-    """Runs in a thread, because not every kind of standard input can be polled."""
-    with suppress(OSError, ValueError):  # without input, the demo goes on
+    """Puts each line of standard input into the queue `typed`.
+
+    Runs in a thread, because not every kind of input can be polled.
+    """
+    # If standard input is closed or unreadable, the demo keeps running without user commands.
+    with suppress(OSError, ValueError):
         for line in sys.stdin or ():
             typed.put(line)
 
@@ -140,29 +157,36 @@ class NodeNotStarted(Exception):
 
 
 class Write:
-    """A key written at one node, and how long it took to reach the others."""
+    """A test key that the demo wrote at one node, and the replication lag with which it reached each other node."""
 
     def __init__(self, number: int, node: DemoNode, nodes: Sequence[DemoNode]) -> None:
-        """Writes the key. Raises GossipcarError."""
+        """Writes the key `demo/<number>` at `node`, and starts timing its replication to `nodes`.
+
+        Raises GossipcarError.
+        """
         self.number = number
         self.node = node
         self.time = time.monotonic()
         self._others = [other for other in nodes if other is not node and other.state == UP]
         self._seconds: dict[int, float] = {}
-        """Seconds until the key was visible, by the node's number."""
+        """Seconds from the write until the key was readable at each other node, by node number."""
         self._key = f"demo/{number}"
         node.client.put(self._key, f"written at node {node.number}")
 
     @property
     def missing_at(self) -> list[DemoNode]:
+        """The running nodes at which the written key has not been seen yet."""
         return [node for node in self._others if node.state == UP and node.number not in self._seconds]
 
     @property
     def is_finished(self) -> bool:
+        """Whether the write has reached all running nodes, or the demo has given up waiting for it."""
         return not self.missing_at or time.monotonic() - self.time >= _WRITE_TIMEOUT
 
     def poll(self) -> None:
-        """Looks for the key at the other nodes: repeatedly while the write is new, once later."""
+        """Reads the written key at each node that lacks it: in a loop for the first _POLL_SECONDS after the write,
+        later once per call.
+        """
         while True:
             for node in self.missing_at:
                 with suppress(GossipcarError):
@@ -170,9 +194,11 @@ class Write:
                         self._seconds[node.number] = time.monotonic() - self.time
             if not self.missing_at or time.monotonic() - self.time >= _POLL_SECONDS:
                 return
-            time.sleep(0.001)  # leaves the processor to the nodes
+            # Sleep briefly, so that polling does not take the CPU away from the nodes.
+            time.sleep(0.001)
 
     def status_at(self, node: DemoNode) -> str:
+        """Returns the text of the table's "last write" column for `node`, such as the replication lag."""
         if node is self.node:
             return "wrote it"
         if node.number in self._seconds:
@@ -194,6 +220,8 @@ def _milliseconds(seconds: float) -> str:
 
 
 class Demo:
+    """The state of the running demo: its nodes, its latest test write, and the messages that it has already shown."""
+
     def __init__(self, nodes: Sequence[DemoNode], display: Lines) -> None:
         self.is_running = True
         self._nodes = nodes
@@ -202,15 +230,15 @@ class Demo:
         self._all_started = False
         self._next_write = 0.0
         self._write: Write | None = None
-        """The latest one."""
-        self._spreading: Write | None = None
-        """The same, until it is finished."""
+        """The most recent test write, whose replication lag the table shows; None before the first."""
+        self._replicating: Write | None = None
+        """The test write that is still replicating, or None. No new write starts until it has finished."""
         self._sync_status = ""
         self._greeting: str | None = None
         self._typed = False
 
     def update(self) -> None:
-        """Checks the nodes, writes if it is time, and shows the result. Raises NodeNotStarted."""
+        """Polls the nodes, makes a test write if one is due, and redraws the display. Raises NodeNotStarted."""
         for node in self._nodes:
             self._refresh(node)
         if self._all_started:
@@ -222,7 +250,8 @@ class Demo:
         self._display.draw([self._row(node) for node in self._nodes], self._typed)
         self._typed = False
 
-    def obey(self, line: str) -> None:
+    def run_command(self, line: str) -> None:
+        """Runs one line that the user typed: `kill N`, `start N` or `quit`, or their short forms."""
         self._typed = True
         typed = re.fullmatch(r"([a-z]*)\s*(?:node\s*)?([0-9]*)", line.strip().lower())
         word, number = typed.groups() if typed else ("", "")
@@ -264,16 +293,17 @@ class Demo:
 
     def _update_write(self) -> None:
         up = [node for node in self._nodes if node.state == UP]
-        if up and not self._spreading and time.monotonic() >= self._next_write:
-            with suppress(GossipcarError):  # the next turn tries again
+        if up and not self._replicating and time.monotonic() >= self._next_write:
+            # If the write fails, the next iteration of the main loop tries again.
+            with suppress(GossipcarError):
                 number = self._write.number + 1 if self._write else 1
-                self._write = self._spreading = Write(number, random.choice(up), self._nodes)
+                self._write = self._replicating = Write(number, random.choice(up), self._nodes)
                 self._next_write = self._write.time + _WRITE_SECONDS
-        if self._spreading:
-            self._spreading.poll()
-            if self._spreading.is_finished:
-                self._display.say(str(self._spreading))
-                self._spreading = None
+        if self._replicating:
+            self._replicating.poll()
+            if self._replicating.is_finished:
+                self._display.say(str(self._replicating))
+                self._replicating = None
 
     def _report_sync(self) -> None:
         up = [node for node in self._nodes if node.state in (STARTING, UP)]
@@ -285,7 +315,7 @@ class Demo:
             self._sync_status = status
 
     def _report_greeting(self) -> None:
-        """Says when what the user wrote has arrived everywhere."""
+        """Shows a message when a new value of the key `greeting` has replicated to all responding nodes."""
         up = [node for node in self._nodes if node.stats]
         greetings = {node.greeting for node in up}
         if len(greetings) == 1 and greetings != {self._greeting}:
@@ -294,7 +324,7 @@ class Demo:
                 self._display.say(f"{GREETING}={self._greeting} is at all {len(up)} nodes")
 
     def _is_in_sync(self, node: DemoNode) -> bool:
-        """Returns whether a node has the same data as most nodes."""
+        """Returns whether a node's data fingerprint equals the most common fingerprint among the nodes."""
         fingerprints = Counter(other.stats["fingerprint"] for other in self._nodes if other.stats)
         return node.stats is not None and node.stats["fingerprint"] == fingerprints.most_common(1)[0][0]
 

@@ -1,4 +1,7 @@
-"""`gossipcar doctor`: finds what is wrong around a node. It uses modules of the node, but doesn't start one."""
+"""`gossipcar doctor`: diagnoses a node's settings, host, DNS and peers.
+
+It imports the node's modules, but starts no node.
+"""
 
 from functools import partial
 from typing import NamedTuple
@@ -7,16 +10,19 @@ OK, WARNING, WRONG = "ok", "warning", "wrong"
 
 
 class Finding(NamedTuple):
-    """The result of one check."""
+    """The result of one of the doctor's checks: its severity (OK, WARNING or WRONG), what was checked, and the
+    explanation.
+    """
 
     level: str
     subject: str
     text: str
 
     def __str__(self) -> str:
-        """Returns one printable line, because the text may quote what a peer sent."""
+        """Returns the finding as one line, with unprintable characters replaced, because the text may quote a peer."""
         line = f"{self.level:<7}  {self.subject}: {self.text}".replace("\n", " ")
         return "".join(c if c.isprintable() else "?" for c in line)
 
 
 ok, warning, wrong = partial(Finding, OK), partial(Finding, WARNING), partial(Finding, WRONG)
+"""Constructors for a finding of each severity, called as `ok(subject, text)`."""

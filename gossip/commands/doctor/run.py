@@ -1,7 +1,7 @@
-"""The doctor's checks in order, and those of this machine: settings, Python, limits and ports.
+"""Runs all of the doctor's checks in order, and defines the local checks: settings, Python, limits and ports.
 
-It prints each finding at once, because some checks take seconds. If a node runs here already, the doctor asks it about
-its peers and memory, instead of trying the ports.
+Each finding is printed immediately, because some checks take seconds. If a node already runs on this machine, the
+doctor queries that node's peers and memory use, instead of trying to bind the ports.
 """
 
 import errno
@@ -42,17 +42,24 @@ from gossip.settings import (
 from gossip.store.table import StoreLimits
 from gossip.sync.wire.messages import NotAuthenticated, OtherCluster, PeerFault, SignatureRejected, TlsFailed
 
+_CLIENT_PORTS = ("CLIENT_PORT", "MEMCACHED_PORT", "REDIS_PORT")
+"""The settings of the ports that listen at CLIENT_HOST. The other ports listen at PEER_HOST."""
+
 _TIMEOUT_SECONDS = 2.0
 _DIFFERS_SECONDS = 10.0
-"""During writes, peers differ for moments. A longer difference is a warning."""
+"""Seconds for which a peer's data may differ from the node's before the doctor warns. Brief differences are normal
+during writes."""
 _NEARLY_FULL = 0.9
+"""Fraction of the store's capacity from which the doctor warns that the store is nearly full."""
 
 _REACHABLE_AT = {ALL_INTERFACES: "127.0.0.1", "0.0.0.0": "127.0.0.1"}  # noqa: S104
+"""For each wildcard listen address, the loopback address at which the doctor connects to the local node."""
 
 
 def run_doctor(flags: Mapping[str, str | None]) -> int:
     """Prints all findings and a summary. Returns the exit status: 1 if something is wrong."""
-    logging.basicConfig(handlers=[logging.NullHandler()])  # the findings say what the node's modules would log
+    # Silence the log output of the node's modules, because the findings report the same problems.
+    logging.basicConfig(handlers=[logging.NullHandler()])
     counts: Counter[str] = Counter()
     for finding in _findings(flags):
         write_line(str(finding))
@@ -97,19 +104,23 @@ def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
 
 
 def _is_own(address: Address, settings: Settings) -> bool:
-    """Returns whether a node with these settings listens at an address."""
+    """Returns whether `address` is the peer address of the local node, rather than of another node."""
     is_local = address.host == settings.my_pod_ip or ipaddress.ip_address(address.host).is_loopback
     return is_local and address.port == settings.default_peer_port
 
 
 def check_settings(settings: Settings) -> Finding:
-    """Lists the names of explicit settings. Their values may be secret."""
+    """Returns a finding that lists the names of the settings that the user has set.
+
+    Values are left out: they may be secret.
+    """
     names = [setting.name for setting in SETTINGS if setting.field in settings.explicit]
     given = f"{', '.join(names)} set, the others have defaults" if names else "all have defaults"
     return ok("settings", f"{given}; the cluster is {settings.cluster_name!r}")
 
 
 def check_python(settings: Settings) -> Finding:
+    """Reports the Python version, and checks that dnspython is installed if SERVICE_DNS_NAME needs it."""
     version = f"{platform.python_implementation()} {platform.python_version()}"
     if importlib.util.find_spec("dns"):
         return ok("Python", f"{version}, with dnspython")
@@ -119,6 +130,7 @@ def check_python(settings: Settings) -> Finding:
 
 
 def check_own_address(settings: Settings) -> Finding:
+    """Checks that MY_POD_IP, if it is set, is an address of this machine."""
     subject, address = "own address", settings.my_pod_ip
     if not address:
         return ok(subject, "MY_POD_IP is not set; the node learns its address when it first calls itself")
@@ -135,8 +147,10 @@ def check_own_address(settings: Settings) -> Finding:
 
 
 def check_open_files(settings: Settings) -> Finding:
+    """Checks that the limit on file descriptors can be raised high enough for MAX_CONNECTIONS."""
     needed = files_needed(settings)
-    limit = raise_open_files_limit(needed)  # as a node does
+    # A node raises its soft limit on file descriptors at startup, so check the limit after raising it.
+    limit = raise_open_files_limit(needed)
     purpose = f"for {most_clients(settings)} clients, peers and other files"
     if limit >= needed:
         return ok("open files", f"enough {purpose}")
@@ -145,6 +159,7 @@ def check_open_files(settings: Settings) -> Finding:
 
 
 def check_threads(settings: Settings) -> Finding:
+    """Checks that the system accepts THREAD_STACK_BYTES, and reports the worst-case memory for thread stacks."""
     before = threading.stack_size()
     try:
         threading.stack_size(settings.thread_stack_bytes)
@@ -158,7 +173,7 @@ def check_threads(settings: Settings) -> Finding:
 
 
 class PortCheck:
-    """Checks each port of a node: does the node listen on it already, and if not, could it?"""
+    """Checks each configured port: whether a node already listens on it, and if not, whether a node could bind it."""
 
     def __init__(self, settings: Settings, peers: PeerCheck) -> None:
         self._settings = settings
@@ -169,6 +184,7 @@ class PortCheck:
         """Whether a node listens on the client port."""
 
     def check(self) -> Iterator[Finding]:
+        """Yields findings about the client port and the peer port, and about the other ports if no node is running."""
         yield from self._check_client_port()
         yield self._check_peer_port()
         if self.node_id is None and not self._serves_clients:
@@ -223,7 +239,9 @@ class PortCheck:
         return finding
 
     def _may_be_node(self, address: Address, fault: PeerFault) -> bool:
-        """Returns whether a node may listen at an address, although it and the doctor don't understand each other."""
+        """Returns whether the program at `address` is probably a node with other settings, although contacting it
+        failed.
+        """
         is_untrusted = isinstance(fault, (SignatureRejected, NotAuthenticated, TlsFailed))
         return is_untrusted or (self._serves_clients and not connection_problem(address))
 
@@ -232,14 +250,14 @@ class PortCheck:
         return tokens[0].decode("latin-1") if tokens else None
 
     def _try_port(self, name: str, fallback: int | None = None) -> Finding:
-        """Opens a port as a node does, and closes it at once."""
+        """Checks that the port of the setting `name` is free, by binding it as a node would, then closing it."""
         hosts, port = self._settings.ports[name]
         lenient = name in _CLIENT_PORTS and "client_host" not in self._settings.explicit
         subject = f"{name} {port}"
         refusal = text_response(503, "the doctor is checking whether this port is free; try again later")
         make = partial(HttpServer, route=lambda _: Endpoint(lambda _: refusal), limits=PEER_LIMITS)
         try:
-            servers = open_servers(hosts, port, make, lenient, fallback, name)
+            servers = open_servers(hosts, port, make, lenient=lenient, fallback=fallback, name=name)
         except PortUnavailable as error:
             return wrong(subject, f"{str(error).removeprefix(f'{subject} ')}: {_port_advice(error.__cause__, name)}")
         for server in servers:
@@ -249,9 +267,6 @@ class PortCheck:
         if servers[0].port != port:
             return ok(subject, f"this process may not open it; the node will use {servers[0].port}, which is free")
         return ok(subject, f"free at {' and '.join(hosts)}; no node runs here")
-
-
-_CLIENT_PORTS = ("CLIENT_PORT", "MEMCACHED_PORT", "REDIS_PORT")
 
 
 def _port_advice(error: BaseException | None, name: str) -> str:
@@ -272,7 +287,8 @@ def _query_node(url: str, token: str | None) -> tuple[dict[str, int], dict[str, 
     """
     try:
         with Client(url, _TIMEOUT_SECONDS, token) as client:
-            stats = client.stats()  # fails at the port for peers
+            # The peer port rejects this request, so a peer port is not mistaken for the client port.
+            stats = client.stats()
             peers = client.peers()
         sizes = {name: int(stats[name]) for name in ("bytes", "entries")}
         return (sizes, stats, peers) if "notHeard" in peers else None
@@ -285,6 +301,7 @@ def _query_node(url: str, token: str | None) -> tuple[dict[str, int], dict[str, 
 
 
 def check_memory(stats: Mapping[str, int], max_store_bytes: int) -> Iterator[Finding]:
+    """Yields a warning if the running node's store is close to its limit in bytes or in entries."""
     for name, limit in {"bytes": max_store_bytes, "entries": StoreLimits(max_store_bytes).entries}.items():
         used = stats[name] / limit
         if used >= _NEARLY_FULL:
@@ -293,7 +310,10 @@ def check_memory(stats: Mapping[str, int], max_store_bytes: int) -> Iterator[Fin
 
 
 def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
-    """Warns of failures that applications may not notice. Nodes before 0.6.0 don't count them."""
+    """Yields warnings if the running node's statistics show rejected commands, or writes with too few acks.
+
+    Applications may not notice either failure. Nodes before 0.6.0 don't report these statistics.
+    """
     if refused := stats.get("refusedCommands"):
         counts = (item.rpartition(":") for item in refused.split(","))
         commands = ", ".join(f"{command} ({count})" for command, _, count in counts)
@@ -312,7 +332,10 @@ def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
 
 
 def check_agreement(report: dict[str, Any]) -> Finding:
-    """Checks, in a node's report on its peers, whether they have the same data. Ignores peers that are stopping."""
+    """Checks whether a node's peers have the same data as the node, given its `/peers` report.
+
+    Ignores leaving peers.
+    """
     subject, node = "sync", "the node here"
     peers = [peer for peer in report["peers"] if not peer["leaving"]]
     differing = [peer for peer in peers if not peer["agrees"] and peer["agreesSinceSecs"] > _DIFFERS_SECONDS]

@@ -38,7 +38,7 @@ def test_reply_is_compared_with_the_settings(answer: Reply, finding: str) -> Non
 
 
 def report(*differing: tuple[str, float], leaving: bool = False) -> dict[str, Any]:
-    """Returns a node's report on one peer with the same data, and on others that differ for some seconds."""
+    """Returns a `/peers` report with one peer that is in sync, and one peer for each (address, seconds out of sync)."""
     same = {"address": None, "origin": "0f", "agrees": True, "agreesSinceSecs": 100.0, "leaving": False}
     others = [{**same, "origin": id, "agrees": False, "agreesSinceSecs": s, "leaving": leaving} for id, s in differing]
     return {"agreeing": 1, "peers": [same, *others], "notHeard": ["10.0.0.9:46747"]}

@@ -1,4 +1,4 @@
-"""Values from files: loaded again after a change, kept if the change cannot be used."""
+"""`ReloadingValue` reloads changed files, and keeps the previous value if the new content is unusable."""
 
 import logging
 import os
@@ -12,7 +12,7 @@ from tests.support.nodes import wait_until
 
 
 class Sum:
-    """The sum of the numbers in some files."""
+    """A test fixture around a `ReloadingValue` whose value is the sum of the numbers in some files."""
 
     def __init__(self, *paths: Path) -> None:
         self.loads = 0
@@ -39,7 +39,7 @@ def path(tmp_path: Path) -> Path:
 
 
 def replace(path: Path, text: str) -> None:
-    """Puts another file in place of this one, atomically."""
+    """Atomically replaces the file at `path` with a new file that contains `text`."""
     other = path.with_suffix(".new")
     other.write_text(text)
     other.replace(path)
@@ -74,7 +74,7 @@ def test_change_that_keeps_size_and_time_is_found(path: Path) -> None:
     state = path.stat()
 
     def write_in_place() -> bool:
-        """Returns whether the change has a time of its own: the clock of older Linux kernels has steps of 4 ms."""
+        """Rewrites the file, and returns whether its ctime changed. Older Linux kernels update ctime in 4 ms steps."""
         path.write_text("3")
         os.utime(path, ns=(state.st_atime_ns, state.st_mtime_ns))
         return path.stat().st_ctime_ns != state.st_ctime_ns

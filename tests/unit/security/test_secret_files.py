@@ -1,4 +1,4 @@
-"""Files of secrets and tokens as people save them, and which nodes accept each other with them."""
+"""Parsing of secret and token files in various encodings, and whether nodes with such files accept each other."""
 
 import codecs
 import logging
@@ -35,14 +35,14 @@ def path(tmp_path: Path) -> Path:
 
 
 def signer(path: Path, content: bytes) -> Signer:
-    """Returns how a node signs that has a file with this content."""
+    """Returns the `Signer` of a node whose secret file has `content`."""
     path.write_bytes(content)
     secrets = read_secrets(str(path))
     return Signer(lambda: secrets, "shop")
 
 
-def released_signer(content: bytes) -> Signer:
-    """Returns how a node of 0.3.0 signs: each line is a secret, whatever it contains."""
+def signer_of_0_3_0(content: bytes) -> Signer:
+    """Returns the `Signer` of a node of release 0.3.0, which uses each raw line of `content` as a secret."""
     lines = [line.strip() for line in content.split(b"\n") if line.strip()]
     assert min(map(len, lines)) >= 16, "0.3.0 refuses this file"
     return Signer(lambda: lines, "shop")
@@ -102,7 +102,7 @@ def test_nodes_sync_however_their_secret_was_saved(path: Path, content: bytes) -
     ],
 )
 def test_nodes_sync_with_those_of_0_3_0_that_have_the_same_file(path: Path, content: bytes) -> None:
-    assert accept_each_other(signer(path, content), released_signer(content))
+    assert accept_each_other(signer(path, content), signer_of_0_3_0(content))
 
 
 @pytest.mark.parametrize("mark", [b"", codecs.BOM_UTF8])
@@ -165,7 +165,7 @@ def test_line_that_may_be_a_comment_but_counts_is_warned_about(
     ]
 
 
-def test_unusable_file_of_a_marked_secret(path: Path) -> None:
+def test_unusable_secret_file_with_a_byte_order_mark(path: Path) -> None:
     path.write_bytes(utf_16(SECRET[1:] + b"\n"))
     with pytest.raises(UnusableFile) as caught:
         read_secrets(str(path))
