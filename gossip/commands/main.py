@@ -95,7 +95,7 @@ def describe_commands() -> str:
 class _Parser(argparse.ArgumentParser):
     """An argument parser that raises WrongUsage instead of printing the usage and exiting."""
 
-    texts: dict[str, str]
+    descriptions: dict[str, str]
     """The description of each subcommand, by command name."""
 
     def error(self, message: str) -> NoReturn:
