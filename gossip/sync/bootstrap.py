@@ -1,27 +1,27 @@
-"""Whether a new node holds what its cluster holds. Until then it must not answer reads.
+"""Bootstrap: decides when a starting node has copied its cluster's map, and so may serve reads.
 
 A node starts with an empty map. An application that read from it would believe that no key exists. The node has copied
-the map as soon as one of these is true:
+the map as soon as one of these conditions holds:
 
-1. The node is in sync with a peer whose own first sync is over. Either of them may have begun the exchange. It doesn't
-   matter whether discovery has found all peers, because this one has what the cluster has.
-2. No peer has anything more to give. So the nodes of a new cluster don't wait for each other. But discovery must be
-   sure that there are no other peers. A peer has nothing more to give if one of these is true:
-   - It is not running, or it belongs to another cluster.
-   - An exchange with it brought nothing.
-   - Its own first sync goes on, and this node has everything from it.
+1. The node is in sync with a peer that has finished its own bootstrap. Either node may have begun the exchange.
+   Discovery need not have found all peers, because this one peer has the cluster's map.
+2. No peer has more entries to offer, and discovery is sure that there are no other peers. So the nodes of a new cluster
+   don't wait for each other. A peer has no more entries to offer if:
+   - it is dead, has left, or belongs to another cluster;
+   - an exchange with it brought no entries; or
+   - it is still bootstrapping, and this node has all its entries.
 3. The map has not grown for too long. An incomplete map is better than a Deployment that never comes up.
 
-While the map grows, there is no limit of time.
+Invariants:
 
-**A write that `wait=all` confirmed must be there when the node answers reads.** But a write can be confirmed without
-this node while it copies the map. So after that, it joins its peers: it tells them that it is there, and they answer.
-From then on, their writes wait for it. Then it compares maps with one of them once more, which brings the earlier
-writes.
-
-A node that was paused may have missed such writes, too. So it *holds* reads while it catches up, for at most
-`CATCH_UP_SECONDS`, and then serves what it has. It stays ready meanwhile, for its probe and for its peers. So the ports
-for clients ask `serves_reads`, `read_delay_reason` and `wait`, and all others ask `is_ready` and `not_ready_reason`.
+- No timeout during progress: while the map keeps growing, the bootstrap has no time limit.
+- Acked writes are readable: a write that `wait=all` has acked must be present once the node serves reads, but peers
+  don't wait for a node that is still copying. So after the copy, the node *joins* its peers, whose writes wait for it
+  from then on. Then it syncs with one of them once more, which brings the writes from before the join.
+- Bounded hold: a node whose process was paused may have missed acked writes, too. So it *holds* reads while it catches
+  up, for at most `CATCH_UP_SECONDS`, and then serves the entries that it has. During a hold, the node stays ready for
+  its readiness probe and its peers. So the client ports use `serves_reads`, `read_delay_reason` and `wait`, and all
+  other callers use `is_ready` and `not_ready_reason`.
 """
 
 import logging
@@ -33,81 +33,88 @@ from typing import Any
 
 from gossip.address import Address
 from gossip.bounded import BoundedDict
-from gossip.sync.discovery import Discovery
+from gossip.sync.discovery import AnyDiscovery
 from gossip.sync.membership import ENOUGH_PEERS, Membership
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NodeMeta, State, SyncResult
 
 PATIENCE_SECONDS = 40.0
-"""How long to wait for a peer that has sent entries, but now sends hardly anything. Kubernetes takes 30 s to restart a
-node that hangs."""
+"""How long the bootstrap waits without progress, once a peer has answered, before the node serves an incomplete map.
+Kubernetes takes 30 s to restart a peer that hangs."""
 ANSWER_SECONDS = 10.0
-"""How long to wait for the first answer of any peer. If discovery doubts the addresses for longer, the node waits for
-as long. But peers that refuse connections don't get more than this time."""
+"""How long the bootstrap waits for the first answer from any peer. It waits longer while discovery may be outdated,
+unless the peers refuse connections."""
 SILENT_SECONDS = 5.0
-"""How long to wait for silent addresses, once all others have answered that they are new, too. A network policy may let
-new pods through to each other at once, but to older pods much later. During a rollout, there are usually more old pods
-than new ones. So this short time applies only if there are at least as many new nodes as silent addresses."""
+"""How long the bootstrap waits for unreachable addresses, once all reachable peers have turned out to be new, too.
+
+A network policy may admit new pods to each other at once, but to older pods much later, and a rollout usually has more
+old pods than new ones. So this short timeout applies only if there are at least as many new nodes as unreachable
+addresses.
+"""
 JOIN_SECONDS = 10.0
-"""How long joining may take. It usually takes some milliseconds, or five seconds if a peer hangs."""
+"""Time limit for joining the peers after the map is copied. Joining usually takes milliseconds, or five seconds if a
+peer hangs."""
 PROGRESS_BYTES = MESSAGE_BUDGET
-"""By how much the map must grow within `PATIENCE_SECONDS`: by one full message. A peer that has more to send fills its
-messages. So one that sends a key now and then can't keep this node waiting."""
+"""Growth of the map that counts as progress and restarts the bootstrap's timeout: one full message. A peer with more to
+send fills its messages, so a peer that sends only an occasional key can't keep this node waiting."""
 
 REQUEST_SECONDS = 4.0
-"""How long a client's request waits. `gossip.client` times out after 5 s, most other clients later. A response that
-says what is missing helps more than a timeout."""
+"""How long a client's read waits for the bootstrap before it fails. `gossip.client` times out after 5 s, most other
+clients later, and an error that gives the reason helps more than a timeout."""
 
 CATCH_UP_SECONDS = 2.0
-"""How long reads are held after a pause at most. It is below `REQUEST_SECONDS`, so that none of them fails."""
+"""Limit on how long reads are held while the node catches up after a process pause. It is below `REQUEST_SECONDS`, so
+that no held read fails."""
 
 HOLD_BACKOFF_SECONDS = 10.0
-"""How long no reads are held after a catch-up has timed out. An overloaded node would otherwise hold most of them."""
+"""After a catch-up has timed out, further process pauses hold no reads for this long. An overloaded node would
+otherwise hold most reads."""
 
 REPORT_SECONDS = 2.0
-"""After this time, the log says what the node waits for."""
+"""If the bootstrap takes longer than this, the node logs why it is not ready."""
 
-PAUSE_SECONDS = 0.02
-"""The time between the first attempts, one for each peer. Also how often to ask whether discovery has found any."""
+FAST_RETRY_SECONDS = 0.02
+"""Delay between gossip rounds during the bootstrap, while there are peers that have not failed or discovery has found
+none yet."""
 _CHECK_SECONDS = 0.1
-"""How often a waiting request checks whether too much time has passed."""
+"""How often a blocked read checks whether the bootstrap or the hold on reads has timed out."""
 
 log = logging.getLogger("gossipcar.gossip")
 
 
 class Bootstrap:
-    """The state of a node's first sync. Safe to use from any thread."""
+    """Tracks whether this node has copied the map from its peers and may serve reads. Safe to use from any thread."""
 
     def __init__(
         self,
         peers: Membership,
-        discoveries: Sequence[Discovery] = (),
+        discoveries: Sequence[AnyDiscovery] = (),
         now: Callable[[], float] = time.monotonic,
         on_copied: Callable[[], object] = lambda: None,
     ) -> None:
-        """`on_copied` is called once the map is copied, before anybody reads it. It may be called several times."""
+        """`on_copied` is called once the map is copied, before any client reads it. It may be called several times."""
         self.serves_reads = False
         """Whether reads could be served at the last check. A plain attribute, because it is read for each request."""
         self.holds = 0
-        """How often reads were held after a pause. It identifies the latest hold."""
+        """Number of holds on reads requested after process pauses. It is also the ID of the latest hold."""
         self._held_until: float | None = None
-        """When the current hold times out; None without one."""
+        """The monotonic time at which the current hold on reads times out; None if reads are not held."""
         self._backoff_until = -math.inf
         self._changed = threading.Condition()
-        """Held to change `serves_reads` and what it depends on."""
+        """Held to change `serves_reads`, `_is_ready` or `_held_until`. Blocked reads wait on it."""
         self._peers = peers
         self._discoveries = discoveries
         self._now = now
         self._on_copied = on_copied
         self.round_is_due = threading.Event()
-        """Set to begin the next gossip round without a pause."""
+        """Setting this event wakes the gossip thread, so that the next round starts at once."""
         self.cached_requests: list[BoundedDict[Any, Any]] = []
         """What the client port remembers of requests. Those that it knows would not wait for another first sync."""
-        self._begin()
+        self._reset()
         self.read_delay_reason()  # a node without peers need not wait
 
     def restart(self) -> None:
-        """Begins again, because this node was stale and must copy the map once more."""
-        self._begin()
+        """Starts the bootstrap again and blocks reads, because this node was stale and must copy the map once more."""
+        self._reset()
         self._clear_cached_requests()
         self.round_is_due.set()
 
@@ -116,58 +123,64 @@ class Bootstrap:
             requests.clear()
 
     def hold_reads(self) -> int:
-        """Makes reads wait after a pause, until `release_reads` or for `CATCH_UP_SECONDS`. Returns the hold's ID."""
+        """Blocks reads after a process pause, until `release_reads` or for `CATCH_UP_SECONDS`. Returns the hold's ID.
+
+        Reads are not blocked within `HOLD_BACKOFF_SECONDS` after a hold has timed out.
+        """
         with self._changed:
             self.holds += 1
             if self._now() >= self._backoff_until:
                 self._held_until = self._now() + CATCH_UP_SECONDS
-                self._update()
+                self._update_serves_reads()
                 self._clear_cached_requests()
             return self.holds
 
     def release_reads(self, hold: int) -> None:
-        """Ends a hold, unless there was another pause since it began."""
+        """Ends the hold on reads with this ID, unless a later process pause has begun another hold."""
         with self._changed:
             if hold == self.holds:
                 self._held_until = None
-                self._update()
+                self._update_serves_reads()
 
-    def _update(self) -> None:
-        """Sets `serves_reads`, and wakes waiting requests. Call it with the lock."""
+    def _update_serves_reads(self) -> None:
+        """Recomputes `serves_reads`, and wakes blocked reads. The caller holds `_changed`."""
         self.serves_reads = self._is_ready and self._held_until is None
         self._changed.notify_all()
 
-    def _begin(self) -> None:
-        self._began = self._last_progress = self._now()
-        self._next_progress = 0
-        """The size of the map that counts as the next progress."""
-        self._drained: set[Address] = set()
-        """The peers that have nothing more to give, though their own first sync is not over."""
+    def _reset(self) -> None:
+        self._started_at = self._last_progress = self._now()
+        self._next_progress_bytes = 0
+        """The size that the map must reach for the copy to count as progressing; 0 before the first entries arrive."""
+        self._exhausted: set[Address] = set()
+        """The peers that have no more entries for this node, but don't prove that its copy of the map is complete."""
         self._has_met_peer = False
         """Whether another node of the cluster has answered."""
-        self._has_met_complete_peer = False
-        """Whether this node has what a peer has whose own first sync is over."""
-        self._joins_until = math.inf
-        """Until when this node may join its peers, after it has copied the map."""
+        self._synced_with_ready_peer = False
+        """Whether this node has all entries of a peer that has finished its own bootstrap."""
+        self._join_deadline = math.inf
+        """The monotonic time at which this node stops trying to join its peers; infinite until the map is copied."""
         self._joined: set[Address] = set()
-        """The peers that know that this node is there."""
-        self._must_compare = False
-        """Whether a peer has learned it since this node last compared maps."""
-        self._reported: str | None = None
-        """What the log says that this node waits for."""
-        self._gave_up: str | None = None
-        """What this node still lacked when it had waited for too long."""
+        """The peers that have answered this node's join request, so that their writes wait for this node."""
+        self._needs_sync_after_join = False
+        """Whether this node has joined a peer since its last complete sync, and so may lack writes acked before that
+        join."""
+        self._logged_reason: str | None = None
+        """The reason for not being ready that was logged last; None if there is none."""
+        self._timeout_reason: str | None = None
+        """The reason for which the bootstrap was still waiting when it timed out; None if it didn't time out."""
         with self._changed:
             self._is_ready = False
-            self._update()
+            self._update_serves_reads()
 
     @property
     def is_ready(self) -> bool:
-        """Whether the first sync was over at the last check, even if reads are held after a pause."""
+        """Whether the bootstrap had finished at the last check. Stays true while reads are held after a process
+        pause."""
         return self.serves_reads or self._is_ready
 
     def read_delay_reason(self) -> str | None:
-        """Returns what reads wait for, as a sentence for people; None if they can be served."""
+        """Returns a human-readable reason why reads must wait (the bootstrap, or a hold after a process pause); None if
+        reads can be served."""
         if self.serves_reads:
             return None
         if reason := self.not_ready_reason():
@@ -176,159 +189,183 @@ class Bootstrap:
             if self._held_until is not None and self._now() >= self._held_until:
                 self._backoff_until = self._held_until + HOLD_BACKOFF_SECONDS
                 self._held_until = None
-                self._update()
+                self._update_serves_reads()
             return None if self._held_until is None else "this node was paused, and is catching up with its peers"
 
     def not_ready_reason(self) -> str | None:
-        """Returns what the first sync waits for, as a sentence for people; None once it is over."""
+        """Returns a human-readable reason why the bootstrap has not finished; None once it has.
+
+        The call also advances the bootstrap: from copying to joining, and from joining to ready.
+        """
         if self.is_ready:
             return None
         if not self.has_copied:
-            if reason := self._may_lack():
+            if reason := self._copy_pending_reason():
                 return reason
             self._on_copied()
-            self._joins_until = self._now() + JOIN_SECONDS
-        if self._now() < self._joins_until and (self._must_compare or self._unaware()):
+            self._join_deadline = self._now() + JOIN_SECONDS
+        if self._now() < self._join_deadline and (self._needs_sync_after_join or self._unjoined_peers()):
             return "this node has copied the map, and is joining its peers"
         with self._changed:
             self._is_ready = True
-            self._update()
+            self._update_serves_reads()
         return None
 
     @property
     def has_copied(self) -> bool:
-        """Whether this node has copied the map, so that it joins its peers or has joined them."""
-        return self._joins_until < math.inf
+        """Whether this node has finished copying the map. It may still be joining its peers."""
+        return self._join_deadline < math.inf
 
-    def _may_lack(self) -> str | None:
-        """Returns why there may be more to copy, or None if all has been done."""
-        if self._has_met_complete_peer:
+    def _copy_pending_reason(self) -> str | None:
+        """Returns a human-readable reason why peers may have more entries to copy; None if the copy is complete or
+        timed out."""
+        if self._synced_with_ready_peer:
             return None
         idle_seconds = self._now() - self._last_progress
-        patience = self._search_seconds(self._anybody_answers())
-        if candidates := self._candidates():  # after asking discovery, because it may just find the last one
+        timeout = self._search_seconds(self._any_node_answers())
+        # The candidates are read after discovery's timeout. In the other order, a lookup that finishes in between could
+        # end the wait although it has just found a peer.
+        if candidates := self._candidates():
             if self._has_met_peer and all(self._peers[address].state is State.UNREACHABLE for address in candidates):
-                # This node and those that have nothing to give are new. See `SILENT_SECONDS`.
-                may_be_blocked = len(candidates) > len(self._drained) + 1
-                patience = PATIENCE_SECONDS if may_be_blocked else SILENT_SECONDS
+                # This node and the exhausted peers are new. If the unreachable addresses outnumber them, those may be
+                # old pods behind a network policy that admits new pods late, so the timeout is longer.
+                may_be_blocked = len(candidates) > len(self._exhausted) + 1
+                timeout = PATIENCE_SECONDS if may_be_blocked else SILENT_SECONDS
                 reason = "nobody answers at some of the known addresses, but a node there may have the map"
             elif self._has_met_peer:
-                patience, reason = PATIENCE_SECONDS, "this node is still copying the map from its peers"
-                if not self._next_progress:
+                timeout, reason = PATIENCE_SECONDS, "this node is still copying the map from its peers"
+                if not self._next_progress_bytes:
                     reason = "this node is asking its peers for the map"
             else:
                 # Even if DNS lists this node, a network policy may not let it through to its peers yet.
-                patience = max(ANSWER_SECONDS, self._search_seconds(False))
+                timeout = max(ANSWER_SECONDS, self._search_seconds(any_node_answers=False))
                 reason = "this node needs a copy of the map, but its peers have not answered yet"
         elif known := self._peers.known():
             refusing = sum(self._peers[address].state is State.DEAD for address in known)
-            if refusing > len(self._drained):
-                # Their pods may be starting, or a network policy refuses connections until it knows this pod.
-                patience = max(patience, min(ANSWER_SECONDS, self._search_seconds(False)))
+            if refusing > len(self._exhausted):
+                # Peers that refuse connections may be starting, or a network policy may not admit this pod yet.
+                timeout = max(timeout, min(ANSWER_SECONDS, self._search_seconds(any_node_answers=False)))
             reason = "this node is looking for peers, because none runs at the known addresses, which may be outdated"
         else:
             reason = "this node has just started and is still looking for peers"
-        if idle_seconds < patience:
+        if idle_seconds < timeout:
             return reason
-        self._gave_up = reason if patience else None
+        self._timeout_reason = reason if timeout else None
         return None
 
-    def report(self) -> None:
-        """Logs what the node waits for if it takes long, and how the wait ended."""
-        missing = self.not_ready_reason()
-        if missing == self._reported or (missing and self._now() - self._began < REPORT_SECONDS):
+    def log_progress(self) -> None:
+        """Logs why the node is not ready if the bootstrap takes long, and how such a bootstrap ended. Logs only
+        changes."""
+        reason = self.not_ready_reason()
+        if reason == self._logged_reason or (reason and self._now() - self._started_at < REPORT_SECONDS):
             return
-        if missing:
-            log.info("not ready yet", extra={"because": missing})
-        elif self._gave_up:
-            log.warning("ready, but the map may be incomplete", extra={"because": self._gave_up})
+        if reason:
+            log.info("not ready yet", extra={"because": reason})
+        elif self._timeout_reason:
+            log.warning("ready, but the map may be incomplete", extra={"because": self._timeout_reason})
         else:
             log.info("ready")
-        self._reported = missing
+        self._logged_reason = reason
 
     def is_searching(self) -> bool:
-        """Whether no node of the cluster has answered yet at any known address, not even this one."""
-        return not self.is_ready and not self._anybody_answers()
+        """Returns whether the bootstrap is still looking for the cluster: no peer has answered, and discovery doesn't
+        list this node either."""
+        return not self.is_ready and not self._any_node_answers()
 
     def wait(self) -> str | None:
-        """Waits until reads can be served, for at most `REQUEST_SECONDS`. Returns what the first sync lacks."""
+        """Blocks until reads can be served, for at most `REQUEST_SECONDS`. Returns None if the read may proceed, and
+        otherwise the reason why the bootstrap has not finished."""
         deadline = time.monotonic() + REQUEST_SECONDS
-        while (missing := self.read_delay_reason()) and (left := deadline - time.monotonic()) > 0:
+        while (reason := self.read_delay_reason()) and (remaining := deadline - time.monotonic()) > 0:
             with self._changed:
-                self._changed.wait_for(lambda: self.serves_reads, min(left, _CHECK_SECONDS))
-        return missing and self.not_ready_reason()  # a hold only delays a read, also if another pause has prolonged it
+                self._changed.wait_for(lambda: self.serves_reads, min(remaining, _CHECK_SECONDS))
+        # Only an unfinished bootstrap fails a read. A hold never does, even if repeated pauses have prolonged it.
+        return reason and self.not_ready_reason()
 
     def next_peer(self) -> Address | None:
-        """Returns the peer to try next: one with few failures that may have something to give."""
+        """Returns the peer that the bootstrap should sync with next, preferring peers without recent failures.
+
+        Returns None if the bootstrap has finished or has no suitable peer.
+        """
         if self.not_ready_reason() is None:
             return None
         if self.has_copied:
             return next((address for address in self._peers.best_first() if address in self._joined), None)
         return next(iter(self._candidates()), None)
 
-    def pause(self) -> float | None:
-        """Returns the seconds until the next attempt, or None for the usual gossip interval."""
+    def retry_delay(self) -> float | None:
+        """Returns the seconds until the bootstrap's next gossip round, or None if the normal gossip interval
+        applies."""
         if self.not_ready_reason() is None:
             return None
         address = self.next_peer()
         is_first_try = not (self._peers.is_suspect(address) if address else self._peers.known())
-        return PAUSE_SECONDS if is_first_try else None
+        return FAST_RETRY_SECONDS if is_first_try else None
 
     def on_entries(self, peer: NodeMeta, size: int) -> bool:
-        """Records that a peer has sent entries. Returns whether the map, which now has this size in bytes, has grown
-        enough since the last progress."""
+        """Records that a peer has sent entries, after which the map has `size` bytes.
+
+        Returns whether the map has grown by `PROGRESS_BYTES`, which restarts the bootstrap's timeout.
+        """
         self._has_met_peer = True
-        if self.is_ready or size < self._next_progress:
+        if self.is_ready or size < self._next_progress_bytes:
             return False
         self._last_progress = self._now()
-        self._next_progress = size + PROGRESS_BYTES
+        self._next_progress_bytes = size + PROGRESS_BYTES
         if not peer.starting:
-            self._drained.clear()  # other new nodes copy the map, too, and may soon be the only ones that have it
+            # Other new nodes are copying from this ready peer, too. They are asked again, because they may soon be the
+            # only nodes that have the map.
+            self._exhausted.clear()
         return True
 
     def on_exchange(self, address: Address, result: SyncResult) -> None:
-        """Records an exchange that did not fail."""
+        """Records a successful exchange that this node began, which may complete the copy or show that the peer has no
+        more entries."""
         self._has_met_peer = True
         has_everything = result.in_sync or result.complete
         is_complete = has_everything and result.peer is not None and not result.peer.starting
-        if is_complete or (has_everything and not self._has_met_complete_peer):
-            self._must_compare = False
+        if is_complete or (has_everything and not self._synced_with_ready_peer):
+            self._needs_sync_after_join = False
         if is_complete:
-            self._has_met_complete_peer = True
+            self._synced_with_ready_peer = True
         elif has_everything or not result.merged.applied:
-            self._drained.add(address)
+            self._exhausted.add(address)
 
     def on_message(self, peer: NodeMeta, in_sync: bool) -> None:
-        """Records a message from a peer, after its entries were merged.
+        """Records a peer's request, after its entries were merged. Being in sync with a ready peer completes the copy.
 
-        A peer that joins says to earlier releases that it is no longer starting, but its first sync goes on.
+        A joining peer is not ready, although it clears `starting` for the sake of earlier releases.
         """
         if in_sync and not (peer.starting or peer.joining):
-            self._has_met_complete_peer = True
+            self._synced_with_ready_peer = True
 
     def peers_to_join(self) -> list[Address]:
-        """Returns the peers that must learn that this node is there, once it has copied the map."""
-        return self._unaware() if self.not_ready_reason() and self.has_copied else []
+        """Returns the peers that this node must still join; an empty list before the map is copied and once the node is
+        ready."""
+        return self._unjoined_peers() if self.not_ready_reason() and self.has_copied else []
 
     def on_joined(self, peers: Collection[Address]) -> None:
-        """Records that these peers know that this node is there."""
+        """Records that these peers have answered this node's join request."""
         self._joined.update(peers)
-        self._must_compare |= bool(peers)
+        self._needs_sync_after_join |= bool(peers)
 
-    def _unaware(self) -> list[Address]:
-        unaware = [address for address in self._peers.awaited().values() if address not in self._joined]
-        return unaware[: max(0, ENOUGH_PEERS - len(self._joined))]
+    def _unjoined_peers(self) -> list[Address]:
+        unjoined = [address for address in self._peers.awaited().values() if address not in self._joined]
+        return unjoined[: max(0, ENOUGH_PEERS - len(self._joined))]
 
-    def _search_seconds(self, anybody_answers: bool) -> float:
-        return max((found.search_seconds(anybody_answers) for found in self._discoveries), default=0.0)
+    def _search_seconds(self, any_node_answers: bool) -> float:
+        """Returns how long to wait for discovery to find more peers: the longest time that any source asks for."""
+        return max((source.search_seconds(any_node_answers) for source in self._discoveries), default=0.0)
 
-    def _anybody_answers(self) -> bool:
+    def _any_node_answers(self) -> bool:
+        """Returns whether a peer has answered or discovery lists this node, either of which shows that discovery is
+        current."""
         return self._has_met_peer or self._peers.includes_self()
 
     def _candidates(self) -> list[Address]:
-        """Returns the peers that may have something to give, the best first."""
+        """Returns the peers that may still have entries for this node, the healthy ones first."""
         return [
             address
             for address in self._peers.best_first()
-            if address not in self._drained and not self._peers[address].is_gone
+            if address not in self._exhausted and not self._peers[address].is_dead_or_left
         ]

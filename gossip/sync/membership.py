@@ -1,33 +1,37 @@
-"""The table of peers: which nodes are in this cluster now. All parts of a node ask it, and keep no list of their own.
+"""Cluster membership: which peers this node has now. All components ask `Membership`, and keep no list of their own.
 
-Discovery introduces addresses. The latest evidence decides about the state, and the state about what the address gets:
+Discovery introduces addresses. The latest evidence decides an address's state, and the state decides its traffic:
 
 | evidence | state | gossip rounds | pushes | `wait=all` |
 | --- | --- | --- | --- | --- |
 | none yet, or a message arrived after requests had failed | new | yes | yes | waits |
-| a node of this cluster answered | running | yes | yes | waits |
-| it accepts connections, but a request failed | failing | less often | after a pause | waits for up to 5 s |
-| it accepts no connection | silent | one try per round | no | waits for up to 1 s |
-| it refuses the connection: no program listens there | stopped | less often | after a pause | doesn't wait |
-| its node is leaving, or belongs to another cluster | gone | one try per round | no | doesn't wait |
+| a node of this cluster answered | alive | yes | yes | waits |
+| it accepts connections, but a request failed | suspect | less often | after a backoff | waits for up to 5 s |
+| connection attempts get no response | unreachable | probes only | no | waits for up to 1 s |
+| it refuses connections: no process listens there | dead | less often | after a backoff | doesn't wait |
+| its node is leaving, or belongs to another cluster | left | probes only | no | doesn't wait |
 
-Each round tries one of the silent and gone addresses. Writes don't wait for a silent address without a known node.
-All but the gone ones count for `wait=majority`.
+Each gossip round probes one of the addresses that are unreachable or have left. Writes don't wait for an unreachable
+address at which no node is known. Peers in all states but left count towards the cluster size for `wait=majority`.
 
-Rule 1: an address that discovery no longer gives is removed when its node stops answering, or after
-        `KEEP_UNLISTED_SECONDS`. If discovery gives no address at all, that says nothing about nodes. Then an address is
-        removed only if no node of this cluster runs there, or if none has answered there for that time.
-Rule 2: DNS may show a new node a minute late. So a message from an unknown host introduces its sender, at the port that
-        all nodes use. Nodes that join at the same time may not find each other, so their peers tell each of them about
-        the others. Anybody who reaches the peer port can pose as a node, so there are at most `MAX_INTRODUCED`
-        such addresses, and each process gets one only once, unless it joins again.
-Rule 3: Kubernetes gives the address of a pod that has gone to another one, maybe of another cluster. So an address that
-        discovery doesn't give belongs to one process. After `VERIFY_SECONDS` without an answer, ask who is there before
-        you send anything else (`is_uncertain`). If another node answers, the address is removed.
-Rule 4: a node counts once, however many addresses it has.
-Rule 5: a node that Rule 1 removes may run behind a partition, and DNS may not show it yet. So unless it has left, it
-        counts for majorities until `DNS_LAG_SECONDS` after its first failure, and beyond that while discovery fails.
-        It gets no requests meanwhile, unless a message from it arrives.
+An address is *unlisted* if discovery doesn't return it.
+
+Invariants:
+
+- Removal: an unlisted address is removed when its node stops answering, or after `KEEP_UNLISTED_SECONDS`. An empty
+  discovery result says nothing about the nodes. Then an address is removed only if it is dead or has left, or if no
+  node has answered there within `KEEP_UNLISTED_SECONDS`.
+- Introduction: DNS may list a new node a minute late. So a message from an unknown host adds its sender, at the port
+  that all nodes use. Nodes that join at the same time may not find each other, so their peers name them to each other.
+  Any client of the peer port can pose as a node, so introductions stop at `MAX_INTRODUCED` unlisted addresses, and each
+  process is introduced only once, unless it joins again.
+- Address reuse: Kubernetes gives the IP address of a deleted pod to another pod, maybe of another cluster. So an
+  unlisted address is tied to one node ID. After `VERIFY_SECONDS` without an answer, its identity is probed before any
+  data is sent there (`is_uncertain`). If another node answers, the address is removed.
+- One vote per node: a node counts once, however many addresses it has.
+- Partition safety: a removed node may still run behind a network partition, and DNS may not list it yet. So unless it
+  has left, it counts for majorities until `DNS_LAG_SECONDS` after its first failure, and beyond that while discovery
+  fails. It gets no requests meanwhile, unless a message from it arrives.
 """
 
 import logging
@@ -35,246 +39,60 @@ import math
 import random
 import threading
 import time
-from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from functools import cached_property
-from typing import NamedTuple, TypeVar
+from collections.abc import Callable, Collection, Sequence
 
 from gossip.address import Address
 from gossip.bounded import BoundedDict
 from gossip.logs import log_end
+from gossip.sync.member import Member
+from gossip.sync.membership_view import MembershipView
 from gossip.sync.peer_stats import PeerStatsTable
 from gossip.sync.wire.messages import Newcomer, NodeMeta, State
 
-T = TypeVar("T")
-
 KEEP_UNLISTED_SECONDS = 300.0
-"""Kubernetes and DNS caches may show a pod a minute late, and a pod that was taken out of the Service still answers."""
+"""How long a peer that answers is kept after discovery stops listing it. Kubernetes and DNS caches may list a pod a
+minute late, and a pod that was taken out of the Service still answers."""
 
 VERIFY_SECONDS = 1.0
+"""After this long without an answer, the node ID at an address that discovery doesn't list is verified before data is
+sent there, because another pod may have got the IP address."""
 
 MAX_INTRODUCED = 100
+"""Messages add no further peers once this many addresses are known that discovery doesn't list. The limit bounds the
+damage by forged messages."""
 
 DNS_LAG_SECONDS = 60.0
-"""How late discovery may show a new node: DNS caches may be 30 s old, and nodes look names up every 30 s."""
+"""How late discovery may list a new node: DNS caches may be 30 s old, and nodes look names up every 30 s."""
 
 _RECHECK_SECONDS = 1.0
-"""How often to check whether discovery works again (Rule 5)."""
+"""How often to check whether failed discovery works again. Removed peers count for majorities until it does."""
 
-MAX_RETURNS = 1
-"""How often a message alone makes writes wait for a peer again. If only one direction of the network works, requests to
-it keep failing, however many messages arrive."""
-
-FORGIVE_SECONDS = 30.0
-"""After this time a failure no longer makes it less likely that a peer is picked."""
-
-MIN_WEIGHT = 1 / 16
-"""The lowest weight of a peer that keeps failing."""
-
-DOUBT_SECONDS = {State.SUSPECT: 4.0, State.UNREACHABLE: 1.0}
-"""How long after the first failure another request must fail, so that writes no longer wait for the peer. One lost
-packet proves nothing. The first request to a peer that hangs takes up to a second itself."""
-
-_MAX_SENDERS = 10_000
-"""Processes that are remembered because they were introduced. When there are more, all are forgotten."""
+_MAX_REMEMBERED_NODES = 10_000
+"""Capacity of the records of introduced nodes and of removed peers. Each collection is cleared when it overflows."""
 
 SELF_SECONDS = 60.0
-"""How long an address that led back to this node is skipped. Behind a load balancer it may lead to a peer later."""
+"""How long an address that led back to this node is skipped. Behind a load balancer, the address may lead to a peer
+later."""
 
 ENOUGH_PEERS = 100
-"""Once so many peers have answered, a node greets no others. Discovery will show it to them."""
+"""Limit on the number of peers that a node joins or pings to announce itself. The other peers learn of the node through
+discovery."""
 
 _LOOPBACK = ("127.", "::1")
-"""Nodes on one machine have different ports, and the proxy of a service mesh hides where a message comes from."""
+"""Prefixes of loopback addresses. A loopback source doesn't identify the sender of a message: nodes on one machine
+differ only by port, and a service mesh's proxy replaces the source address."""
 
 log = logging.getLogger("gossipcar.gossip")
 
 
-class Peer(NamedTuple):
-    """A row of the table. It never changes: new evidence makes a new row. Times are on the monotonic clock."""
-
-    state: State = State.NEW
-    node_id: int | None = None
-    """The node that last answered there, or that introduced itself from there."""
-    failures: int = 0
-    """Failed requests since the last message from there."""
-    first_failure: float = 0.0
-    last_failure: float = 0.0
-    has_problem: bool = False
-    """Whether a request has failed since the last answer."""
-    returns: int = 0
-    """How often messages arrived after failures, since the last answer."""
-    last_answer: float = -math.inf
-    """Kept up to date only while `unlisted_since` is set."""
-    joined: float = -math.inf
-    """When its node said that it joins."""
-    unlisted_since: float | None = None
-    """Since when discovery doesn't give the address; None if it does."""
-
-    def answered(self, node_id: int, now: float) -> "Peer":
-        return self._renewed(node_id)._replace(state=State.ALIVE, last_answer=now)
-
-    def heard(self, node_id: int | None, joining: bool, now: float) -> "Peer":
-        """Returns the row after a message. A node that is `joining` is new, or has noticed that it hung."""
-        if joining:
-            is_new = self.failures > 0 or node_id != self.node_id
-            peer = self._renewed(node_id) if is_new else self
-            return peer._replace(joined=now, has_problem=self.has_problem)
-        return self._replace(state=State.NEW, failures=0, returns=self.returns + 1) if self.failures else self
-
-    def _renewed(self, node_id: int | None) -> "Peer":
-        """Returns a new row for the same address."""
-        joined = self.joined if node_id == self.node_id else -math.inf
-        return Peer(node_id=node_id, joined=joined, unlisted_since=self.unlisted_since)
-
-    def failed(self, state: State, now: float) -> "Peer":
-        """Returns the row after a request that showed this state."""
-        if self.state is State.LEFT and state in (State.UNREACHABLE, State.DEAD):
-            state = State.LEFT  # a pod that has gone refuses connections, then falls silent
-        first = self.first_failure if self.failures else now
-        return self._replace(
-            state=state, failures=self.failures + 1, first_failure=first, last_failure=now, has_problem=True
-        )
-
-    @property
-    def has_answered(self) -> bool:
-        return self.last_answer > -math.inf
-
-    @property
-    def may_have_returned(self) -> bool:
-        """Whether a new node may run at this address, although requests have failed."""
-        return self.state in (State.SUSPECT, State.DEAD, State.LEFT)
-
-    @property
-    def is_silent(self) -> bool:
-        """Whether a request would probably only cost time."""
-        return self.state in (State.UNREACHABLE, State.LEFT)
-
-    @property
-    def is_gone(self) -> bool:
-        """Whether no node of this cluster runs there, as far as this node knows."""
-        return self.state in (State.DEAD, State.LEFT)
-
-    @property
-    def is_awaited(self) -> bool:
-        """Whether writes for all nodes wait for this one."""
-        if self.returns > MAX_RETURNS or (self.state is State.UNREACHABLE and self.node_id is None):
-            return False  # nobody has ever answered there
-        return not self.failures or self.last_failure - self.first_failure < DOUBT_SECONDS.get(self.state, 0.0)
-
-    @property
-    def backoff_until(self) -> float:
-        """From when it gets pushes. After a failure, there are none for 1 s, then for 2, 4, up to 30 s."""
-        if not self.failures:
-            return 0.0
-        if self.is_silent:
-            return math.inf
-        return self.last_failure + min(FORGIVE_SECONDS, 2.0 ** min(self.failures - 1, 10))
-
-    def weight(self, now: float) -> float:
-        """Returns how likely the peer is picked, relative to a healthy one. Each failure halves it."""
-        if not self.failures or now - self.last_failure >= FORGIVE_SECONDS:
-            return 1.0
-        return max(MIN_WEIGHT, 0.5**self.failures)
-
-
-class _View:
-    """The table at one moment. The lists are made when they are first needed, because each push asks for one."""
-
-    def __init__(
-        self,
-        listed: Sequence[Address],
-        peers: dict[Address, Peer],
-        unreachable: dict[Address, Peer],
-        own: Collection[Address],
-        now: float,
-        until: float,
-    ) -> None:
-        self.listed = listed
-        """What discovery gave."""
-        self.until = until
-        """When the next one must be made, unless a row changes before."""
-        self.addresses = [*peers]
-        self.peers = peers.copy()
-        """All but those that lead to this node itself."""
-        for address in own:
-            self.peers.pop(address, None)
-        self._unreachable = {address: peer for address, peer in unreachable.items() if address not in peers}
-        self._now = now
-
-    @cached_property
-    def silent(self) -> list[Address]:
-        return [address for address, peer in self.peers.items() if peer.is_silent]
-
-    @cached_property
-    def others(self) -> list[Address]:
-        """All peers that are not silent; if there are none, the silent ones."""
-        return [address for address, peer in self.peers.items() if not peer.is_silent] or self.silent
-
-    @cached_property
-    def receivers(self) -> dict[int | Address, Address]:
-        now = self._now
-        return _one_each(
-            {address: peer for address, peer in self.peers.items() if not peer.failures or peer.backoff_until <= now}
-        )
-
-    @cached_property
-    def awaited(self) -> dict[int | Address, Address]:
-        return _one_each({address: peer for address, peer in self.peers.items() if peer.is_awaited})
-
-    @cached_property
-    def size(self) -> int:
-        """How many peers there are. One may have an IPv4 and an IPv6 address, and may answer at only one of them."""
-        peers = {address: peer for address, peer in self.peers.items() if peer.state is not State.LEFT}
-        peers |= self._unreachable
-        nodes = {peer.node_id for peer in peers.values()} - {None}
-        families = Counter(":" in address.host for address in peers)
-        return max(len(nodes), *families.values(), 0)
-
-    @cached_property
-    def running(self) -> frozenset[int | None]:
-        return frozenset(peer.node_id for peer in self.peers.values() if peer.state is State.ALIVE)
-
-    @cached_property
-    def at_host(self) -> Mapping[str, list[Address]]:
-        return _group((address.host, address) for address in self.peers)
-
-    @cached_property
-    def of_node(self) -> Mapping[int | None, list[Address]]:
-        return _group((peer.node_id, address) for address, peer in self.peers.items())
-
-    @cached_property
-    def unreachable_of_node(self) -> Mapping[int | None, list[Address]]:
-        return _group((peer.node_id, address) for address, peer in self._unreachable.items())
-
-
-def _is_hidden(host: str) -> bool:
-    """Returns whether a message doesn't show where its sender is."""
+def _hides_sender(host: str) -> bool:
+    """Returns whether the source IP address of a message is empty or loopback, and so doesn't tell where the sender
+    listens."""
     return not host or host.startswith(_LOOPBACK)
 
 
-def _group(pairs: Iterable[tuple[T, Address]]) -> Mapping[T, list[Address]]:
-    groups: dict[T, list[Address]] = {}
-    for group, address in pairs:
-        groups.setdefault(group, []).append(address)
-    return groups
-
-
-def _one_each(peers: dict[Address, Peer]) -> dict[int | Address, Address]:
-    """Returns an address of each node, by node ID, or by address if nobody has answered there.
-
-    All nodes choose the same address, unless it failed, because they all build the same tree for a push.
-    """
-    nodes: dict[int | Address, Address] = {}
-    for address, peer in peers.items():
-        node = address if peer.node_id is None else peer.node_id
-        if (other := nodes.setdefault(node, address)) is not address:
-            nodes[node] = min(other, address, key=lambda at: (peers[at].failures > 0, at))
-    return nodes
-
-
 class Membership:
-    """All peers, without this node itself. Safe to use from any thread."""
+    """The membership table: all peers of this node, with their states. Safe to use from any thread."""
 
     def __init__(
         self,
@@ -285,9 +103,10 @@ class Membership:
         port: int | None = None,
         discovery_fails: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`discover` returns the addresses that discovery gives now, as a sequence that doesn't change. `port` is where
-        all nodes of the cluster listen. Without it, messages introduce nobody. `discovery_fails` returns whether
-        the last lookup failed, so that the addresses may be outdated."""
+        """`discover` returns the addresses that discovery currently lists, as a sequence that is never mutated. `own`
+        has the addresses of this node itself. `port` is the peer port of all nodes; without it, messages from unknown
+        hosts add no peers. `discovery_fails` returns whether the last lookup failed, so that the addresses may be
+        outdated."""
         self._discover = discover
         self._discovery_fails = discovery_fails
         self._rng = rng
@@ -295,282 +114,322 @@ class Membership:
         self._port = port
         self.reports = PeerStatsTable(now, self._last_failure)
         self._lock = threading.RLock()
-        """Held to change anything below."""
-        self._peers: dict[Address, Peer] = {}
+        """Held to change the membership table or to rebuild its snapshot. Reading the snapshot needs no lock."""
+        self._peers: dict[Address, Member] = {}
         self._own_until = dict.fromkeys(own, math.inf)
-        """Addresses that lead to this node, and until when they are skipped."""
-        self._introduced: BoundedDict[int, None] = BoundedDict(_MAX_SENDERS)
-        """Nodes that were introduced before. Their messages don't introduce them again, unless they join."""
-        self._unreachable: BoundedDict[Address, Peer] = BoundedDict(_MAX_SENDERS)
-        """The last rows of removed nodes that still count for majorities (Rule 5)."""
+        """For each address that leads to this node itself: the monotonic time until which it is skipped."""
+        self._introduced: BoundedDict[int, None] = BoundedDict(_MAX_REMEMBERED_NODES)
+        """IDs of the nodes that were already added because of a message. Their messages don't add them again, unless
+        they join."""
+        self._removed: BoundedDict[Address, Member] = BoundedDict(_MAX_REMEMBERED_NODES)
+        """The last records of removed peers that may be behind a network partition, and so still count for
+        majorities."""
         self._is_isolated = False
-        """Whether peers have stopped answering without leaving, and no other peer is left."""
-        self._view = _View((), {}, {}, (), 0.0, -math.inf)
+        """Whether this node has logged that all its peers stopped answering without leaving. Reset by the next
+        answer."""
+        self._view = MembershipView(listed=(), peers={}, removed={}, own=(), now=0.0, valid_until=-math.inf)
 
-    # What others ask
+    # Queries
 
     def addresses(self) -> Sequence[Address]:
-        """Returns all addresses, also those that lead to this node itself."""
-        return self._look().addresses
+        """Returns all known addresses, including any that lead to this node itself."""
+        return self._current_view().addresses
 
     def __contains__(self, address: Address) -> bool:
         return address in self._peers
 
     def known(self) -> list[Address]:
-        return [*self._look().peers]
+        """Returns the addresses of all peers, in any state, without the addresses of this node itself."""
+        return [*self._current_view().peers]
 
     def includes_self(self) -> bool:
-        """Returns whether discovery gives an address of this node."""
-        view = self._look()
+        """Returns whether discovery lists an address of this node itself."""
+        view = self._current_view()
         return any(address not in view.peers for address in view.listed)
 
     def pick(self) -> Address | None:
-        """Returns a random peer, or None when there is none."""
-        view, now = self._look(), self._now()
-        while view.others:
-            address = self._rng.choice(view.others)
+        """Returns a random peer for a gossip round, preferring peers without recent failures; None if there is no
+        peer."""
+        view, now = self._current_view(), self._now()
+        while view.gossip_targets:
+            address = self._rng.choice(view.gossip_targets)
             if self._rng.random() < view.peers[address].weight(now):
                 return address
         return None
 
-    def pick_silent(self) -> Address | None:
-        """Returns a random silent peer, or None when there is none."""
-        silent = self._look().silent
-        return self._rng.choice(silent) if silent else None
+    def pick_probe_target(self) -> Address | None:
+        """Returns a random address that is unreachable or has left, to probe whether it is back; None if there is
+        none."""
+        targets = self._current_view().probe_targets
+        return self._rng.choice(targets) if targets else None
 
     @property
     def view(self) -> object:
-        """Something that is the same object until the table changes."""
-        return self._view if self._view.until > -math.inf else object()
+        """An opaque version of the membership table. Compare it with `is`: it stays the same object until the table
+        changes."""
+        return self._view if not self._view.is_invalidated else object()
 
     def healthy(self, except_node: int | None = None) -> list[Address]:
-        """Returns the peers to push updates to, one address for each node, without `except_node`."""
-        receivers = self._look().receivers
+        """Returns one address of each peer that gets pushes now, which is each peer that is not in backoff. Leaves out
+        the node with the ID `except_node`."""
+        receivers = self._current_view().push_targets
         if except_node is None or except_node not in receivers:
             return [*receivers.values()]
         return [address for node, address in receivers.items() if node != except_node]
 
     def awaited(self) -> dict[int | Address, Address]:
-        """Returns an address of each node that a write for all waits for, by node ID; by address if that is unknown."""
-        return self._look().awaited
+        """Returns one address of each node that `wait=all` writes wait for, by node ID; by address if the ID is
+        unknown."""
+        return self._current_view().awaited
 
     def size(self) -> int:
-        """Returns how many peers count for a majority: all that have not left, also unreachable ones (Rule 5)."""
-        return self._look().size
+        """Returns the number of peers that count for a majority: all that have not left, including recently removed
+        peers that may be behind a network partition."""
+        return self._current_view().size
 
     def is_alone(self) -> bool:
         """Returns whether this node has no peers, not even unreachable ones, so that `all` and `majority` need no ack.
 
         Cheap enough to call for each write.
         """
-        return not self._look().size
+        return not self._current_view().size
 
     def newcomers(self, except_node: int) -> list[Newcomer]:
-        """Returns the nodes that joined within `DNS_LAG_SECONDS`, so that nodes that join now learn of them."""
-        since, peers = self._now() - DNS_LAG_SECONDS, self._look().peers
+        """Returns the nodes that joined within `DNS_LAG_SECONDS`, to be named to the joining node `except_node`, which
+        may not find them in DNS yet."""
+        since, peers = self._now() - DNS_LAG_SECONDS, self._current_view().peers
         return [
             Newcomer(peer.node_id, address.host)
             for address, peer in peers.items()
-            if peer.joined > since and peer.is_awaited and peer.node_id not in (None, except_node)
+            if peer.joined_at > since and peer.is_awaited and peer.node_id not in (None, except_node)
         ][:MAX_INTRODUCED]
 
     def strangers(self) -> list[Address]:
-        """Returns healthy peers that have never answered, in random order; none once `ENOUGH_PEERS` have."""
-        view = self._look()
-        strangers = [address for address in view.receivers.values() if not view.peers[address].has_answered]
-        answered = sum(peer.has_answered for peer in view.peers.values()) if strangers else 0
-        return self._rng.sample(strangers, min(len(strangers), max(0, ENOUGH_PEERS - answered)))
+        """Returns healthy peers to ping because they have never answered, in random order. Returns only as many as are
+        needed to reach `ENOUGH_PEERS` peers that have answered."""
+        view = self._current_view()
+        unprobed = [address for address in view.push_targets.values() if not view.peers[address].has_answered]
+        answered = sum(peer.has_answered for peer in view.peers.values()) if unprobed else 0
+        return self._rng.sample(unprobed, min(len(unprobed), max(0, ENOUGH_PEERS - answered)))
 
     def best_first(self) -> list[Address]:
         """Returns all peers, healthy ones first, otherwise in random order."""
-        peers, now = self._look().peers, self._now()
+        peers, now = self._current_view().peers, self._now()
         return sorted(peers, key=lambda address: (-peers[address].weight(now), self._rng.random()))
 
-    def __getitem__(self, address: Address) -> Peer:
-        """Returns what is known about an address; a new row if it was removed."""
-        return self._peers.get(address, Peer())
+    def __getitem__(self, address: Address) -> Member:
+        """Returns the record of an address; a blank record in the state NEW if the address is unknown."""
+        return self._peers.get(address, Member())
 
     def is_suspect(self, address: Address) -> bool:
-        """Returns whether the peer failed recently."""
+        """Returns whether requests to the peer have failed within `MAX_BACKOFF_SECONDS`, without an answer or message
+        since. This is not limited to the state SUSPECT."""
         return self[address].weight(self._now()) < 1.0
 
     def is_uncertain(self, address: Address) -> bool:
-        """Returns whether to ask who is there before anything else is sent (Rule 3)."""
+        """Returns whether the node ID at an address must be verified before data is sent there.
+
+        That is so if discovery doesn't list the address and it has not answered for `VERIFY_SECONDS`, because another
+        pod may have got the IP address.
+        """
         peer = self._peers.get(address)
         return bool(peer and peer.unlisted_since is not None and self._now() - peer.last_answer > VERIFY_SECONDS)
 
     def any_is_busy(self) -> bool:
-        """Returns whether a peer failed lately, although it accepts connections."""
-        return any(peer.state is State.SUSPECT for peer in self._look().peers.values())
+        """Returns whether any peer is suspect: it accepts connections, but its latest request failed, maybe from
+        overload."""
+        return any(peer.state is State.SUSPECT for peer in self._current_view().peers.values())
 
-    # Evidence
+    # Recording requests and messages
 
     def succeeded(self, address: Address, node_id: int) -> None:
-        """Records that a node of this cluster answered there."""
-        peer = self._look().peers.get(address)
+        """Records that the node `node_id` of this cluster answered a request to the address."""
+        peer = self._current_view().peers.get(address)
         is_known = peer and peer.node_id == node_id and peer.state is State.ALIVE
         if peer and is_known and peer.unlisted_since is None:
-            return  # the usual case
+            return  # fast path: the peer is already recorded as alive
         now = self._now()
         if peer and is_known and now - peer.last_answer < VERIFY_SECONDS / 2:
             return
         with self._lock:
             if peer and peer.unlisted_since is not None and peer.node_id not in (None, node_id):
-                self._peers.pop(address, None)  # Rule 3
-                self._view.until = -math.inf
+                # Another node has taken over this address, which discovery doesn't list, so the old peer is removed.
+                self._peers.pop(address, None)
+                self._view.invalidate()
             else:
-                self._change(address, lambda peer: peer.answered(node_id, now))
+                self._update_member(address, lambda peer: peer.answered(node_id, now))
 
     def failed(self, address: Address, state: State = State.SUSPECT) -> None:
-        """Records that a request failed, which showed this state."""
-        self._change(address, lambda peer: peer.failed(state, self._now()))
+        """Records that a request to the address failed. `state` is the state that the kind of failure implies."""
+        self._update_member(address, lambda peer: peer.failed(state, self._now()))
 
     def heard(self, sender: NodeMeta, host: str) -> None:
-        """Records a message: its sender is there, or it is leaving.
+        """Records an incoming message from the IP address `host`: its sender is running, joining or leaving.
 
-        Messages don't say at which port their sender listens. Its node ID tells which peer it is, if it has answered
-        before. Otherwise, it is the only peer at its host.
+        Messages don't name the sender's port. So the sender's record is found by node ID if the ID is known, and
+        otherwise by host if exactly one peer has that host. A sender at an unknown host is added as a peer.
         """
-        view = self._look()
-        if sender.node_id in view.running and not (sender.leaving or sender.joining):
-            return  # the usual case
-        if unreachable := view.unreachable_of_node.get(sender.node_id):
-            self._heard_unreachable(sender, unreachable)
-            view = self._look()
-        at_host, of_node = view.at_host.get(host, []), view.of_node.get(sender.node_id, [])
+        view = self._current_view()
+        if sender.node_id in view.alive_node_ids and not (sender.leaving or sender.joining):
+            # Fast path: the sender is already recorded as alive.
+            return
+        if removed := view.removed_by_node.get(sender.node_id):
+            self._heard_from_removed(sender, removed)
+            view = self._current_view()
+        at_host, of_node = view.by_host.get(host, []), view.by_node.get(sender.node_id, [])
         if not at_host and not of_node:
             has_map = sender.joining or not sender.starting
-            if has_map and not sender.leaving and sender.max_value_bytes:  # otherwise, it needs no updates
-                self._introduce(sender.node_id, host, sender.joining)
-        own = of_node or (at_host if len(at_host) == 1 else [])
-        if sender.joining and not own and (at_host or _is_hidden(host)):
-            # It may be any of these, and writes for all must wait for it from now on
+            # Only a node that needs pushes is added: not one that is still copying the map, is leaving, or only probes
+            # this node's identity (it then accepts no values).
+            if has_map and not sender.leaving and sender.max_value_bytes:
+                self._introduce(sender.node_id, host, again=sender.joining)
+        sender_addresses = of_node or (at_host if len(at_host) == 1 else [])
+        if sender.joining and not sender_addresses and (at_host or _hides_sender(host)):
+            # The joining sender can't be matched to one address. `wait=all` writes must wait for it from now on, so
+            # each failed address that could be the sender's is revived.
             for address in at_host or view.addresses:
-                self._change(
-                    address, lambda peer: peer.heard(None, True, self._now()) if peer.may_have_returned else peer
-                )
-        for address in own:
+                self._update_member(address, self._revive_if_restarted)
+        for address in sender_addresses:
             if sender.leaving:
                 self.failed(address, State.LEFT)
             else:
-                self._change(address, lambda peer: peer.heard(sender.node_id, sender.joining, self._now()))
+                self._update_member(address, lambda peer: peer.heard(sender.node_id, sender.joining, self._now()))
 
-    def _heard_unreachable(self, sender: NodeMeta, addresses: list[Address]) -> None:
-        """Records a message from a removed node (Rule 5): it leaves, or the partition has ended."""
+    def _revive_if_restarted(self, peer: Member) -> Member:
+        """Returns a peer's record after a join from an unidentified sender, which may be this peer after a restart."""
+        return peer.heard(node_id=None, joining=True, now=self._now()) if peer.may_have_restarted else peer
+
+    def _heard_from_removed(self, sender: NodeMeta, addresses: list[Address]) -> None:
+        """Records a message from a removed peer that still counts for majorities. A leaving peer stops counting; any
+        other is added again, because the partition has ended."""
         with self._lock:
             for address in addresses:
                 if sender.leaving:
-                    self._unreachable.pop(address, None)
-                    self._view.until = -math.inf
-                elif (peer := self._unreachable.get(address)) and peer.has_answered:
-                    peer = peer.heard(sender.node_id, False, self._now())
+                    self._removed.pop(address, None)
+                    self._view.invalidate()
+                elif (peer := self._removed.get(address)) and peer.has_answered:
+                    peer = peer.heard(sender.node_id, joining=False, now=self._now())
                     if peer.is_awaited:
                         self._peers.setdefault(address, peer)
-                        self._view.until = -math.inf
+                        self._view.invalidate()
 
     def introduce(self, newcomer: Newcomer) -> None:
-        """Records that a peer has named another node, which has joined a short time ago."""
-        view = self._look()
-        if newcomer.host not in view.at_host and newcomer.node_id not in view.of_node:
+        """Adds a recently joined node that a peer has named, unless its host or node ID is already known."""
+        view = self._current_view()
+        if newcomer.host not in view.by_host and newcomer.node_id not in view.by_node:
             self._introduce(newcomer.node_id, newcomer.host)
 
     def mark_self(self, address: Address) -> None:
-        """Records that this address led back to this node."""
+        """Records that an address led back to this node, so that it is skipped for `SELF_SECONDS`."""
         with self._lock:
             if address not in self._own_until:
                 log.info("this address leads to this node itself", extra={"address": address})
             self._own_until[address] = self._now() + SELF_SECONDS
-            self._view.until = -math.inf
+            self._view.invalidate()
 
-    # The table
+    # Maintaining the membership table
 
-    def _look(self) -> _View:
-        """Returns the table as it is now, after comparing it with what discovery gives."""
+    def _current_view(self) -> MembershipView:
+        """Returns the current snapshot of the membership table. Rebuilds it first if it has expired or discovery has
+        changed."""
         listed, view = self._discover(), self._view
-        if (listed is view.listed or listed == view.listed) and self._now() < view.until:
+        if (listed is view.listed or listed == view.listed) and self._now() < view.valid_until:
             return view
         with self._lock:
-            return self._compare()
+            return self._rebuild_view()
 
-    def _compare(self) -> _View:
-        """Makes the view again. Call it with the lock."""
+    def _rebuild_view(self) -> MembershipView:
+        """Applies the latest discovery result and timeouts to the table, and returns a new snapshot. The caller holds
+        the lock."""
         listed, now = self._discover(), self._now()
         has_changed = listed != self._view.listed
         if has_changed:
-            found = {address: self._peers.get(address, Peer())._replace(unlisted_since=None) for address in listed}
+            found = {address: self._peers.get(address, Member())._replace(unlisted_since=None) for address in listed}
             others = {address: peer for address, peer in self._peers.items() if address not in found}
             for address, peer in others.items():
                 if peer.unlisted_since is None:
                     others[address] = peer._replace(unlisted_since=now)
             self._peers = found | others
-        for address in [*self._unreachable]:
-            if self[address].node_id is not None:  # the row tells more
-                del self._unreachable[address]
-        turning_points = [*self._own_until.values()]
+        for address in [*self._removed]:
+            # A node is known at the address again, so the live record replaces the record of the removed peer.
+            if self[address].node_id is not None:
+                del self._removed[address]
+        change_times = [*self._own_until.values()]
         for address, peer in [*self._peers.items()]:
             if peer.unlisted_since is not None:
-                if self._has_left(peer, bool(listed)):
+                if self._should_remove(peer, others_are_listed=bool(listed)):
                     del self._peers[address]
-                    if peer.node_id is not None and peer.has_problem and peer.state is not State.LEFT:
-                        self._unreachable[address] = peer
+                    if peer.node_id is not None and peer.failed_since_answer and peer.state is not State.LEFT:
+                        self._removed[address] = peer
                     continue
-                turning_points.append(peer.unlisted_since + KEEP_UNLISTED_SECONDS)
+                change_times.append(peer.unlisted_since + KEEP_UNLISTED_SECONDS)
             if peer.failures:
-                turning_points.append(peer.backoff_until)
-        turning_points += self._expire_unreachable(now, is_dns_current=has_changed or not self._discovery_fails())
+                change_times.append(peer.backoff_until)
+        change_times += self._expire_removed(now, is_dns_current=has_changed or not self._discovery_fails())
         own = [address for address, until in self._own_until.items() if until > now]
-        until = min((time for time in turning_points if time > now), default=math.inf)
-        self._view = _View(listed, self._peers, self._unreachable, own, now, until)
+        until = min((time for time in change_times if time > now), default=math.inf)
+        self._view = MembershipView(
+            listed=listed, peers=self._peers, removed=self._removed, own=own, now=now, valid_until=until
+        )
         return self._view
 
-    def _expire_unreachable(self, now: float, is_dns_current: bool) -> list[float]:
-        """Forgets the removed nodes that no longer count (Rule 5). Returns when to check each of the others again."""
+    def _expire_removed(self, now: float, is_dns_current: bool) -> list[float]:
+        """Drops the removed peers that no longer count for majorities. Returns the monotonic times at which to check
+        the remaining ones again."""
         times = []
-        for address, peer in [*self._unreachable.items()]:
+        for address, peer in [*self._removed.items()]:
             expiry = peer.first_failure + DNS_LAG_SECONDS
             if expiry > now:
                 times.append(expiry)
             elif is_dns_current:
-                del self._unreachable[address]
+                del self._removed[address]
             else:
                 times.append(now + _RECHECK_SECONDS)
         return times
 
-    def _has_left(self, peer: Peer, others_are_listed: bool) -> bool:
-        """Returns whether to remove an address that discovery doesn't give (Rule 1)."""
+    def _should_remove(self, peer: Member, others_are_listed: bool) -> bool:
+        """Returns whether to remove a peer whose address discovery doesn't list.
+
+        `others_are_listed` is False if the discovery result is empty, which is weaker evidence that the peer is gone. A
+        node that is removed for being unlisted too long is also barred from introducing itself again.
+        """
         is_old = self._now() - (peer.unlisted_since or 0.0) >= KEEP_UNLISTED_SECONDS
         if not others_are_listed:
-            return peer.is_gone or (is_old and not peer.has_answered)
+            return peer.is_dead_or_left or (is_old and not peer.has_answered)
         if is_old and peer.node_id is not None:
             self._introduced[peer.node_id] = None
         return is_old or peer.node_id is None or not peer.is_awaited
 
-    def _change(self, address: Address, change: Callable[[Peer], Peer]) -> None:
-        """Replaces a row, if there is one."""
+    def _update_member(self, address: Address, change: Callable[[Member], Member]) -> None:
+        """Replaces the record of an address by `change(record)`. Does nothing if the address is unknown."""
         with self._lock:
-            self._look()
+            self._current_view()
             before = self._peers.get(address)
             after = change(before) if before else None
             if before and after and after is not before:
                 self._peers[address] = after
-                self._view.until = -math.inf
-                self._report(address, before, after)
+                self._view.invalidate()
+                self._log_transition(address, before, after)
 
-    def _report(self, address: Address, before: Peer, after: Peer) -> None:
-        """Logs the end of a problem, and when no peer is left."""
+    def _log_transition(self, address: Address, before: Member, after: Member) -> None:
+        """Logs when a peer answers again after failures, and when the last peer has stopped answering."""
         if after.state is State.ALIVE:
-            if self._is_isolated or before.has_problem:
+            if self._is_isolated or before.failed_since_answer:
                 log_end("peer answers again", address=address)
             self._is_isolated = False
         elif not (self._is_isolated or after.is_awaited or self.awaited()):
-            peers = (*self._peers.values(), *self._unreachable.values())
+            peers = (*self._peers.values(), *self._removed.values())
             self._is_isolated = any(peer.has_answered and peer.state is not State.LEFT for peer in peers)
             if self._is_isolated:
                 log.warning("no peer answers any more", extra={"so": "new writes are only on this node"})
 
     def _introduce(self, node_id: int, host: str, again: bool = False) -> None:
-        """Adds a node at an unknown host (Rule 2)."""
-        if not self._port or _is_hidden(host) or (node_id in self._introduced and not again):
+        """Adds a node that discovery doesn't list, at `host` and the common peer port.
+
+        Each node ID is added only once, unless `again` is set, and only while there are fewer than `MAX_INTRODUCED`
+        unlisted addresses.
+        """
+        if not self._port or _hides_sender(host) or (node_id in self._introduced and not again):
             return
         with self._lock:
             address, now = Address(host, self._port), self._now()
@@ -579,9 +438,11 @@ class Membership:
             if sum(peer.unlisted_since is not None for peer in self._peers.values()) >= MAX_INTRODUCED:
                 return
             self._introduced[node_id] = None
-            self._peers[address] = Peer(node_id=node_id, joined=now, unlisted_since=now)
-            self._view.until = -math.inf
+            self._peers[address] = Member(node_id=node_id, joined_at=now, unlisted_since=now)
+            self._view.invalidate()
 
     def _last_failure(self, address: Address) -> float:
-        peer = self._look().peers.get(address)
+        """Returns the monotonic time of the last failed request to an address: 0 if none failed, infinity if it is no
+        peer."""
+        peer = self._current_view().peers.get(address)
         return math.inf if peer is None else peer.last_failure

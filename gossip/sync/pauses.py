@@ -1,11 +1,13 @@
 """Detects that this process or its machine was paused, for example by SIGSTOP or a frozen VM.
 
-Rule 1: the process was paused if no thread has called `check` for `MIN_PAUSE_SECONDS`. So a heartbeat thread that is
-        late under load is no pause, as long as an event loop runs.
-Rule 2: after a pause, event loops may wake before the heartbeat thread, with requests that have queued up. So each of
-        them calls `check` before it serves any, and no call returns before the pause has been reported.
-Rule 3: the monotonic clock may stand still while a machine is suspended. So a forward jump of the wall clock counts as
-        a pause, too.
+Invariants:
+
+- Any thread is a heartbeat: the process was paused if no thread has called `check` for `MIN_PAUSE_SECONDS`. So a
+  heartbeat thread that is late under load causes no false alarm, as long as an event loop runs.
+- Report before serving: after a pause, event loops may wake before the heartbeat thread, with queued requests. So each
+  event loop calls `check` before it serves a request, and no call returns before the pause has been reported.
+- Both clocks: the monotonic clock may stand still while a machine is suspended. So a forward jump of the wall clock
+  counts as a pause, too.
 """
 
 import logging
@@ -17,20 +19,22 @@ from collections.abc import Callable
 from gossip.clock import MICROS, wall_micros
 
 HEARTBEAT_SECONDS = 0.5
-"""How often the heartbeat thread calls `check`, because event loops may be idle."""
+"""Interval at which the detector's own thread calls `check`, so that an idle process doesn't look paused."""
 
 _RECORD_SECONDS = 0.1
-"""The shortest time between two heartbeats. Earlier calls of `check` take no lock."""
+"""Minimum interval between recorded heartbeats. A call of `check` within this interval returns without taking the
+lock."""
 
 MIN_PAUSE_SECONDS = 1.25
-"""The gap between two heartbeats that counts as a pause. By then, the writes of peers may have stopped waiting for this
-node (see `gossip.sync.membership`)."""
+"""A longer gap between two heartbeats counts as a process pause. By then, peers may have stopped waiting for this
+node's acks, so it may have missed writes (see `gossip.sync.membership`)."""
 
 log = logging.getLogger("gossipcar.gossip")
 
 
 class PauseDetector:
-    """Reports each pause once. Safe to use from any thread."""
+    """Detects pauses of this process from gaps between heartbeats, and reports each pause once. Safe to use from any
+    thread."""
 
     def __init__(
         self,
@@ -38,37 +42,43 @@ class PauseDetector:
         now: Callable[[], float] = time.monotonic,
         wall: Callable[[], int] = wall_micros,
     ) -> None:
-        """`on_pause` gets the length of the pause in seconds, on the thread that has noticed it. It must not block."""
+        """`on_pause` gets the length of a pause in seconds, on the thread that detected the pause. It must not
+        block."""
         self._on_pause = on_pause
         self._now = now
         self._wall = wall
         self._lock = threading.Lock()
-        self._last = math.inf, math.inf
-        """The last heartbeat on the monotonic clock and the wall clock; infinite before the first."""
+        self._last_monotonic = self._last_wall = math.inf
+        """Time of the last heartbeat on each clock; infinite before the first, so that the first finds no gap."""
         self._due = self._wall_due = -math.inf
-        """When the next heartbeat is due, on each clock."""
+        """When `check` next records a heartbeat, on the monotonic clock (seconds) and on the wall clock
+        (microseconds)."""
         self._stopping = threading.Event()
 
     def start(self) -> None:
-        threading.Thread(target=self._run, name="pulse", daemon=True).start()
+        """Starts the heartbeat thread."""
+        threading.Thread(target=self._run, name="pause-detector", daemon=True).start()
 
     def stop(self) -> None:
+        """Ends the heartbeat thread. No further pauses are reported."""
         self._stopping.set()
 
     def check(self) -> None:
-        """Reports a pause if there was one since the last heartbeat. Usually it only reads two clocks."""
+        """Records a heartbeat, and calls `on_pause` if the process was paused since the last one. Most calls only read
+        two clocks."""
         if self._now() < self._due and self._wall() < self._wall_due:
             return
         with self._lock:
             now, wall = self._now(), self._wall()
-            gap = max(now - self._last[0], (wall - self._last[1]) / MICROS)
-            self._last = now, wall
+            gap = max(now - self._last_monotonic, (wall - self._last_wall) / MICROS)
+            self._last_monotonic, self._last_wall = now, wall
             if gap > MIN_PAUSE_SECONDS and not self._stopping.is_set():
                 try:
                     self._on_pause(gap)
-                except Exception:  # a bug may cost a catch-up, never an event loop
+                # A bug in the callback must not end the event loop that called `check`.
+                except Exception:
                     log.exception("catching up after a pause failed")
-            # last, so that other threads wait for the lock until the pause is reported
+            # The due times are set last, so that other threads block on the lock until the pause is reported.
             self._due, self._wall_due = now + _RECORD_SECONDS, wall + _RECORD_SECONDS * MICROS
 
     def _run(self) -> None:

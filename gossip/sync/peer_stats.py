@@ -1,6 +1,6 @@
-"""What the peers last said of themselves, for people: `/peers`, the status page and the metrics show it.
+"""The latest metadata and measurements of each peer, which `/peers`, the status page and the metrics display.
 
-It decides nothing. `gossip.sync.membership` says whether a peer is still there.
+Invariant: the stats are for display only. `gossip.sync.membership` decides which peers get traffic.
 """
 
 import threading
@@ -11,80 +11,88 @@ from gossip.address import Address
 from gossip.sync.wire.messages import NodeMeta
 
 KEEP_SECONDS = 300.0
-"""How long to show the report of a peer from which nothing is heard."""
+"""How long a peer's stats are displayed after the last exchange with it."""
 
-KEEP_CALLER_SECONDS = 60.0
-"""The same for a peer that has only sent requests. Its address is unknown, so no failed request shows that it left."""
+KEEP_INBOUND_ONLY_SECONDS = 60.0
+"""How long stats are displayed for a peer that has sent requests, but never answered one. The time is short, because
+the peer's address is unknown, so no failed request can show that it has left."""
 
-MAX_CALLERS = 1_000
-"""Peers kept that have only sent requests. Anybody who reaches the peer port can pose as any number of them, so they
-have a limit of their own and replace only each other."""
+MAX_INBOUND_ONLY = 1_000
+"""Limit on the peers with stats that have sent requests, but never answered one. Any client of the peer port can pose
+as many such peers, so they have their own limit and evict only each other."""
 
 
 class PeerStats(NamedTuple):
-    """What a node last said of itself. All times are on the monotonic clock."""
+    """A peer's latest metadata, and this node's measurements of it. `last_heard` and `since` are on the monotonic
+    clock."""
 
     node_id: int
-    """Identifies the process: a restarted peer is another one."""
+    """ID of the peer's process. A restarted peer has a new ID, and so separate stats."""
     sender: NodeMeta
     last_heard: float
     in_sync: bool
-    """Whether it stored the same as this node."""
+    """Whether the peer stored the same entries as this node in their last exchange."""
     since: float
-    """The time since when `in_sync` has had its value."""
+    """When `in_sync` last changed, or when the peer was first heard from."""
     address: Address | None = None
-    """Where it answered; None while it has only sent requests."""
+    """The address at which the peer answered; None if it has only sent requests."""
     round_trip: float | None = None
-    """Seconds that the fastest request took in the last exchange that this node began with it."""
+    """Round-trip time in seconds of the fastest request in the last exchange that this node began with the peer."""
     offset: int | None = None
-    """Microseconds by which its clock was ahead, measured by that request."""
+    """Microseconds by which the peer's clock was ahead of this node's, measured in the last exchange that this node
+    began."""
 
 
 class PeerStatsTable:
-    """The last report of each peer. Safe to use from any thread."""
+    """The latest `PeerStats` of each peer. Safe to use from any thread."""
 
     def __init__(self, now: Callable[[], float], last_failure: Callable[[Address], float]) -> None:
-        """`last_failure` returns when a request to an address last failed; infinity if it is no peer any more."""
+        """`last_failure` returns the monotonic time of the last failed request to an address; infinity if the address
+        is no longer a peer's."""
         self._now = now
         self._last_failure = last_failure
         self._lock = threading.Lock()
         self._latest: dict[int, PeerStats] = {}
-        """By node ID, the last heard at the end."""
+        """Stats by node ID, ordered from the least to the most recently heard peer."""
 
     def answered(self, sender: NodeMeta, in_sync: bool, address: Address, round_trip: float, offset: int) -> None:
-        """Records an exchange that this node began."""
+        """Records an exchange that this node began. Drops expired stats, and those of an earlier process at the
+        address."""
         with self._lock:
-            report = self._update(sender, in_sync)
+            stats = self._update(sender, in_sync)
             for other in [*self._latest.values()]:
-                if other.address == address or report.last_heard - other.last_heard > KEEP_SECONDS:
+                if other.address == address or stats.last_heard - other.last_heard > KEEP_SECONDS:
                     del self._latest[other.node_id]
-            self._latest[sender.node_id] = report._replace(address=address, round_trip=round_trip, offset=offset)
+            self._latest[sender.node_id] = stats._replace(address=address, round_trip=round_trip, offset=offset)
 
     def called(self, sender: NodeMeta, in_sync: bool) -> None:
-        """Records an exchange that the peer began."""
+        """Records an exchange that a peer began with this node."""
         with self._lock:
             self._latest[sender.node_id] = self._update(sender, in_sync)
-            callers = [report.node_id for report in self._latest.values() if report.address is None]
-            if len(callers) > MAX_CALLERS:
-                del self._latest[callers[0]]
+            inbound_only = [stats.node_id for stats in self._latest.values() if stats.address is None]
+            if len(inbound_only) > MAX_INBOUND_ONLY:
+                del self._latest[inbound_only[0]]
 
     def latest(self) -> list[PeerStats]:
-        """Returns those of the peers that are probably running, the last heard first."""
+        """Returns the stats of the peers that are probably running, the most recently heard peer first."""
         with self._lock:
-            reports = [*self._latest.values()]
-        return sorted(filter(self._is_current, reports), key=lambda report: report.last_heard, reverse=True)
+            all_stats = [*self._latest.values()]
+        return sorted(filter(self._is_current, all_stats), key=lambda stats: stats.last_heard, reverse=True)
 
-    def _is_current(self, report: PeerStats) -> bool:
-        silence = self._now() - report.last_heard
-        if report.address is None:
-            return silence <= KEEP_CALLER_SECONDS
-        return silence <= KEEP_SECONDS and self._last_failure(report.address) <= report.last_heard
+    def _is_current(self, stats: PeerStats) -> bool:
+        silence = self._now() - stats.last_heard
+        if stats.address is None:
+            return silence <= KEEP_INBOUND_ONLY_SECONDS
+        return silence <= KEEP_SECONDS and self._last_failure(stats.address) <= stats.last_heard
 
     def _update(self, sender: NodeMeta, in_sync: bool) -> PeerStats:
+        """Removes a peer's stats from the table and returns them updated. The caller inserts them again, at the end of
+        the order."""
         now, before = self._now(), self._latest.pop(sender.node_id, None)
         if before is None:
-            return PeerStats(sender.node_id, sender, now, in_sync, now)
+            return PeerStats(node_id=sender.node_id, sender=sender, last_heard=now, in_sync=in_sync, since=now)
         since = before.since if before.in_sync == in_sync else now
-        if not sender.version:  # most messages don't have it
+        # Only opening messages carry the sender's name and version, so the earlier values are kept.
+        if not sender.version:
             sender = sender._replace(name=before.sender.name, version=before.sender.version)
         return before._replace(sender=sender, last_heard=now, in_sync=in_sync, since=since)

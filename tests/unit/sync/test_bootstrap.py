@@ -242,11 +242,11 @@ def test_log_says_what_a_node_waits_for_and_whether_it_came(caplog: pytest.LogCa
     case = Case(A, search_seconds=40)
     for seconds in (1, 3, 4):
         case.missing_after(seconds)
-        case.sync.report()
+        case.sync.log_progress()
     case.fail(A, REFUSED)
     for seconds in (5, 40, 41):
         case.missing_after(seconds)
-        case.sync.report()
+        case.sync.log_progress()
     assert logged(caplog) == [
         f'level=info logger=gossip msg="not ready yet" because="{WAITS_FOR_AN_ANSWER}"',
         f'level=info logger=gossip msg="not ready yet" because="{WAITS_FOR_OTHER_ADDRESSES}"',
@@ -258,9 +258,9 @@ def test_log_is_silent_about_a_short_wait(caplog: pytest.LogCaptureFixture) -> N
     caplog.set_level(logging.INFO, "gossipcar.gossip")
     case = Case(A)
     case.missing_after(1)
-    case.sync.report()
+    case.sync.log_progress()
     case.exchange(A, SyncResult(ESTABLISHED, in_sync=True))
-    case.sync.report()
+    case.sync.log_progress()
     assert logged(caplog) == []
 
 
@@ -274,7 +274,7 @@ def test_addresses_are_right_if_another_new_node_answers_there() -> None:
 def test_all_peers_are_tried_at_once_and_failed_ones_again_after_an_interval() -> None:
     case = Case(A, B, C)
     tried = []
-    while case.sync.pause():
+    while case.sync.retry_delay():
         tried.append(case.sync.next_peer())
         assert tried[-1]
         case.fail(tried[-1], NO_ANSWER)
@@ -284,10 +284,10 @@ def test_all_peers_are_tried_at_once_and_failed_ones_again_after_an_interval() -
 
 def test_node_that_knows_no_address_often_asks_whether_there_is_one() -> None:
     case = Case(search_seconds=40)
-    assert case.sync.pause() == 0.02
+    assert case.sync.retry_delay() == 0.02
     case.found = [A]
     case.fail(A, REFUSED)
-    assert (case.sync.next_peer(), case.sync.pause()) == (None, None)
+    assert (case.sync.next_peer(), case.sync.retry_delay()) == (None, None)
 
 
 def test_stale_node_syncs_again_like_a_new_one() -> None:

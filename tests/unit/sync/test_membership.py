@@ -107,12 +107,12 @@ def test_best_peers_come_first_and_equal_ones_in_random_order() -> None:
 @pytest.mark.parametrize("state", [State.UNREACHABLE, State.LEFT])
 def test_silent_peer_gets_one_try_per_round_until_it_is_heard(state: State) -> None:
     table = Table(A, B)
-    assert table.pick_silent() is None
+    assert table.pick_probe_target() is None
     table.failed(A, state)
     table.clock.now += 3600
-    assert (table.healthy(), table.picks(), table.pick_silent()) == ([B], {B: 1700}, A)
+    assert (table.healthy(), table.picks(), table.pick_probe_target()) == ([B], {B: 1700}, A)
     table.heard(sender(1), "10.0.0.1")
-    assert (table.healthy(), table.pick_silent()) == ([A, B], None)
+    assert (table.healthy(), table.pick_probe_target()) == ([A, B], None)
 
 
 def test_silent_peer_is_picked_when_there_is_no_other() -> None:

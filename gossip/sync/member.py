@@ -1,0 +1,131 @@
+"""The membership record of one peer address: its state transitions, suspicion timeout and backoff.
+
+`gossip.sync.membership` keeps the records, and lists which traffic an address gets in each state.
+
+Invariant: a record is immutable. New evidence makes a new record, so that readers need no lock.
+"""
+
+import math
+from typing import NamedTuple
+
+from gossip.sync.wire.messages import State
+
+MAX_REVIVALS = 1
+"""How many times an incoming message, without a successful request, makes writes wait for a failed peer again. If only
+one direction of the network works, requests to the peer keep failing however many messages arrive from it."""
+
+MAX_BACKOFF_SECONDS = 30.0
+"""The longest time after a failed request for which a peer gets no pushes and is picked less often for gossip."""
+
+MIN_WEIGHT = 1 / 16
+"""The lowest probability, relative to a healthy peer, with which a failing peer is picked for a gossip round."""
+
+SUSPICION_TIMEOUT_SECONDS = {State.SUSPECT: 4.0, State.UNREACHABLE: 1.0}
+"""By state: how long requests to a peer must keep failing before writes stop waiting for it. One failure is not enough,
+because it may be a lost packet. The first request to a peer that hangs takes up to another second to fail."""
+
+
+class Member(NamedTuple):
+    """What this node knows about one peer address. Immutable. All times are seconds on the monotonic clock."""
+
+    state: State = State.NEW
+    node_id: int | None = None
+    """ID of the node that last answered at the address, or introduced itself from there; None if no node is known."""
+    failures: int = 0
+    """Number of failed requests to the address since the last answer or message from it."""
+    first_failure: float = 0.0
+    """When the first of the current run of failed requests failed."""
+    last_failure: float = 0.0
+    failed_since_answer: bool = False
+    """Whether a request has failed since the last answer. Unlike `failures`, an incoming message doesn't reset it."""
+    revivals: int = 0
+    """How many times an incoming message has reset the count of failed requests since the last answer."""
+    last_answer: float = -math.inf
+    """When a node answered at the address; -inf if none ever has. Later answers update it only while discovery doesn't
+    list the address."""
+    joined_at: float = -math.inf
+    """When the node at the address last joined or was introduced; -inf if neither has happened."""
+    unlisted_since: float | None = None
+    """Since when discovery has not listed the address; None while discovery lists it."""
+
+    def answered(self, node_id: int, now: float) -> "Member":
+        """Returns the record after the node with this ID has answered a request: alive, without failures."""
+        return self._reset(node_id)._replace(state=State.ALIVE, last_answer=now)
+
+    def heard(self, node_id: int | None, joining: bool, now: float) -> "Member":
+        """Returns the record after a message has arrived from the address, which resets the count of failed requests.
+
+        A `joining` node has just started or recovered from a pause, so its message doesn't count towards
+        `MAX_REVIVALS`.
+        """
+        if joining:
+            is_new = self.failures > 0 or node_id != self.node_id
+            peer = self._reset(node_id) if is_new else self
+            return peer._replace(joined_at=now, failed_since_answer=self.failed_since_answer)
+        return self._replace(state=State.NEW, failures=0, revivals=self.revivals + 1) if self.failures else self
+
+    def _reset(self, node_id: int | None) -> "Member":
+        """Returns a record in the state NEW for the address. Keeps `unlisted_since`, and `joined_at` if the node ID is
+        unchanged."""
+        joined_at = self.joined_at if node_id == self.node_id else -math.inf
+        return Member(node_id=node_id, joined_at=joined_at, unlisted_since=self.unlisted_since)
+
+    def failed(self, state: State, now: float) -> "Member":
+        """Returns the record after a failed request. `state` is the state that the kind of failure implies."""
+        if self.state is State.LEFT and state in (State.UNREACHABLE, State.DEAD):
+            # A pod that has left first refuses connections and then becomes unreachable. It stays LEFT throughout.
+            state = State.LEFT
+        first = self.first_failure if self.failures else now
+        return self._replace(
+            state=state, failures=self.failures + 1, first_failure=first, last_failure=now, failed_since_answer=True
+        )
+
+    @property
+    def has_answered(self) -> bool:
+        """Whether a node of this cluster has answered a request to the address."""
+        return self.last_answer > -math.inf
+
+    @property
+    def may_have_restarted(self) -> bool:
+        """Whether the address is suspect, dead or left: requests failed, but a new process may have started there
+        since."""
+        return self.state in (State.SUSPECT, State.DEAD, State.LEFT)
+
+    @property
+    def is_probe_only(self) -> bool:
+        """Whether the address is unreachable or has left, so that it gets only an occasional probe and no pushes."""
+        return self.state in (State.UNREACHABLE, State.LEFT)
+
+    @property
+    def is_dead_or_left(self) -> bool:
+        """Whether the latest evidence shows that no node of this cluster runs at the address."""
+        return self.state in (State.DEAD, State.LEFT)
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether `wait=all` writes wait for an ack from this peer."""
+        if self.revivals > MAX_REVIVALS or (self.state is State.UNREACHABLE and self.node_id is None):
+            # Either only messages from the peer get through, or no node is known at this unreachable address.
+            return False
+        return not self.failures or self.last_failure - self.first_failure < SUSPICION_TIMEOUT_SECONDS.get(
+            self.state, 0.0
+        )
+
+    @property
+    def backoff_until(self) -> float:
+        """The monotonic time before which the peer gets no pushes; infinite while it is unreachable or has left.
+
+        The backoff is 1 s after the first failure, and doubles with each further one up to `MAX_BACKOFF_SECONDS`.
+        """
+        if not self.failures:
+            return 0.0
+        if self.is_probe_only:
+            return math.inf
+        return self.last_failure + min(MAX_BACKOFF_SECONDS, 2.0 ** min(self.failures - 1, 10))
+
+    def weight(self, now: float) -> float:
+        """Returns the probability of picking this peer for a gossip round, relative to a healthy peer. Each recent
+        failure halves it, down to `MIN_WEIGHT`."""
+        if not self.failures or now - self.last_failure >= MAX_BACKOFF_SECONDS:
+            return 1.0
+        return max(MIN_WEIGHT, 0.5**self.failures)
