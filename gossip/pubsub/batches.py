@@ -1,16 +1,19 @@
-"""Batches: the messages that clients publish, on their way to all nodes (see `gossip.pubsub.broker`).
+"""Batches: groups of pub/sub publications on their way to all nodes (see `gossip.pubsub.broker`).
 
-A batch is an entry under an internal key. So pushes and gossip rounds carry it, and nodes of earlier releases pass it
-on.
+A batch is stored as an entry under an internal key. So pushes and gossip rounds replicate it, and nodes of earlier
+releases pass it on.
 
-Rule 1: a node collects messages until its next push, and writes them as one batch. It never changes a batch. So the
-        messages of a batch are new to a node if the batch is.
-Rule 2: a node numbers its batches, and writes them under a few keys in turn. So others know their order, and there are
-        never many of them.
-Rule 3: batches have room of their own, which the publishing nodes share. Publishers wait for room. A message that is
-        larger than its node's share fits once the node has no other batch. Only an excess takes room from the map.
-Rule 4: a batch stays for at least as long as other nodes wait for it. Then its node may empty it, to free its room. It
-        also expires, but late, because the clock of another node may be ahead.
+Invariants:
+
+- Immutable batches: a node collects publications until its next push, and writes them as one batch, whose publications
+  never change. So a receiver removes duplicates by batch, not by publication.
+- Sequence numbers: a node numbers its batches, and writes them to a ring of `SLOTS` keys. So peers know their order,
+  and the number of keys is bounded.
+- Separate capacity: batches have their own byte limit, which the publishing nodes share. Publishers wait for capacity.
+  A publication that is larger than its node's share fits once the node has no other batch. Only bytes beyond the limit
+  count against the map's capacity.
+- Retention: a batch stays for at least as long as peers wait for it (`REORDER_TIMEOUT_MICROS`). Then its node may
+  *retire* it, by emptying its entry. The entry also has a TTL, which is long because a peer's clock may be ahead.
 """
 
 import re
@@ -23,64 +26,68 @@ from gossip.clock import MICROS, HybridClock
 from gossip.store.entry import Entry, entry_size
 
 BATCH, NOTICE = b"~", b"?"
-"""The marks of these internal keys (see `gossip.store.pn_counter`). A notice says who subscribes at a node."""
+"""Type tags of the internal keys for batches of publications, and for notices, which carry a node's subscriber counts.
+The tag is the second byte of the key."""
 
 MAX_CHANNEL_BYTES = 1024
-"""The longest name of a channel, and the longest pattern."""
+"""Size limit for the name of a pub/sub channel, and for a pattern."""
 
 MAX_BATCH_BYTES = 64 * 1024
-"""A longer message gets a batch of its own."""
+"""Size up to which publications are combined into one batch. A larger publication gets a batch of its own."""
 
 SLOTS = 256
-"""Keys of a node. With 50 pushes per second, each is used again after 5 s."""
+"""Number of keys that one node uses in rotation for its batches. At 50 pushes per second, a key is reused after 5 s."""
 
-WAIT_MICROS = 2 * MICROS
-"""How long nodes wait for a batch before they deliver the next one. Gossip rounds bring most of what a push missed."""
+REORDER_TIMEOUT_MICROS = 2 * MICROS
+"""How long a node waits for a missing batch before it delivers that publisher's next batch. Gossip rounds bring most
+batches that a push has missed within this time."""
 
-_KEPT_MICROS = 10 * MICROS
-"""How long a batch stays if its room isn't needed."""
+_RETENTION_MICROS = 10 * MICROS
+"""How long a batch stays in the store, unless its capacity is needed for newer publications."""
 
-_SHARE = 16
-"""The batches of all nodes may take one part in so many of MAX_STORE_BYTES, in addition to the map."""
+_CAPACITY_DIVISOR = 16
+"""The batches of all nodes together may use 1/16 of the store's limits on bytes and entries, in addition to the map."""
 
 _KEY = re.compile(rb"\0[~?]([0-9a-f]{16}):[0-9]{0,3}")
-_HEAD = struct.Struct(">Q?")
-"""A batch begins with its number, and whether another one came before it that others may still wait for."""
-_MESSAGE = struct.Struct(">HI")
-"""Each message begins with the lengths of its channel and of its data."""
-HEAD_BYTES = _HEAD.size + _MESSAGE.size
-"""The size of a batch with one message, without the message's channel and data."""
+"""Matches the key of a batch or a notice: NUL, type tag, node ID in hex (group 1), colon, and a batch's slot number."""
+_BATCH_HEAD = struct.Struct(">Q?")
+"""The header of an encoded batch: its sequence number, and the flag `Batch.has_recent_predecessor`."""
+_PUBLICATION_HEAD = struct.Struct(">HI")
+"""The header of each publication in a batch: the lengths in bytes of its channel name and of its data."""
+HEAD_BYTES = _BATCH_HEAD.size + _PUBLICATION_HEAD.size
+"""Encoding overhead of a batch with one publication: its size without the channel name and the data."""
 
 
 class Publication(NamedTuple):
-    """What a client has published."""
+    """One pub/sub message that a client has published to a channel."""
 
     channel: bytes
     data: bytes
 
 
 class Batch(NamedTuple):
-    """A batch of another node."""
+    """A batch of publications that has arrived from a peer, still encoded."""
 
     publisher: bytes
-    """That node's ID."""
+    """The ID of the node that wrote the batch, as 16 hex digits."""
     number: int
-    follows: bool
-    """Whether the batch before it is so recent that it may still be on its way."""
+    has_recent_predecessor: bool
+    """Whether the publisher's previous batch was written so shortly before this batch that it may still be in
+    flight."""
     encoded: bytes
-    """Its messages, after the first `_HEAD.size` bytes."""
+    """The whole value of the batch's entry: the batch header, followed by the encoded publications."""
 
-    def messages(self) -> list[Publication]:
-        """Returns the messages in order, up to the first malformed one."""
-        found, encoded, start = [], self.encoded, _HEAD.size + _MESSAGE.size
+    def publications(self) -> list[Publication]:
+        """Decodes the batch's publications, in order. Stops at the first publication that is cut off."""
+        found, encoded, start = [], self.encoded, _BATCH_HEAD.size + _PUBLICATION_HEAD.size
         while start <= len(encoded):
-            channel_length, data_length = _MESSAGE.unpack_from(encoded, start - _MESSAGE.size)
+            channel_length, data_length = _PUBLICATION_HEAD.unpack_from(encoded, start - _PUBLICATION_HEAD.size)
             middle = start + channel_length
             end = middle + data_length
             if end > len(encoded):
                 break
             found.append(Publication(encoded[start:middle], encoded[middle:end]))
-            start = end + _MESSAGE.size
+            start = end + _PUBLICATION_HEAD.size
         return found
 
 
@@ -91,17 +98,20 @@ class Notice(NamedTuple):
     encoded: bytes
 
 
-class _Written(NamedTuple):
-    """A batch of this node that takes room."""
+class _WrittenBatch(NamedTuple):
+    """A batch that this node has written to the store and not yet retired, so that it still uses capacity."""
 
     number: int
     size: int
-    at: int
-    """When it was written, on the steady clock."""
+    written_at: int
+    """When the batch was written, in microseconds on the monotonic clock."""
 
 
 class Batches:
-    """The batches in a store. The store's lock guards them."""
+    """Collects this node's publications into batches, and accounts for the stored batches of all nodes.
+
+    Not thread-safe: callers hold the store's lock.
+    """
 
     def __init__(
         self, node_id: int, clock: HybridClock, store_bytes: int, value_bytes: int, max_entries: int, skew_micros: int
@@ -109,58 +119,67 @@ class Batches:
         self.arrived: deque[Batch | Notice] = deque()
         """The batches and notices of peers that the broker has not processed yet."""
         self.notice: Callable[[], bytes] | None = None
-        """Encodes this node's notice, with the store's lock held. None if the latest notice is written."""
+        """Callback that encodes this node's changed subscriber counts; it runs with the store's lock held. None if the
+        counts have not changed since they were last written."""
         self.count = 0
-        """Stored entries of all nodes, besides tombstones."""
+        """Number of stored batch and notice entries of all nodes, without tombstones."""
         self.size = 0
-        """Bytes of their keys, values and attributes."""
-        self.limit = store_bytes // _SHARE
-        """The limit for this size."""
-        self.max_bytes = min(MAX_BATCH_BYTES, value_bytes - _HEAD.size)
-        """The longest batch, or notice. Peers refuse longer values."""
-        self._max_count = max_entries // _SHARE
+        """Bytes of the stored batch and notice entries of all nodes: keys, values and attributes."""
+        self.limit = store_bytes // _CAPACITY_DIVISOR
+        """Capacity in bytes for the batches and notices of all nodes together."""
+        self.max_bytes = min(MAX_BATCH_BYTES, value_bytes - _BATCH_HEAD.size)
+        """Size in bytes up to which publications are combined into one batch. It stays within the value size that peers
+        accept."""
+        self._max_count = max_entries // _CAPACITY_DIVISOR
         self.notice_key = b"\0%b%016x:" % (NOTICE, node_id)
         self._own_id = b"%016x" % node_id
         self._clock = clock
-        self.lifetime = skew_micros + _KEPT_MICROS
+        self.lifetime = skew_micros + _RETENTION_MICROS
         """The TTL of a batch's entry, in microseconds."""
-        self._sizes: dict[bytes, int] = {}
-        """The part of each node in the size."""
+        self._size_by_node: dict[bytes, int] = {}
+        """Bytes of stored batches and notices, by the ID of the node that wrote them."""
         self._pending: deque[bytearray] = deque()
-        """The messages of batches that are not written yet."""
+        """The batches that are not yet written to the store, oldest first, each as its encoded publications."""
         self._sealed = 0
-        """How many of the pending batches are complete, so that `take` may return them."""
+        """Number of pending batches, from the oldest on, that accept no more publications, so that `take` may return
+        them."""
         self._next_number = 1
-        """Of the next batch that begins."""
-        self._written: deque[_Written] = deque()
-        """The batches of this node that take room, in order."""
+        """The sequence number for the next batch that this node starts."""
+        self._written: deque[_WrittenBatch] = deque()
+        """This node's batches that are in the store and not yet retired, oldest first."""
         self._own_size = 0
-        """The size of these and of the pending ones."""
-        self._emptied: list[int] = []
-        """The numbers of batches whose entries are to be emptied."""
-        self._last_written = -WAIT_MICROS
+        """Bytes of the publications in this node's pending batches and in its written batches that are not yet
+        retired."""
+        self._retired: list[int] = []
+        """Sequence numbers of retired batches whose entries the next `take` overwrites with an empty value."""
+        self._last_written_at = -REORDER_TIMEOUT_MICROS
 
-    # What this node's clients publish
+    # Publications of this node's clients
 
-    def has_room(self, message: Publication) -> bool:
-        """Whether a message fits. Gives up the oldest batches for it, but none that others may wait for (Rule 4)."""
-        size = _MESSAGE.size + len(message.channel) + len(message.data)
-        slots = SLOTS - len(self._pending) - self._begins_batch(size)
+    def has_room(self, publication: Publication) -> bool:
+        """Returns whether a publication fits into this node's share of the pub/sub capacity.
+
+        Retires this node's oldest batches to make it fit, but no batch that peers may still be waiting for.
+        """
+        size = _PUBLICATION_HEAD.size + len(publication.channel) + len(publication.data)
+        unwritten = len(self._pending) + (1 if self._begins_batch(size) else 0)
+        slots = SLOTS - unwritten
         if len(self._written) <= slots and self.size + self._own_size + size <= self.limit:
-            return True  # the usual case
-        others = self.size - self._sizes.get(self._own_id, 0)
-        publishers = len(self._sizes.keys() | {self._own_id})
+            # Fast path: the publication fits without retiring a batch or computing this node's share.
+            return True
+        others = self.size - self._size_by_node.get(self._own_id, 0)
+        publishers = len(self._size_by_node.keys() | {self._own_id})
         allowed = max(self.limit // publishers, self.limit - others, size)
         while self._own_size + size > allowed or len(self._written) > slots:
-            if not self._is_oldest_older_than(WAIT_MICROS):
+            if not self._is_oldest_older_than(REORDER_TIMEOUT_MICROS):
                 return False
-            self._give_up_oldest()
+            self._retire_oldest()
         return True
 
-    def add(self, message: Publication) -> None:
-        """Adds a publication to the next batch, even without room."""
-        channel, data = message
-        encoded = _MESSAGE.pack(len(channel), len(data)) + channel + data
+    def add(self, publication: Publication) -> None:
+        """Appends a publication to the newest pending batch, or starts a new batch. Doesn't check the capacity."""
+        channel, data = publication
+        encoded = _PUBLICATION_HEAD.pack(len(channel), len(data)) + channel + data
         self._own_size += len(encoded)
         if self._begins_batch(len(encoded)):
             self._pending.append(bytearray(encoded))
@@ -169,46 +188,51 @@ class Batches:
             self._pending[-1] += encoded
 
     def seal(self) -> int:
-        """Completes the pending batches, so that later publications begin a new one. Returns their size in bytes."""
+        """Closes the pending batches, so that later publications start a new one. Returns the size of the closed
+        batches in bytes."""
         self._sealed = len(self._pending)
         return sum(map(len, self._pending))
 
     @property
     def has_changes(self) -> bool:
-        """Whether `seal` and `take` have anything to do."""
-        return bool(self._pending or self._emptied or self.notice)
+        """Whether there are pending batches, retired batches or subscriber counts to write to the store."""
+        return bool(self._pending or self._retired or self.notice)
 
     def _begins_batch(self, size: int) -> bool:
+        """Returns whether a publication of `size` bytes needs a new batch, because no batch is open or the open one is
+        too full."""
         return len(self._pending) == self._sealed or len(self._pending[-1]) + size > self.max_bytes
 
     def _is_oldest_older_than(self, micros: int) -> bool:
-        return bool(self._written) and self._clock.monotonic() >= self._written[0].at + micros
+        return bool(self._written) and self._clock.monotonic() >= self._written[0].written_at + micros
 
-    def _give_up_oldest(self) -> None:
+    def _retire_oldest(self) -> None:
         oldest = self._written.popleft()
         self._own_size -= oldest.size
-        self._emptied.append(oldest.number)
+        self._retired.append(oldest.number)
 
     def retire_old(self) -> None:
-        """Gives up the batches that no peer waits for any more. `take` empties their entries."""
-        is_crowded = self.size > self.limit or len(self._written) + len(self._pending) > SLOTS
-        while self._is_oldest_older_than(WAIT_MICROS if is_crowded else _KEPT_MICROS):
-            self._give_up_oldest()
+        """Retires this node's batches after their retention time, or, if capacity is short, once no peer waits for
+        them. The next `take` empties their entries."""
+        is_over_capacity = self.size > self.limit or len(self._written) + len(self._pending) > SLOTS
+        while self._is_oldest_older_than(REORDER_TIMEOUT_MICROS if is_over_capacity else _RETENTION_MICROS):
+            self._retire_oldest()
 
     def take(self) -> dict[bytes, bytes]:
-        """Returns the values to write, by key: sealed batches that have a free key, and empty ones for old batches."""
+        """Returns the values that the caller must write to the store, by key: an empty value for each retired batch,
+        the sealed batches that have a free slot, and this node's notice if it has changed."""
         now = self._clock.monotonic()
         self.retire_old()
-        values = {self._key(number): b"" for number in self._emptied}
-        self._emptied.clear()
+        values = {self._key(number): b"" for number in self._retired}
+        self._retired.clear()
         while self._sealed and len(self._written) < SLOTS:
             self._sealed -= 1
             number = self._next_number - len(self._pending)
-            messages = self._pending.popleft()
-            follows = now < self._last_written + WAIT_MICROS
-            values[self._key(number)] = _HEAD.pack(number, follows) + messages
-            self._written.append(_Written(number, len(messages), now))
-            self._last_written = now
+            encoded = self._pending.popleft()
+            has_recent_predecessor = now < self._last_written_at + REORDER_TIMEOUT_MICROS
+            values[self._key(number)] = _BATCH_HEAD.pack(number, has_recent_predecessor) + encoded
+            self._written.append(_WrittenBatch(number=number, size=len(encoded), written_at=now))
+            self._last_written_at = now
         if self.notice is not None:
             values[self.notice_key] = self.notice()
             self.notice = None
@@ -217,35 +241,38 @@ class Batches:
     def _key(self, number: int) -> bytes:
         return b"\0%b%b:%d" % (BATCH, self._own_id, number % SLOTS)
 
-    # What the store holds
+    # Accounting for the stored batches and notices of all nodes
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """The store has another entry under a key with one of these marks, or none any more.
+        """Accounts for a batch or notice entry that the store has added, replaced or removed. Queues a peer's entry in
+        `arrived`.
 
-        Returns how many more bytes and entries don't count as the map's.
+        Returns the change in (bytes, entries) that are exempt from the store's limits.
         """
         match = _KEY.fullmatch(key)
         if not match:
             return 0, 0
-        publisher, (size, count) = match[1], self._free
+        publisher = match[1]
+        size, count = self._quota_exempt
         growth = _size(key, new) - _size(key, old)
         self.size += growth
-        self.count += _has_value(new) - _has_value(old)
-        self._sizes[publisher] = self._sizes.get(publisher, 0) + growth
-        if not self._sizes[publisher]:
-            del self._sizes[publisher]
+        self.count += int(_has_value(new)) - int(_has_value(old))
+        self._size_by_node[publisher] = self._size_by_node.get(publisher, 0) + growth
+        if not self._size_by_node[publisher]:
+            del self._size_by_node[publisher]
         if new and new.value is not None and publisher != self._own_id:
             if key[1:2] == NOTICE:
                 self.arrived.append(Notice(publisher, new.value))
-            elif len(new.value) > _HEAD.size:
-                number, follows = _HEAD.unpack_from(new.value)
-                self.arrived.append(Batch(publisher, number, follows, new.value))
-        new_size, new_count = self._free
+            elif len(new.value) > _BATCH_HEAD.size:
+                number, has_recent_predecessor = _BATCH_HEAD.unpack_from(new.value)
+                self.arrived.append(Batch(publisher, number, has_recent_predecessor, new.value))
+        new_size, new_count = self._quota_exempt
         return new_size - size, new_count - count
 
     @property
-    def _free(self) -> tuple[int, int]:
-        """Bytes and entries that take no room from the map. Others do, or a peer could fill the memory."""
+    def _quota_exempt(self) -> tuple[int, int]:
+        """The (bytes, entries) of batches and notices that don't count against the store's limits. The exemption is
+        capped, because a peer could otherwise fill the memory with batches."""
         return min(self.size, self.limit), min(self.count, self._max_count)
 
 

@@ -1,15 +1,18 @@
-"""Channels: each message that a client publishes goes to the clients of all nodes that subscribe to its channel.
+"""The pub/sub broker: delivers each publication to the subscribers of its channel, on all nodes.
 
-Messages travel in batches (see `gossip.pubsub.batches`), subscriber counts in notices (`gossip.pubsub.subscriber_counts`).
+Publications travel between nodes in batches (`gossip.pubsub.batches`), and subscriber counts in notices
+(`gossip.pubsub.subscriber_counts`).
 
-Rule 1: a client gets a message at most once, and those of one node in the order in which they were published.
-Rule 2: so if a batch is late, the next ones of its node wait for it, but not for long. What arrives after that is
-        dropped.
-Rule 3: subscribers are called one after the other, on whichever thread has the message. So they only put it into a
-        queue, and a slow client delays nobody.
-Rule 4: no request holds the lock for more than some milliseconds: its work is bounded, or done in slices.
-Rule 5: the store's lock may be taken while this one is held, but never the other way round.
-Rule 6: a publisher whose message has no room waits, in FIFO order. So small messages don't starve a large one.
+Invariants:
+
+- At most once, in order: a subscription gets a publication at most once, and gets the publications of one node in the
+  order in which they were published. So a late batch holds back the later batches of its node for a short time, and is
+  dropped if it arrives after that (`gossip.pubsub.reorder_buffer`).
+- Non-blocking subscribers: subscribers are called one after another, on whichever thread has the publication. So they
+  only queue the publication, and a slow client delays no other client.
+- Short lock holds: no request holds the broker's lock for more than some milliseconds. Its work is bounded or chunked.
+- Lock order: the store's lock may be taken while the broker's lock is held, but never the other way round.
+- Fair backpressure: publishers wait for capacity in FIFO order, so small publications don't starve a large one.
 """
 
 import logging
@@ -18,48 +21,59 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import groupby
-from operator import itemgetter
+from operator import attrgetter
 
 from gossip.clock import MICROS
-from gossip.pubsub.batches import MAX_CHANNEL_BYTES, WAIT_MICROS, Batch, Notice, Publication
+from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Notice, Publication
 from gossip.pubsub.bridge import Bridge
 from gossip.pubsub.errors import TooManyMessages
-from gossip.pubsub.subscriber_counts import ANSWER_SECONDS, ITEM_BYTES, MAX_ASKED, SubscriberCounts
+from gossip.pubsub.reorder_buffer import ReorderBuffer
+from gossip.pubsub.subscriber_counts import ANSWER_SECONDS, ITEM_BYTES, MAX_QUERIES, SubscriberCounts
 from gossip.store.patterns import PatternIndex, compile_pattern, discard_and_shrink
 from gossip.store.store import Store
 
 Wake = Callable[[], object]
+"""A callback that wakes the thread that sends a client's queued publications."""
 
 Subscriber = Callable[[tuple[Publication, ...], bytes | None], Wake | None]
-"""Gets messages of one channel, and the pattern that this matches; None if the client has named the channel itself.
-With several matching subscriptions, it gets the same object several times in a row.
+"""A callback that gets consecutive publications of one channel, and the pattern that matched the channel; the pattern
+is None for a subscription by channel name. If several of its subscriptions match, it is called once for each, with the
+same tuple.
 
-It may return what wakes the thread that sends messages to the client. That is called once all messages that arrived
-together are in their queues, and once for all subscribers that return the same."""
+It may return a `Wake`. The broker calls each distinct `Wake` once, after all publications that arrived together are
+queued.
+"""
 
 MAX_UNREAD_BYTES = 4 * 2**20
-"""A subscriber for whom more than this is waiting is disconnected, so that it knows that it misses messages."""
+"""Limit on the publications queued for one subscriber. A slower client is disconnected, so that it knows that it has
+missed publications."""
 
-FORGET_MICROS = 300 * MICROS
-"""How long the number of a node's last batch is remembered. The node has emptied its batches long before."""
+REORDER_BUFFER_TTL_MICROS = 300 * MICROS
+"""How long the sequence number of a peer's last batch is remembered, to drop duplicates. The peer has retired its
+batches long before this time ends."""
 
 SUBSCRIPTION_BYTES = 400
-"""The broker's memory for a subscription at most, besides the name. The first one of a channel takes the most."""
+"""Upper bound on the broker's memory for one subscription, without the channel's name. The first subscription to a
+channel takes the most."""
 
 MAX_PATTERN_SUBSCRIPTIONS = 10_000
-"""Subscriptions to patterns, of all clients together. A message may match all of them."""
+"""Limit on the pattern subscriptions of all clients of this node together. It bounds the work for one publication,
+which may match all of them."""
 
-_SLICE = 500
-"""Subscriptions that end per acquisition of the lock, about 1 ms."""
+_UNSUBSCRIBE_CHUNK = 500
+"""Number of subscriptions that `unsubscribe_all` ends per acquisition of the lock, which takes about 1 ms."""
 
-_QUESTION_TRIES = 20
-"""How often a question about subscribers waits `ANSWER_SECONDS` for the questions of other clients to end."""
+_PIN_ATTEMPTS = 20
+"""Number of attempts, `ANSWER_SECONDS` apart, to start a query for subscriber counts while the queries of other clients
+use up the limit."""
 
 MAX_STALL_MICROS = 30 * MICROS
-"""Waiting publishers give up if none of them got room for this long. Normally, there is room within 3 s."""
+"""Blocked publishers fail if none of them has been able to publish for this long. Capacity normally frees up within 3
+s."""
 
 _POLL_SECONDS = 0.01
-"""How often the first waiting publisher looks for room, which comes with time and with the merges of other threads."""
+"""How often the first blocked publisher checks for capacity. It polls, because capacity frees up without a signal: as
+batches age, and through merges on other threads."""
 
 log = logging.getLogger("gossipcar.streams")
 
@@ -69,97 +83,71 @@ class TooManySubscriptions(Exception):
 
 
 class TooManyChannels(Exception):
-    """The subscribers of so many channels can't be counted. The text names the limit."""
-
-
-class _Publisher:
-    """What this node has of another node's batches."""
-
-    def __init__(self) -> None:
-        self.next = 0
-        """The number of the batch to deliver next; 0 if it is unknown."""
-        self.waiting: dict[int, Batch] = {}
-        """Batches that were not delivered yet, by number."""
-        self.waiting_since = 0
-        self.last_arrival = 0
-
-    def add(self, batch: Batch, now: int) -> None:
-        self.last_arrival = now
-        if batch.number >= self.next:
-            if not self.waiting:
-                self.waiting_since = now
-            self.waiting[batch.number] = batch
-
-    def take(self, now: int, is_patient: bool) -> Iterator[tuple[Batch, int]]:
-        """Removes and yields what can be delivered, each with the number of batches that are missing before it.
-
-        A patient caller waits for these.
-        """
-        while self.waiting:
-            number = min(self.waiting)
-            is_late = now >= self.waiting_since + WAIT_MICROS
-            if is_patient and not is_late and number != self.next and self.waiting[number].follows:
-                return
-            missing = number - self.next if self.next else 0
-            self.next = number + 1
-            self.waiting_since = now
-            yield self.waiting.pop(number), missing
+    """A query for subscriber counts covers more channels than the nodes can track. The exception's text names the
+    limit."""
 
 
 class Broker:
-    """The subscriptions of this node's clients. Safe to use from any thread."""
+    """Keeps the pub/sub subscriptions of this node's clients, and delivers local and remote publications to them. Safe
+    to use from any thread."""
 
     def __init__(self, store: Store, is_alone: Callable[[], bool] = lambda: False) -> None:
-        """`is_alone` returns whether the node has no peers. Its publishers then never wait."""
+        """`is_alone` returns whether the node has no peers. Without peers, publishers never wait for capacity."""
         self.bridge = Bridge(store, self._on_arrival)
-        """The way to and from other nodes."""
+        """Carries publications and subscriber counts to and from peers, as entries in the store."""
         self._is_alone = is_alone
         self._clock = store.clock
         self._lock = threading.RLock()
-        self._turns: deque[threading.Condition] = deque()
-        """A condition for each publisher that waits for room, in the order of arrival."""
+        self._waiting_publishers: deque[threading.Condition] = deque()
+        """FIFO queue with one condition variable for each publisher that is blocked until there is capacity."""
         self._progress_at = 0
-        """When a waiting publisher last got room, on the steady clock."""
+        """When a blocked publisher last got capacity, in microseconds on the monotonic clock."""
         self.published = 0
-        """Messages of this node's clients."""
+        """Number of publications by this node's clients."""
         self.delivered = 0
-        """Messages that this node's clients got, counted for each subscription."""
+        """Number of publications delivered to this node's clients, counted once per matching subscription."""
         self.missed_batches = 0
-        """Batches of other nodes that did not arrive in time, while there were subscribers."""
+        """Number of batches from peers that were skipped because they didn't arrive in time, while this node had
+        subscribers."""
         self._by_channel: dict[bytes, dict[Subscriber, None]] = {}
         self._by_pattern: dict[bytes, dict[Subscriber, None]] = {}
         self._patterns = PatternIndex()
         self._channel_subscriptions = self._pattern_subscriptions = 0
-        self._publishers: dict[bytes, _Publisher] = {}
-        """The other nodes that publish, by node ID."""
-        self._waiting: dict[_Publisher, None] = {}
-        """Those with batches that were not delivered yet."""
-        self._notices = SubscriberCounts(store, self.bridge, self._count_local)
+        self._reorder_buffers: dict[bytes, ReorderBuffer] = {}
+        """The reorder buffer of each peer that has published recently, by the peer's node ID in hex."""
+        self._pending_buffers: dict[ReorderBuffer, None] = {}
+        """Ordered set of the reorder buffers that hold undelivered batches."""
+        self._counts = SubscriberCounts(store, self.bridge, self._count_local)
 
     def tick(self) -> None:
-        """Does the work that is due by time, such as giving up on a late batch. Call this each second."""
+        """Runs the periodic work: retires old batches, stops waiting for late batches, and resends subscriber counts.
+        Call this each second."""
         self.bridge.retire_old_batches()
         self._on_arrival()
 
     # Publishing
 
     def try_publish(self, channel: bytes, data: bytes) -> int | None:
-        """Publishes like `publish`, but never blocks: returns None and sends nothing if the publisher must wait."""
-        message = Publication(channel, data)
+        """Publishes without blocking, and returns the number of local subscriptions that got the publication.
+
+        Returns None and sends nothing if the publisher would have to wait for capacity.
+        """
+        publication = Publication(channel, data)
         with self._lock:
-            if self._turns and self.must_wait(channel, data):
+            if self._waiting_publishers and self.must_wait(channel, data):
                 return None
             try:
-                self.bridge.publish(message)
+                self.bridge.publish(publication)
             except TooManyMessages:
                 if not self._is_alone():
                     return None
-            return self._send_locally(message)
+            return self._send_locally(publication)
 
     def publish(self, channel: bytes, data: bytes) -> int:
-        """Sends a message to the subscribers in all pods, and returns how many this node has.
+        """Sends a publication to the subscribers on all nodes. Returns the number of local subscriptions that got it.
 
-        Blocks until there is room. Raises MessageTooLong, StoreFrozen, or TooManyMessages after `MAX_STALL_MICROS`.
+        Blocks until there is capacity. Raises MessageTooLong, StoreDraining, or TooManyMessages after
+        `MAX_STALL_MICROS` without progress.
         """
         count = self.try_publish(channel, data)
         if count is not None:
@@ -168,26 +156,28 @@ class Broker:
             "publishers are slowed down, because messages of the last 2 s fill their buffer; see MAX_STORE_BYTES",
             extra={"limit": self.bridge.batches.limit},
         )
-        message, turn = Publication(channel, data), threading.Condition(self._lock)
+        publication, turn = Publication(channel, data), threading.Condition(self._lock)
         with self._lock:
-            self._turns.append(turn)
+            self._waiting_publishers.append(turn)
             try:
-                self._wait_for_room(message, turn)
-                return self._send(message)
+                self._wait_for_capacity(publication, turn)
+                return self._send(publication)
             finally:
-                self._turns.remove(turn)
-                if self._turns:
-                    self._turns[0].notify()
+                self._waiting_publishers.remove(turn)
+                if self._waiting_publishers:
+                    self._waiting_publishers[0].notify()
 
     def must_wait(self, channel: bytes, data: bytes) -> bool:
-        """Whether `publish` would block now. Raises MessageTooLong or StoreFrozen."""
-        has_room = self.bridge.has_room_for(Publication(channel, data)) and not self._turns
+        """Returns whether `publish` would block for capacity now. Raises MessageTooLong or StoreDraining."""
+        has_room = self.bridge.has_room_for(Publication(channel, data)) and not self._waiting_publishers
         return not (has_room or self._is_alone())
 
     def publish_now(self, channel: bytes, data: bytes) -> int:
-        """Publishes like `publish`, but exceeds the room instead of blocking. Later publishers wait longer for it.
+        """Publishes without blocking, even beyond the capacity. Returns the number of local subscriptions that got the
+        publication.
 
-        For a caller that has asked `must_wait`, and can't wait if another thread has taken the room since.
+        This is for a caller that has checked `must_wait`, and can't block if another thread has used the capacity
+        since. Later publishers wait longer as a result.
         """
         count = self.try_publish(channel, data)
         if count is not None:
@@ -195,30 +185,33 @@ class Broker:
         with self._lock:
             return self._send(Publication(channel, data))
 
-    def _wait_for_room(self, message: Publication, turn: threading.Condition) -> None:
+    def _wait_for_capacity(self, publication: Publication, turn: threading.Condition) -> None:
+        """Blocks until `turn` is first in the queue of publishers and the publication fits. Raises TooManyMessages on a
+        stall."""
         began = self._clock.monotonic()
-        turn.wait_for(lambda: self._turns[0] is turn)
-        while not self.bridge.has_room_for(message):
+        turn.wait_for(lambda: self._waiting_publishers[0] is turn)
+        while not self.bridge.has_room_for(publication):
             if self._clock.monotonic() >= max(began, self._progress_at) + MAX_STALL_MICROS:
                 raise TooManyMessages
             turn.wait(_POLL_SECONDS)
         self._progress_at = self._clock.monotonic()
 
-    def _send(self, message: Publication) -> int:
-        self.bridge.publish(message, force=True)
-        return self._send_locally(message)
+    def _send(self, publication: Publication) -> int:
+        self.bridge.publish(publication, force=True)
+        return self._send_locally(publication)
 
-    def _send_locally(self, message: Publication) -> int:
+    def _send_locally(self, publication: Publication) -> int:
         self.published += 1
-        return self._deliver([(message,)])
+        return self._deliver([(publication,)])
 
     # Subscribing
 
     def subscribe(self, name: bytes, subscriber: Subscriber, is_pattern: bool = False) -> None:
-        """Calls a subscriber for each message from now on, in this channel or in all that match a pattern.
+        """Calls `subscriber` for each later publication to the channel `name`, or to any channel that matches the
+        pattern `name`.
 
-        Wait for the first sync before this, or messages from before the start may arrive again. Raises
-        TooManySubscriptions, only for a pattern.
+        Wait for the bootstrap before subscribing; otherwise the copy of the map may deliver publications from before
+        the node started. Raises TooManySubscriptions, only for a pattern.
         """
         if is_pattern:
             self._subscribe_to_pattern(name, subscriber)
@@ -228,10 +221,11 @@ class Broker:
             if subscriber not in subscribers:
                 subscribers[subscriber] = None
                 self._channel_subscriptions += 1
-                self._notices.on_count_change(name)
+                self._counts.on_count_change(name)
 
     def _subscribe_to_pattern(self, pattern: bytes, subscriber: Subscriber) -> None:
-        compiled = None if pattern in self._by_pattern else compile_pattern(pattern)  # slow, so without the lock
+        # Compiling a pattern is slow, so it happens before the lock is taken.
+        compiled = None if pattern in self._by_pattern else compile_pattern(pattern)
         with self._lock:
             subscribers = self._by_pattern.get(pattern, {})
             if subscriber in subscribers:
@@ -261,23 +255,26 @@ class Broker:
                 del table[name]
             if not is_pattern:
                 self._channel_subscriptions -= 1
-                self._notices.on_count_change(name)
+                self._counts.on_count_change(name)
                 return
             self._pattern_subscriptions -= 1
             if not subscribers:
                 self._patterns.remove(name)
 
     def unsubscribe_all(self, subscriptions: Iterable[tuple[bytes, bool]], subscriber: Subscriber) -> None:
-        """Ends subscriptions, given as (name, is_pattern). A subscriber may call this while it gets messages."""
-        ending = list(subscriptions)  # another thread may change the caller's collection
-        for start in range(0, len(ending), _SLICE):
+        """Ends a subscriber's subscriptions, given as (name, is_pattern). A subscriber may call this from within its
+        callback."""
+        # The subscriptions are copied, because another thread may change the caller's collection.
+        ending = list(subscriptions)
+        for start in range(0, len(ending), _UNSUBSCRIBE_CHUNK):
             if start:
-                time.sleep(0)  # lets waiting threads run; releasing the lock alone does not
+                # Yields the GIL, so that waiting threads get the lock. Releasing the lock alone doesn't ensure that.
+                time.sleep(0)
             with self._lock:
-                for name, is_pattern in ending[start : start + _SLICE]:
+                for name, is_pattern in ending[start : start + _UNSUBSCRIBE_CHUNK]:
                     self.unsubscribe(name, subscriber, is_pattern)
 
-    # Counting
+    # Counting subscriptions
 
     @property
     def subscriptions(self) -> int:
@@ -290,17 +287,18 @@ class Broker:
         return len(self._by_pattern)
 
     def is_counted(self, channel: bytes) -> bool:
-        """Whether `subscribers` can answer at once."""
-        return self._notices.is_answered(channel)
+        """Returns whether the peers' subscriber counts for a channel are known, so that `subscribers` need not wait for
+        them."""
+        return self._counts.is_answered(channel)
 
     def subscribers(self, *channels: bytes) -> list[int]:
-        """Returns how many subscribers each channel has in all pods, without those with patterns.
+        """Returns each channel's number of subscribers across all nodes, not counting pattern subscriptions.
 
-        Blocks for a quarter of a second unless all are counted, and for up to 5 s while other clients ask about many
-        channels. A name that is too long has none. Raises TooManyChannels.
+        Blocks for `ANSWER_SECONDS` if a channel was not queried recently, and for up to 5 s while the queries of other
+        clients use up the limit. A channel whose name is too long counts as 0. Raises TooManyChannels.
         """
         asked = [channel for channel in dict.fromkeys(channels) if len(channel) <= MAX_CHANNEL_BYTES]
-        self._pin_questions(asked)
+        self._pin_queries(asked)
         try:
             if not all(map(self.is_counted, asked)):
                 time.sleep(ANSWER_SECONDS)
@@ -308,44 +306,48 @@ class Broker:
                 counts = {channel: self._count_all(channel) for channel in asked}
         finally:
             with self._lock:
-                self._notices.unpin(asked)
+                self._counts.unpin(asked)
         return [counts.get(channel, 0) for channel in channels]
 
-    def _pin_questions(self, channels: Collection[bytes]) -> None:
-        for _ in range(_QUESTION_TRIES if self._notices.can_hold(channels) else 0):
+    def _pin_queries(self, channels: Collection[bytes]) -> None:
+        """Starts and pins queries for the channels' subscriber counts, retrying while other clients use up the limit.
+        Raises TooManyChannels."""
+        for _ in range(_PIN_ATTEMPTS if self._counts.can_hold(channels) else 0):
             with self._lock:
-                if self._notices.pin(channels):
+                if self._counts.pin(channels):
                     return
             time.sleep(ANSWER_SECONDS)
-        limit = f"{MAX_ASKED} channels; {self._notices.max_asked_bytes} bytes for their names, plus {ITEM_BYTES} each"
+        limit = f"{MAX_QUERIES} channels; {self._counts.max_query_bytes} bytes for their names, plus {ITEM_BYTES} each"
         raise TooManyChannels(f"too many channels to count at once (limit {limit}); ask about fewer")
 
     def _count_local(self, channel: bytes) -> int:
         return len(self._by_channel.get(channel, ()))
 
     def _count_all(self, channel: bytes) -> int:
-        remote = self._notices.count_remote(channel)
+        remote = self._counts.count_remote(channel)
         if remote is None:
             raise TooManyChannels(
                 "the clients of all pods together have asked about more channels than a node can report "
-                f"(limit {self._notices.max_bytes} bytes of names in the last 10 minutes); ask about fewer"
+                f"(limit {self._counts.max_bytes} bytes of names in the last 10 minutes); ask about fewer"
             )
         return remote + self._count_local(channel)
 
     def names(self, pattern: bytes = b"*") -> list[bytes]:
-        """Returns the channels that clients of this node have named, if they match a pattern."""
+        """Returns the channels that match a glob pattern and that this node's clients subscribe to by name."""
         matches = compile_pattern(pattern).fullmatch
         return [name for name in [*self._by_channel] if matches(name)]
 
     def leave(self) -> None:
-        """Tells the other nodes not to count the subscribers of this one any more. These still get messages."""
+        """Tells the peers to stop counting this node's subscribers, at shutdown. The subscribers still get
+        publications."""
         with self._lock:
-            self._notices.leave()
+            self._counts.leave()
 
-    # Delivering
+    # Delivering publications to local subscribers
 
     def _deliver(self, runs: Iterable[tuple[Publication, ...]]) -> int:
-        """Calls the subscribers for each run of messages in one channel, and returns how many they got."""
+        """Passes each run, a tuple of publications to one channel, to the matching subscribers. Returns the number of
+        deliveries. The caller holds the lock."""
         count = 0
         wakes: set[Wake | None] = set()
         for run in runs:
@@ -355,7 +357,8 @@ class Broker:
                 groups += [(pattern, self._by_pattern[pattern]) for pattern in self._patterns.matching(channel)]
             for pattern, subscribers in groups:
                 for subscriber in [*subscribers]:
-                    if subscriber in subscribers:  # an earlier call may have ended the subscription
+                    # The callback of an earlier subscriber may have ended this subscription.
+                    if subscriber in subscribers:
                         wakes.add(subscriber(run, pattern))
                         count += len(run)
         self.delivered += count
@@ -363,43 +366,54 @@ class Broker:
             wake()
         return count
 
-    # What other nodes send
+    # Batches and notices from peers
 
     def _on_arrival(self) -> None:
-        """Delivers what has arrived, as far as it is in order. Called after each merge that brings something, and each
-        second."""
+        """Processes the batches and notices that have arrived from peers, and delivers the batches that are next in
+        order.
+
+        Called after each merge that brings any, and each second.
+        """
         arrived, now = self.bridge.batches.arrived, self._clock.monotonic()
         with self._lock:
             while arrived:
-                news = arrived.popleft()
-                if isinstance(news, Notice):
-                    self._notices.on_notice(news)
+                arrival = arrived.popleft()
+                if isinstance(arrival, Notice):
+                    self._counts.on_notice(arrival)
                     continue
-                publisher = self._publishers.get(news.publisher)
-                if publisher is None:
-                    self._forget_silent_publishers(now)
-                    publisher = self._publishers[news.publisher] = _Publisher()
-                publisher.add(news, now)
-                self._waiting[publisher] = None
-            if self._waiting:
-                self._deliver_waiting(now)
-            self._notices.tend()
+                buffer = self._reorder_buffers.get(arrival.publisher)
+                if buffer is None:
+                    self._drop_idle_buffers(now)
+                    buffer = self._reorder_buffers[arrival.publisher] = ReorderBuffer()
+                buffer.add(arrival, now)
+                self._pending_buffers[buffer] = None
+            if self._pending_buffers:
+                self._deliver_pending(now)
+            self._counts.tick()
 
-    def _deliver_waiting(self, now: int) -> None:
+    def _deliver_pending(self, now: int) -> None:
+        """Delivers the batches in the reorder buffers. Waits for a missing batch only if this node has subscribers and
+        the buffered batches are within the pub/sub capacity."""
         has_subscribers = bool(self._by_channel or self._by_pattern)
-        size = sum(len(batch.encoded) for publisher in self._waiting for batch in publisher.waiting.values())
-        is_patient = has_subscribers and size <= self.bridge.batches.limit
-        # a client may get a message by its channel and by a pattern, and then both before the next message
-        key: Callable[[Publication], object] = id if self._by_pattern else itemgetter(0)
-        for publisher in [*self._waiting]:
-            for batch, missing in publisher.take(now, is_patient):
+        size = sum(len(batch.encoded) for buffer in self._pending_buffers for batch in buffer.pending.values())
+        wait_for_gaps = has_subscribers and size <= self.bridge.batches.limit
+        for buffer in [*self._pending_buffers]:
+            for batch, skipped in buffer.take(now, wait_for_gaps):
                 if has_subscribers:
-                    self.missed_batches += missing
-                    self._deliver(tuple(run) for _, run in groupby(batch.messages(), key))
-            if not publisher.waiting:
-                del self._waiting[publisher]
+                    self.missed_batches += skipped
+                    self._deliver(self._split_into_runs(batch.publications()))
+            if not buffer.pending:
+                del self._pending_buffers[buffer]
 
-    def _forget_silent_publishers(self, now: int) -> None:
-        for node_id, publisher in [*self._publishers.items()]:
-            if now >= publisher.last_arrival + FORGET_MICROS and not publisher.waiting:
-                del self._publishers[node_id]
+    def _split_into_runs(self, publications: list[Publication]) -> Iterator[tuple[Publication, ...]]:
+        """Groups consecutive publications to the same channel, so that a subscriber gets each group in one call."""
+        if self._by_pattern:
+            # A client that subscribes by channel and by pattern must get both copies of a publication before the next
+            # publication, so each publication is a group of its own.
+            return ((publication,) for publication in publications)
+        return (tuple(run) for _, run in groupby(publications, attrgetter("channel")))
+
+    def _drop_idle_buffers(self, now: int) -> None:
+        for node_id, buffer in [*self._reorder_buffers.items()]:
+            if now >= buffer.last_arrival + REORDER_BUFFER_TTL_MICROS and not buffer.pending:
+                del self._reorder_buffers[node_id]

@@ -4,8 +4,8 @@ from gossip.store.errors import WriteRefused
 
 
 class MessageTooLong(WriteRefused):
-    """Nodes could not send the message to each other."""
+    """A publication exceeds the size limit for a pub/sub batch or a channel name, so it can't be replicated."""
 
 
 class TooManyMessages(WriteRefused):
-    """The messages of the last seconds leave no room for another one."""
+    """The publications of the last seconds fill the pub/sub buffer, so that another one doesn't fit."""

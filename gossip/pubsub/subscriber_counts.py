@@ -1,14 +1,17 @@
-"""Notices: how nodes count the subscribers of a channel in all pods (see `gossip.pubsub.broker`).
+"""Counts the subscribers of a pub/sub channel across all nodes (see `gossip.pubsub.broker`).
 
-A node's notice lists the channels that its clients ask about, and its subscriber counts for the channels that any node
-asks about. An item is `_ITEM` and the channel's name. Readers ignore an incomplete item at the end.
+A *query* is a channel whose subscriber count a client has asked for. Each node replicates a *notice*, which lists its
+own queries, and its subscriber counts for the queries of all nodes. An item of a notice is `_ITEM` followed by the
+channel's name. Readers ignore an incomplete item at the end.
 
-Rule 1: nodes send counts only for channels that a client asks about. Some applications have a channel for each of their
-        users, and never ask.
-Rule 2: a new count changes one item. The items are joined when the notice is pushed.
-Rule 3: a node's questions always fit into its notice. Its counts for other nodes may be truncated; a count is then
-        reported as unknown, never as too low.
-Rule 4: the lock of `Broker` guards everything here.
+Invariants:
+
+- On demand: nodes send counts only for queried channels. Some applications have a channel for each of their users, and
+  never ask for a count.
+- Constant-time updates: a changed count re-encodes one item. The items are joined only when the notice is pushed.
+- No undercount by truncation: a node's own queries always fit into its notice. Its counts for the queries of peers may
+  be truncated; such a count is reported as unknown, never as too low.
+- One lock: callers hold the lock of `Broker`, unless a method says otherwise.
 """
 
 import struct
@@ -22,98 +25,112 @@ from gossip.pubsub.bridge import Bridge
 from gossip.store.store import Store
 
 ANSWER_SECONDS = 0.25
-"""How long the first question about a channel waits for the notices of peers."""
+"""How long the first query for a channel's subscriber count waits for peers to report their counts."""
 
-ASKED_MICROS = 600 * MICROS
-"""For how long nodes count the subscribers of a channel after the last question."""
+QUERY_TTL_MICROS = 600 * MICROS
+"""How long nodes keep reporting a channel's subscriber count after a client last asked for it."""
 
-MAX_ASKED = 1000
-"""Channels that the clients of one node may ask about. The least recently asked one makes room for another."""
+MAX_QUERIES = 1000
+"""Limit on the channels whose subscriber counts one node tracks for its clients. Beyond it, the least recently queried
+channel is evicted."""
 
 MAX_NOTICE_BYTES = 256 * 1024
-"""Holds the longest questions of four nodes. Nodes of 0.5.0 truncate their notices at `Batches.max_bytes`."""
+"""Size limit for a node's encoded subscriber counts: enough for four nodes that each query the maximum. Nodes of
+release 0.5.0 truncate their notices earlier, at `Batches.max_bytes`."""
 
-RENEWAL_MICROS, GONE_MICROS = 3 * MICROS, 10 * MICROS
-"""How often a node repeats its notice, and after how much silence its subscribers don't count any more."""
+ANNOUNCE_INTERVAL_MICROS = 3 * MICROS
+"""Interval at which a node resends its subscriber counts, so that they don't expire at its peers."""
+
+NOTICE_TTL_MICROS = 10 * MICROS
+"""A peer's subscribers are no longer counted if no notice has arrived from the peer for this long."""
 
 _ITEM = struct.Struct(">H?I")
-"""The length of the name, whether the node asks about the channel, and its number of subscribers."""
+"""The header of one channel's item in a notice: the length of the channel's name, whether the sending node queries the
+channel, and the number of subscribers at that node."""
 
 ITEM_BYTES = _ITEM.size
 """The size of one channel's item in a notice, without the channel's name."""
 
 
-class _Question(NamedTuple):
-    """When clients first and last asked about a channel, on the steady clock."""
+class _Query(NamedTuple):
+    """When clients first and last asked for a channel's subscriber count, in microseconds on the monotonic clock."""
 
-    first: int
-    last: int
+    first_asked_at: int
+    last_asked_at: int
 
 
 class _PeerNotice(NamedTuple):
-    """A peer's latest notice, decoded: the channels that it asks about, and its subscriber count per channel."""
+    """A peer's latest notice, decoded: the channels that the peer queries, and its subscriber count per channel."""
 
-    asked: frozenset[bytes]
+    queries: frozenset[bytes]
     counts: dict[bytes, int]
     is_truncated: bool
-    arrival: int
+    arrived_at: int
 
 
 class SubscriberCounts:
-    """This node's notice, and the latest notice of each peer."""
+    """Exchanges per-channel subscriber counts with peers, for the channels whose count a client has asked for."""
 
     def __init__(self, store: Store, bridge: Bridge, count_local: Callable[[bytes], int]) -> None:
         """`count_local` returns how many subscribers a channel has at this node."""
         self._bridge = bridge
         self._clock = store.clock
         self._count_local = count_local
-        self.max_asked_bytes = bridge.batches.max_bytes - 1
-        """The size of this node's questions together, with `ITEM_BYTES` for each. Less than a truncated notice has."""
+        self.max_query_bytes = bridge.batches.max_bytes - 1
+        """Size limit for all channel names that this node queries, plus `ITEM_BYTES` for each. It is below the size at
+        which any release truncates a notice, so the queries are never cut off."""
         self.max_bytes = min(MAX_NOTICE_BYTES, store.limits.value_bytes)
-        """The size of a whole notice."""
-        self._asked: dict[bytes, _Question] = {}
-        """This node's questions by channel, the least recently asked first."""
+        """Size in bytes at which this node truncates its encoded notice."""
+        self._queries: dict[bytes, _Query] = {}
+        """The channels whose subscriber counts this node's clients have asked for, the least recently queried first."""
         self._pinned: Counter[bytes] = Counter()
-        """How many clients wait for the count of each channel."""
+        """For each channel: the number of clients that are waiting for its count. A pinned query is not evicted."""
         self._peers: dict[bytes, _PeerNotice] = {}
-        """By node ID."""
-        self._wanted: set[bytes] = set()
-        """The channels that any node asks about."""
+        """The latest notice of each peer, by the peer's node ID in hex."""
+        self._cluster_queries: set[bytes] = set()
+        """The channels whose subscriber counts are queried by this node or by any peer."""
         self._items: dict[bytes, bytes] = {}
-        """The encoded items of this node's notice by channel, its questions first."""
+        """The encoded items of this node's notice, by channel. This node's own queries come first, so truncation spares
+        them."""
         self._is_leaving = False
-        self._sent_at = self._checked_at = 0
+        self._announced_at = self._checked_at = 0
 
-    # Questions of this node's clients
+    # Queries of this node's clients
 
     def can_hold(self, channels: Collection[bytes]) -> bool:
-        """Whether this node can ask about all these channels at once."""
-        return len(channels) <= MAX_ASKED and _size(channels) <= self.max_asked_bytes
+        """Returns whether queries for all these channels together stay within the limits on number and size."""
+        return len(channels) <= MAX_QUERIES and _size(channels) <= self.max_query_bytes
 
     def is_answered(self, channel: bytes) -> bool:
-        """Whether peers have had the time to answer a question about a channel. Needs no lock."""
-        question = self._asked.get(channel)
-        return question is not None and self._clock.monotonic() >= question.first + ANSWER_SECONDS * MICROS
+        """Returns whether a channel has been queried for long enough that peers have had time to report their counts.
+        Needs no lock."""
+        query = self._queries.get(channel)
+        return query is not None and self._clock.monotonic() >= query.first_asked_at + ANSWER_SECONDS * MICROS
 
     def pin(self, channels: Collection[bytes]) -> bool:
-        """Asks about distinct channels, and keeps the questions until `unpin`. False if pinned ones leave no room."""
+        """Queries the subscriber counts of distinct channels, and protects the queries from eviction until `unpin`.
+
+        Returns False and changes nothing if they don't fit beside the queries that are already pinned.
+        """
         if not self.can_hold({*self._pinned, *channels}):
             return False
         self._pinned.update(channels)
-        now, known = self._clock.monotonic(), len(self._asked)
+        now, known = self._clock.monotonic(), len(self._queries)
         for channel in channels:
-            old = self._asked.pop(channel, None)
-            self._asked[channel] = _Question(old.first if old else now, now)
-        if len(self._asked) > known:
-            self._evict_questions()
+            old = self._queries.pop(channel, None)
+            self._queries[channel] = _Query(first_asked_at=old.first_asked_at if old else now, last_asked_at=now)
+        if len(self._queries) > known:
+            self._evict_queries()
             self._rebuild()
         return True
 
     def unpin(self, channels: Collection[bytes]) -> None:
+        """Undoes one `pin` of these channels, so that their queries may be evicted again."""
         self._pinned -= Counter(channels)
 
     def count_remote(self, channel: bytes) -> int | None:
-        """Returns how many subscribers a channel has at other nodes; None if a truncated notice may lack some."""
+        """Returns the number of a channel's subscribers at all peers; None if a peer's truncated notice may lack that
+        channel."""
         total = 0
         for peer in self._peers.values():
             if peer.is_truncated and channel not in peer.counts:
@@ -121,91 +138,110 @@ class SubscriberCounts:
             total += peer.counts.get(channel, 0)
         return total
 
-    def _evict_questions(self) -> None:
-        size = _size(self._asked)
-        for channel in [*self._asked]:
-            if len(self._asked) <= MAX_ASKED and size <= self.max_asked_bytes:
+    def _evict_queries(self) -> None:
+        """Evicts the least recently used queries that are not pinned, until the remaining queries are within the
+        limits."""
+        size = _size(self._queries)
+        for channel in [*self._queries]:
+            if len(self._queries) <= MAX_QUERIES and size <= self.max_query_bytes:
                 return
             if channel not in self._pinned:
-                del self._asked[channel]
+                del self._queries[channel]
                 size -= ITEM_BYTES + len(channel)
 
-    # Events
+    # Changes of subscriptions, notices of peers, and timers
 
     def on_count_change(self, channel: bytes) -> None:
-        """A channel has got or lost a subscriber at this node. Takes constant time."""
-        if channel in self._wanted:
+        """Updates this node's notice after a channel has gained or lost a local subscriber, if any node queries the
+        channel. Takes constant time."""
+        if channel in self._cluster_queries:
             if item := self._encode_item(channel):
                 self._items[channel] = item
             else:
                 self._items.pop(channel, None)
-            self._send()
+            self._announce()
 
     def on_notice(self, notice: Notice) -> None:
-        """A peer's notice has arrived."""
+        """Stores the subscriber counts that have arrived from a peer, and updates this node's notice if the peer's
+        queries have changed."""
         old = self._peers.get(notice.publisher)
         new = self._peers[notice.publisher] = self._decode(notice.encoded)
-        if new.asked != (old.asked if old else frozenset()):
+        if new.queries != (old.queries if old else frozenset()):
             self._rebuild()
 
-    def tend(self) -> None:
-        """Drops old questions and the notices of silent peers, and renews this node's notice. Call this each second."""
+    def tick(self) -> None:
+        """Drops expired queries and expired notices of peers, and resends this node's notice when due. Call this each
+        second."""
         now = self._clock.monotonic()
-        if now < self._checked_at + MICROS // 2:  # it is also called after each merge with messages
+        # The broker also calls this method after each merge of publications, so it runs at most twice a second.
+        if now < self._checked_at + MICROS // 2:
             return
-        self._checked_at, before = now, len(self._peers) + len(self._asked)
-        self._peers = {node: peer for node, peer in self._peers.items() if now < peer.arrival + GONE_MICROS}
-        self._asked = {channel: asked for channel, asked in self._asked.items() if now < asked.last + ASKED_MICROS}
-        if len(self._peers) + len(self._asked) < before:
+        self._checked_at, before = now, len(self._peers) + len(self._queries)
+        self._peers = {node: peer for node, peer in self._peers.items() if now < peer.arrived_at + NOTICE_TTL_MICROS}
+        self._queries = {
+            channel: query for channel, query in self._queries.items() if now < query.last_asked_at + QUERY_TTL_MICROS
+        }
+        if len(self._peers) + len(self._queries) < before:
             self._rebuild()
-        if self._items and now >= self._sent_at + RENEWAL_MICROS:
-            self._send()
+        if self._items and now >= self._announced_at + ANNOUNCE_INTERVAL_MICROS:
+            self._announce()
 
     def leave(self) -> None:
-        """Reports no subscribers from now on."""
+        """Makes this node report zero subscribers to its peers from now on, because it is shutting down."""
         self._is_leaving = True
         self._rebuild()
 
     # Encoding
 
     def _rebuild(self) -> None:
-        self._wanted = set(self._asked).union(*(peer.asked for peer in self._peers.values()))
-        channels = (*self._asked, *sorted(self._wanted - self._asked.keys()))
+        """Re-encodes this node's notice for the current queries of all nodes, and announces the notice if it has
+        changed."""
+        self._cluster_queries = set(self._queries).union(*(peer.queries for peer in self._peers.values()))
+        channels = (*self._queries, *sorted(self._cluster_queries - self._queries.keys()))
         items = {channel: item for channel in channels if (item := self._encode_item(channel))}
         is_changed, self._items = items != self._items, items
         if is_changed:
-            self._send()
+            self._announce()
 
     def _encode_item(self, channel: bytes) -> bytes:
-        """Returns no bytes if peers need no item for the channel."""
-        is_asked, count = channel in self._asked, 0 if self._is_leaving else self._count_local(channel)
-        return _ITEM.pack(len(channel), is_asked, count) + channel if is_asked or count else b""
+        """Returns a channel's item for this node's notice; empty if this node neither queries the channel nor has
+        subscribers to report."""
+        is_queried = channel in self._queries
+        count = 0 if self._is_leaving else self._count_local(channel)
+        return _ITEM.pack(len(channel), is_queried, count) + channel if is_queried or count else b""
 
-    def _send(self) -> None:
-        self._sent_at = self._clock.monotonic()
+    def _announce(self) -> None:
+        self._announced_at = self._clock.monotonic()
         self._bridge.announce(self._encode)
 
     def _encode(self) -> bytes:
-        """The store calls this without the lock of `Broker`. Copying a dict is atomic."""
+        """Returns this node's notice as bytes, truncated to `max_bytes`.
+
+        The replicator calls this without the lock of `Broker`, which is safe because copying the dict of items is
+        atomic.
+        """
         return b"".join(self._items.copy().values())[: self.max_bytes]
 
     def _decode(self, encoded: bytes) -> _PeerNotice:
-        """Reads a notice up to the first incomplete item."""
-        asked: set[bytes] = set()
+        """Decodes a peer's notice, up to the first incomplete item."""
+        queries: set[bytes] = set()
         counts: dict[bytes, int] = {}
         at = 0
         while at + ITEM_BYTES <= len(encoded):
-            length, is_asked, count = _ITEM.unpack_from(encoded, at)
+            length, is_queried, count = _ITEM.unpack_from(encoded, at)
             end = at + ITEM_BYTES + length
             if end > len(encoded):
                 break
             name, at = encoded[at + ITEM_BYTES : end], end
             counts[name] = count
-            if is_asked:
-                asked.add(name)
-        # a notice may also be truncated between two items
+            if is_queried:
+                queries.add(name)
+        # A cut between two items leaves no incomplete item, so a notice that exactly fills a size limit also counts as
+        # truncated.
         is_truncated = at < len(encoded) or at in (self._bridge.batches.max_bytes, self.max_bytes)
-        return _PeerNotice(frozenset(asked), counts, is_truncated, self._clock.monotonic())
+        return _PeerNotice(
+            queries=frozenset(queries), counts=counts, is_truncated=is_truncated, arrived_at=self._clock.monotonic()
+        )
 
 
 def _size(channels: Collection[bytes]) -> int:

@@ -42,9 +42,9 @@ def start_waiting(node: Node, data: bytes) -> Future[int]:
         except Exception as error:
             result.set_exception(error)
 
-    before = len(node.broker._turns)
+    before = len(node.broker._waiting_publishers)
     threading.Thread(target=publish, daemon=True).start()
-    wait_until(lambda: len(node.broker._turns) > before, what="a waiting publisher")
+    wait_until(lambda: len(node.broker._waiting_publishers) > before, what="a waiting publisher")
     return result
 
 

@@ -257,7 +257,7 @@ def test_malformed_batches_are_ignored() -> None:
         there.store.merge([(key, Entry(there.store.clock.wall() + number, 1, value))])
     there.store.merge([(b"\0~", Entry(there.store.clock.wall(), 1, b"v")), (b"\0~1:1", Entry(1, 1, b"v"))])
     assert there.received == [b""]
-    assert Batch(b"", 1, False, b"\0" * 9 + b"\0\1\0\0\0\1ab" + b"\0\1\0\0\0\2ab").messages() == [
+    assert Batch(b"", 1, False, b"\0" * 9 + b"\0\1\0\0\0\1ab" + b"\0\1\0\0\0\2ab").publications() == [
         Publication(b"a", b"b")
     ]
 

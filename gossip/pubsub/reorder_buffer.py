@@ -1,0 +1,48 @@
+"""Puts the pub/sub batches of one peer back into the order in which the peer wrote them.
+
+Invariants:
+
+- At most once, in order: batches are released by ascending sequence number. A batch that arrives again, or after a
+  later batch was released, is dropped.
+- Bounded wait: a missing batch holds later batches back for at most `REORDER_TIMEOUT_MICROS`.
+"""
+
+from collections.abc import Iterator
+
+from gossip.pubsub.batches import REORDER_TIMEOUT_MICROS, Batch
+
+
+class ReorderBuffer:
+    """One peer's batches that have arrived and are not yet delivered. Times are monotonic, in microseconds."""
+
+    def __init__(self) -> None:
+        self.pending: dict[int, Batch] = {}
+        """The batches that are not yet delivered to subscribers, by sequence number."""
+        self.last_arrival = 0
+        self._next_number = 0
+        """The sequence number of the batch to deliver next; 0 before the first delivery."""
+        self._waiting_since = 0
+        """When the buffer began to wait for the next batch in the sequence."""
+
+    def add(self, batch: Batch, now: int) -> None:
+        """Buffers a batch that has arrived. Drops it if its sequence number was already delivered or skipped."""
+        self.last_arrival = now
+        if batch.number >= self._next_number:
+            if not self.pending:
+                self._waiting_since = now
+            self.pending[batch.number] = batch
+
+    def take(self, now: int, wait_for_gaps: bool) -> Iterator[tuple[Batch, int]]:
+        """Removes and yields the deliverable batches in order, each with the number of batches skipped before it.
+
+        With `wait_for_gaps`, stops at a missing batch that may still be in flight, until `REORDER_TIMEOUT_MICROS` pass.
+        """
+        while self.pending:
+            number = min(self.pending)
+            may_be_early = number != self._next_number and self.pending[number].has_recent_predecessor
+            if wait_for_gaps and may_be_early and now < self._waiting_since + REORDER_TIMEOUT_MICROS:
+                return
+            skipped = number - self._next_number if self._next_number else 0
+            self._next_number = number + 1
+            self._waiting_since = now
+            yield self.pending.pop(number), skipped
