@@ -12,6 +12,10 @@ DONE, NEGATIVE, WRONG_USAGE, NOT_REACHABLE, FAILED = range(5)
 """Exit statuses 0 to 4. NEGATIVE means that the command ran, but its answer is no: for example, the key is absent."""
 
 
+class WrongUsage(Exception):
+    """The command's arguments are invalid. The message says why."""
+
+
 def write(data: bytes) -> None:
     """Writes to standard output. Raises OSError."""
     # `sys.stdout` is None if the process was started with standard output closed.

@@ -1,27 +1,29 @@
-"""The command line of `gossipcar COMMAND`: argument parsing, the commands that call a node's HTTP API, and exit
-statuses.
+"""The command line of `gossipcar COMMAND`: parses the arguments, runs the command, and returns its exit status.
 
-To add a command that calls a node, write a function like `_get` and declare its arguments in `_parser`.
+To add a command that calls a node, write its function in `client_commands.py`, and declare its arguments in `_parser`.
 """
 
 import argparse
-import base64
-import json
 import math
 import os
 import re
 import shutil
-import signal
 import sys
 import textwrap
 from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, NoReturn
+from typing import NoReturn
 
-from gossip.client import Client, ConditionFailed, Entry, NotConfirmed, NotReachable, RequestRefused
-from gossip.client.connections import NOT_A_NODE
-from gossip.commands import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WRONG_USAGE, fail, write, write_line
+from gossip.client import Client
+from gossip.commands import (
+    DONE,
+    FAILED,
+    WRONG_USAGE,
+    WrongUsage,
+    client_commands,
+    fail,
+)
 from gossip.units import to_seconds
 
 _TOO_FEW_PEERS = "too few peers confirmed the write in time"
@@ -33,9 +35,6 @@ _DOCTOR = (
     "Check the settings, name lookup, ports, peers and clocks of a node, and say how to fix problems. Run it with the "
     "flags and environment of the node, before the node starts or beside it. It changes nothing."
 )
-_TIMEOUT_SECONDS = 5.0
-"""Request timeout of the commands, in seconds. It is longer than the client's default, because latency doesn't matter
-here, and a bootstrapping node may hold a request for 4 s."""
 _MAX_DEMO_NODES = 50
 """Maximum for `demo --nodes`: each node takes about 25 MiB, and the table of nodes should fit on a screen."""
 
@@ -68,13 +67,9 @@ def _run(argv: Sequence[str]) -> int:
             from gossip.commands.doctor.run import run_doctor
 
             return run_doctor(vars(args))
-        return _run_client_command(args)
+        return client_commands.execute(args)
     except WrongUsage as error:
         return fail(str(error), WRONG_USAGE)
-
-
-class WrongUsage(Exception):
-    """The command's arguments are invalid. The message says why."""
 
 
 def describe_commands() -> str:
@@ -136,14 +131,16 @@ def _parser(with_node_settings: bool) -> _Parser:
 
     get = add_client(
         "get",
-        _get,
+        client_commands.run_get,
         "Print the value of a key, unchanged. For several keys, print a line key=value for each that has a value.",
         "no key has a value",
     )
     get.add_argument("keys", metavar="KEY", nargs="+", type=_key)
     get.add_argument("--json", action="store_true", help="print a line of JSON for each key, with its ETag and expiry")
 
-    put = add_client("put", _put, "Write a value.", f"the condition does not hold, or {_TOO_FEW_PEERS}")
+    put = add_client(
+        "put", client_commands.run_put, "Write a value.", f"the condition does not hold, or {_TOO_FEW_PEERS}"
+    )
     put.add_argument("key", metavar="KEY", type=_key)
     put.add_argument("value", metavar="VALUE", help="the value; - reads it from standard input")
     _add_ttl(put)
@@ -154,29 +151,37 @@ def _parser(with_node_settings: bool) -> _Parser:
     )
     _add_wait(put)
 
-    delete = add_client("delete", _delete, "Delete keys.", f"no key had a value, or {_TOO_FEW_PEERS}")
+    delete = add_client(
+        "delete", client_commands.run_delete, "Delete keys.", f"no key had a value, or {_TOO_FEW_PEERS}"
+    )
     delete.add_argument("keys", metavar="KEY", nargs="*", type=_key)
     delete.add_argument("--prefix", type=_key, help="delete all keys that begin with this text, and print their number")
     _add_wait(delete)
 
-    take = add_client("take", _take, "Print the value of a key, and delete the key.", "the key has no value")
+    take = add_client(
+        "take", client_commands.run_take, "Print the value of a key, and delete the key.", "the key has no value"
+    )
     take.add_argument("key", metavar="KEY", type=_key)
 
-    keys = add_client("keys", _keys, "Print the keys in order, one on a line.")
+    keys = add_client("keys", client_commands.run_keys, "Print the keys in order, one on a line.")
     keys.add_argument("--prefix", type=_key, default="", help="only keys that begin with this text")
     keys.add_argument("--values", action="store_true", help="also print the values, as key=value")
 
-    watch = add_client("watch", _watch, "Print a line of JSON for each change, until Ctrl-C.")
+    watch = add_client("watch", client_commands.run_watch, "Print a line of JSON for each change, until Ctrl-C.")
     watch.add_argument("keys", metavar="KEY", nargs="*", type=_key, help="watch only these keys; all by default")
     watch.add_argument(
         "--prefix", type=_key, action="append", default=[], help="watch keys that begin with this text; can be repeated"
     )
 
-    publish = add_client("publish", _publish, "Send a message to all subscribers of a channel, in all pods.")
+    publish = add_client(
+        "publish", client_commands.run_publish, "Send a message to all subscribers of a channel, in all pods."
+    )
     publish.add_argument("channel", metavar="CHANNEL", type=_key)
     publish.add_argument("message", metavar="MESSAGE", help="the message; - reads it from standard input")
 
-    subscribe = add_client("subscribe", _subscribe, "Print a line of JSON for each message, until Ctrl-C.")
+    subscribe = add_client(
+        "subscribe", client_commands.run_subscribe, "Print a line of JSON for each message, until Ctrl-C."
+    )
     subscribe.add_argument("channels", metavar="CHANNEL", nargs="*", type=_key)
     subscribe.add_argument(
         "--pattern",
@@ -186,7 +191,7 @@ def _parser(with_node_settings: bool) -> _Parser:
         help="also the channels that match this pattern, such as 'orders.*'; can be repeated",
     )
 
-    counter = add_client("add", _add, "Add to a counter and print the total.", _TOO_FEW_PEERS)
+    counter = add_client("add", client_commands.run_add, "Add to a counter and print the total.", _TOO_FEW_PEERS)
     counter.add_argument("key", metavar="KEY", type=_key)
     counter.add_argument(
         "n", metavar="N", type=int, nargs="?", default=1, help="whole number to add, possibly negative; 1 by default"
@@ -194,13 +199,15 @@ def _parser(with_node_settings: bool) -> _Parser:
     _add_ttl(counter)
     _add_wait(counter)
 
-    renew = add_client("renew", _renew, "Make a value expire in this many seconds from now.", "the key has no value")
+    renew = add_client(
+        "renew", client_commands.run_renew, "Make a value expire in this many seconds from now.", "the key has no value"
+    )
     renew.add_argument("key", metavar="KEY", type=_key)
     renew.add_argument("ttl", metavar="SECONDS", type=_seconds)
 
     limit = add_client(
         "limit",
-        _limit,
+        client_commands.run_limit,
         "Count a request under a rate limit, and print how many more are allowed now.",
         "the limit is reached",
     )
@@ -215,8 +222,8 @@ def _parser(with_node_settings: bool) -> _Parser:
         help="count the request as N; with 0, only ask whether another is allowed",
     )
 
-    add_client("peers", _peers, "Print the state of the node's peers, as JSON.")
-    add_client("stats", _stats, "Print statistics of the node.")
+    add_client("peers", client_commands.run_peers, "Print the state of the node's peers, as JSON.")
+    add_client("stats", client_commands.run_stats, "Print statistics of the node.")
 
     demo = add("demo", _DEMO, "0 done; 2 wrong usage; 4 a node did not start")
     demo.add_argument("--nodes", metavar="N", type=_node_count, default=5, help="number of nodes, 5 by default")
@@ -273,180 +280,3 @@ def _node_count(argument: str) -> int:
     if not (argument.isascii() and argument.isdecimal() and 2 <= int(argument) <= _MAX_DEMO_NODES):
         raise ArgumentTypeError(f"{argument!r} must be a whole number from 2 to {_MAX_DEMO_NODES}")
     return int(argument)
-
-
-def _run_client_command(args: Namespace) -> int:
-    """Runs a command that calls a node, and maps the client's exceptions to an error message and an exit status."""
-    token_file = args.token_file or os.environ.get("GOSSIPCAR_TOKEN_FILE")
-    token = _read_token(token_file) if token_file else None
-    try:
-        client = Client(args.url or os.environ.get("GOSSIPCAR_URL") or _own_port(), _TIMEOUT_SECONDS, token)
-    except ValueError as error:
-        raise WrongUsage(str(error)) from None
-    try:
-        with client:
-            return int(args.run(client, args))
-    except (ConditionFailed, NotConfirmed) as error:
-        return fail(str(error), NEGATIVE)
-    except NotReachable as error:
-        return fail(str(error), NOT_REACHABLE)
-    except RequestRefused as error:
-        hint = "; name a file with the token in --token-file or GOSSIPCAR_TOKEN_FILE" if error.status == 401 else ""
-        return fail(f"{error}{hint}", FAILED)
-    except (KeyError, TypeError, ValueError):
-        return fail(NOT_A_NODE, NOT_REACHABLE)
-
-
-def _own_port() -> str | None:
-    """Returns the port in the environment variable CLIENT_PORT, or None.
-
-    In a node's container, it is that node's port.
-    """
-    # Accept only a number: for a Service named `client`, Kubernetes sets CLIENT_PORT=tcp://... in every pod.
-    port = os.environ.get("CLIENT_PORT", "")
-    return port if re.fullmatch("[1-9][0-9]*", port) else None
-
-
-def _read_token(path: str) -> str:
-    """Returns the first token in a file, skipping empty lines and comments, so that the node's CLIENT_TOKEN_FILE works
-    too.
-    """
-    from gossip.security.secret_files import UnusableFile, read_lines
-
-    try:
-        return next(filter(None, read_lines(path))).decode("latin-1")
-    except (OSError, StopIteration, UnusableFile, ValueError) as error:
-        reason = getattr(error, "strerror", None) or str(error) or "the file is empty"
-        raise WrongUsage(f"no token in {path}: {reason}") from None
-
-
-def _get(client: Client, args: Namespace) -> int:
-    if args.json:
-        entries = [(key, entry) for key in args.keys if (entry := client.entry(key))]
-        for key, entry in entries:
-            write_line(json.dumps(_entry_to_json(key, entry)))
-        return _status(bool(entries))
-    if len(args.keys) == 1:
-        return _print_value(client.get(*args.keys))
-    values = client.get_many(args.keys)
-    for key in args.keys:
-        if key in values:
-            write(b"%b=%b\n" % (key.encode(), values[key]))
-    return _status(bool(values))
-
-
-def _print_value(value: bytes | None) -> int:
-    write(value or b"")
-    return _status(value is not None)
-
-
-def _status(found: bool) -> int:
-    """Returns exit status 0 if a key was found. Otherwise prints an error, and returns exit status 1."""
-    return DONE if found else fail("none of the keys asked for is in the map", NEGATIVE)
-
-
-def _entry_to_json(key: str, entry: Entry) -> dict[str, Any]:
-    metadata = {"stamp": entry.stamp, "origin": entry.origin, "expiry": entry.expiry, "etag": entry.etag}
-    return {"key": key, **_value_to_json(entry.value), **metadata, "contentType": entry.content_type}
-
-
-def _value_to_json(value: bytes) -> dict[str, str]:
-    try:
-        return {"value": value.decode()}
-    except UnicodeDecodeError:
-        return {"base64": base64.b64encode(value).decode()}
-
-
-def _put(client: Client, args: Namespace) -> int:
-    client.put(
-        args.key,
-        _read_value(args.value),
-        ttl=args.ttl,
-        if_match=args.if_match,
-        if_none_match=args.if_absent,
-        wait=args.wait,
-        wait_timeout=args.timeout,
-    )
-    return DONE
-
-
-def _read_value(argument: str) -> bytes:
-    """Returns a value argument as bytes, or all of standard input if the argument is `-`."""
-    if argument != "-":
-        return os.fsencode(argument)
-    try:
-        with open(0, "rb", closefd=False) as standard_input:
-            return standard_input.read()
-    except OSError as error:
-        raise WrongUsage(f"standard input: {error.strerror}") from None
-
-
-def _delete(client: Client, args: Namespace) -> int:
-    by_prefix, by_keys = args.prefix is not None, bool(args.keys)
-    if by_prefix == by_keys or (by_prefix and args.wait):
-        raise WrongUsage("name the keys to delete, or their --prefix, which doesn't go with --wait")
-    if by_prefix:
-        write(b"%d\n" % client.delete_prefix(args.prefix))
-        return DONE
-    return _status(client.delete(*args.keys, wait=args.wait, wait_timeout=args.timeout))
-
-
-def _take(client: Client, args: Namespace) -> int:
-    return _print_value(client.take(args.key))
-
-
-def _keys(client: Client, args: Namespace) -> int:
-    if args.values:
-        for key, entry in client.entries(args.prefix):
-            write(b"%b=%b\n" % (key.encode(), entry.value))
-    else:
-        for key in client.keys(args.prefix):
-            write(key.encode() + b"\n")
-    return DONE
-
-
-def _watch(client: Client, args: Namespace) -> int:
-    signal.signal(signal.SIGINT, lambda *_: sys.exit(DONE))
-    for event in client.watch(*args.keys, prefix=args.prefix):
-        write_line(json.dumps({"event": event.kind, "id": event.id, **event.data}))
-    return DONE
-
-
-def _publish(client: Client, args: Namespace) -> int:
-    client.publish(args.channel, _read_value(args.message))
-    return DONE
-
-
-def _subscribe(client: Client, args: Namespace) -> int:
-    signal.signal(signal.SIGINT, lambda *_: sys.exit(DONE))
-    for channel, data in client.subscribe(*args.channels, pattern=args.pattern):
-        write_line(json.dumps({"channel": channel, **_value_to_json(data)}))
-    return DONE
-
-
-def _add(client: Client, args: Namespace) -> int:
-    write(b"%d\n" % client.add(args.key, args.n, args.ttl, wait=args.wait, wait_timeout=args.timeout))
-    return DONE
-
-
-def _renew(client: Client, args: Namespace) -> int:
-    return _status(client.renew(args.key, args.ttl) is not None)
-
-
-def _limit(client: Client, args: Namespace) -> int:
-    limit = client.limit(args.key, max=args.max, per=args.per, cost=args.cost)
-    if not limit:
-        return fail(f"the limit is reached; try again in {limit.retry_after} s", NEGATIVE)
-    write(b"%d\n" % limit.available)
-    return DONE
-
-
-def _peers(client: Client, _: Namespace) -> int:
-    write(json.dumps(client.peers(), indent=1).encode() + b"\n")
-    return DONE
-
-
-def _stats(client: Client, _: Namespace) -> int:
-    for name, value in client.stats().items():
-        write(f"{name}={value}\n".encode())
-    return DONE

@@ -5,7 +5,7 @@ import pytest
 
 from gossip.commands.doctor import warning, wrong
 from gossip.commands.doctor.peers import check_reply
-from gossip.commands.doctor.run import check_agreement, check_memory, check_refusals
+from gossip.commands.doctor.reports import check_agreement, check_memory, check_refusals
 from gossip.settings import load_settings
 from gossip.sync.wire.messages import Message, NodeMeta
 from gossip.sync.wire.transport import Reply
