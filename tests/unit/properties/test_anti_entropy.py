@@ -24,11 +24,11 @@ from tests.unit.properties.strategies import (
 seeds = st.integers(0, 2**32)
 
 WHOLE_LISTINGS = 500
-"""A message budget in bytes, just large enough for any listing of the keys drawn here."""
+"""A message budget in bytes, just large enough for any key digest of the keys drawn here."""
 
 
 def exchange_between(here: Store, there: Store, seed: int, budget: int = MESSAGE_BUDGET) -> SyncResult:
-    """Runs one exchange, with every message as bytes on the way."""
+    """Runs one exchange, with each message encoded and decoded."""
     peer = make_anti_entropy(there, budget=budget, seed=seed + 1)
 
     def send(message: Message) -> Message:
@@ -93,7 +93,7 @@ def test_few_differences_cost_few_entries(common: Items, few: Items, seed: int, 
     here, there = store_of(background + few * mine, 1), store_of(background + few * (not mine), 2)
     outcome = exchange_between(here, there, seed)
     assert outcome.in_sync
-    assert outcome.sent + outcome.merged.applied <= 2 * len(few)  # two entries of one time are shown to both sides
+    assert outcome.sent + outcome.merged.applied <= 2 * len(few)  # two entries of one time travel in both directions
     assert_both_contain(merge_of(background, few), here, there)
 
 
@@ -128,10 +128,10 @@ def test_truncated_exchange_makes_progress(mine: Items, theirs: Items, seed: int
 
 
 @given(few_items, few_items, seeds, st.integers(60, 400))
-def test_budgets_smaller_than_a_listing_still_sync_everything(
+def test_budgets_smaller_than_a_key_digest_still_sync_everything(
     mine: Items, theirs: Items, seed: int, budget: int
 ) -> None:
-    """A partial listing may have only keys that are in sync, but the next exchange lists others."""
+    """A partial key digest may have only keys that are in sync, but the next exchange lists others."""
     here, there = store_of(mine, 1), store_of(theirs, 2)
     for turn in range(0, 600, 2):
         if exchange_between(here, there, seed + turn, budget).in_sync:

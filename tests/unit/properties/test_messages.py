@@ -20,14 +20,14 @@ messages = st.builds(Publication, names, st.binary(max_size=30))
 glob_like = st.lists(st.sampled_from([b"*", b"?", b"[", b"]", b"^", b"-", b"\\", b"a", b"b", b"z"])).map(b"".join)
 
 
-def make_channels(node_id: int) -> tuple[Store, Broker]:
+def make_broker(node_id: int) -> tuple[Store, Broker]:
     store = Store(node_id, HybridClock(lambda: NOW, lambda: NOW))
     return store, Broker(store)
 
 
 @given(st.lists(st.lists(messages)))
 def test_messages_arrive_as_they_were_published(pushes: list[list[Publication]]) -> None:
-    (here, channels), (there, others) = make_channels(1), make_channels(2)
+    (here, channels), (there, others) = make_broker(1), make_broker(2)
     received: list[Publication] = []
     others.subscribe(b"*", lambda run, _: received.extend(run), is_pattern=True)
     for push in pushes:
@@ -40,7 +40,7 @@ def test_messages_arrive_as_they_were_published(pushes: list[list[Publication]])
 
 @given(st.lists(st.tuples(st.sampled_from([BATCH, NOTICE]), st.integers(1, 3), names, st.binary(max_size=40))))
 def test_malformed_entries_do_no_harm(items: list[tuple[bytes, int, bytes, bytes]]) -> None:
-    store, channels = make_channels(1)
+    store, channels = make_broker(1)
     channels.subscribe(b"*", lambda *_: None, is_pattern=True)
     for number, (mark, node_id, name, value) in enumerate(items):
         store.merge([(part_key(mark, node_id, name), Entry(NOW + number, node_id, value))])

@@ -1,4 +1,4 @@
-"""Publishers wait for room instead of being refused."""
+"""Publishers wait for capacity instead of being refused."""
 
 import threading
 from collections.abc import Iterator
@@ -48,7 +48,7 @@ def start_waiting(node: Node, data: bytes) -> Future[int]:
     return result
 
 
-def test_try_publish_without_room_sends_nothing(node: Node, wall: FakeWallClock) -> None:
+def test_try_publish_without_capacity_sends_nothing(node: Node, wall: FakeWallClock) -> None:
     assert node.broker.try_publish(b"news", b"w" * 6000) is None
     assert (node.received, node.broker.published) == ([], 1)
     wall.now += 2 * MICROS
@@ -84,7 +84,7 @@ def test_publishers_give_up_only_after_30_seconds_without_progress(node: Node, w
         write_publications(node.broker)
         wall.now += 20 * MICROS
         assert result.result(30) == 1
-    wall.now += 30 * MICROS  # and nothing writes the last batch
+    wall.now += 30 * MICROS  # no replicator writes the last batch, so capacity never frees up
     assert [type(result.exception(30)) for result in results[3:]] == [TooManyMessages] * 2
 
 
@@ -111,7 +111,7 @@ def test_longest_messages_arrive_while_all_nodes_publish_at_full_speed(wall: Fak
         assert [[data[0] for data in node.received].count(number) for number in range(3)] == published
 
 
-def test_messages_beyond_the_room_arrive_in_order_even_if_keys_run_out() -> None:
+def test_messages_beyond_the_capacity_arrive_in_order_even_if_keys_run_out() -> None:
     wall, here, there = make_nodes(StoreLimits(value_bytes=1024))
     there.broker.subscribe(b"news", there.receive)
     messages = [b"%600d" % number for number in range(300)]

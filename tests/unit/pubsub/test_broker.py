@@ -1,4 +1,4 @@
-"""Messages: who gets them, in which order, and what the store keeps of them."""
+"""Pub/sub: which subscribers get a publication, in which order, and which batches the store keeps."""
 
 import pytest
 
@@ -13,11 +13,11 @@ from gossip.store.table import StoreLimits
 from tests.support.fakes import FakeWallClock, exchange_between, make_store, write_publications
 
 SMALL = StoreLimits(store_bytes=160_000)
-"""Messages may take 10,000 bytes."""
+"""Store limits that give pub/sub a capacity of 10,000 bytes."""
 
 
 class Node:
-    """A store with its channels, and what a client of it has got."""
+    """A store with its broker, and the publications that one subscriber has received."""
 
     def __init__(self, node_id: int, wall: FakeWallClock, limits: StoreLimits | None = None) -> None:
         self.store = make_store(node_id, limits, wall)
@@ -115,7 +115,8 @@ def test_batch_that_comes_several_times_is_delivered_once() -> None:
     batches = here.batches()
     there.store.merge(batches)
     there.store.merge(batches)
-    there.store.merge([(key, entry._replace(stamp=entry.stamp + 1)) for key, entry in batches])  # a corrected clock
+    # Clock repair gives the same batches new timestamps.
+    there.store.merge([(key, entry._replace(stamp=entry.stamp + 1)) for key, entry in batches])
     assert there.received == [b"1", b"2"]
 
 
@@ -159,7 +160,7 @@ def test_first_message_after_a_pause_waits_for_nothing() -> None:
     assert there.received == [b"new"]
 
 
-def test_messages_are_no_keys_and_take_no_room_of_the_map() -> None:
+def test_messages_are_no_keys_and_take_no_capacity_from_the_map() -> None:
     wall, here, there = make_nodes(SMALL)
     here.publish(b"v" * 5000)
     exchange_between(here.store, there.store)
@@ -174,7 +175,7 @@ def test_messages_are_no_keys_and_take_no_room_of_the_map() -> None:
         assert [key for key, entry in store.items() if entry.value is not None] == []
 
 
-def test_more_messages_than_there_is_room_for_wait_for_two_seconds() -> None:
+def test_more_messages_than_there_is_capacity_for_wait_for_two_seconds() -> None:
     wall, here, _ = make_nodes(SMALL)
     here.publish(b"v" * 6000)
     assert here.broker.try_publish(b"news", b"v" * 6000) is None
@@ -184,7 +185,7 @@ def test_more_messages_than_there_is_room_for_wait_for_two_seconds() -> None:
     assert [len(entry.value or b"") > 5000 for _, entry in here.batches()].count(True) == 1
 
 
-def test_there_is_room_for_9000_messages_per_second() -> None:
+def test_there_is_capacity_for_9000_messages_per_second() -> None:
     wall, here, _ = make_nodes()
     for _ in range(3 * 50):
         here.publish(*[b"v" * 200] * (9000 // 50))
@@ -192,7 +193,7 @@ def test_there_is_room_for_9000_messages_per_second() -> None:
     assert here.broker.published == 27_000
 
 
-def test_busy_nodes_share_the_room() -> None:
+def test_busy_nodes_share_the_capacity() -> None:
     _, here, there = make_nodes(SMALL)
     here.publish(b"v" * 6000)
     exchange_between(here.store, there.store)
@@ -262,7 +263,7 @@ def test_malformed_batches_are_ignored() -> None:
     ]
 
 
-def test_subscribers_in_all_pods_are_counted_once_somebody_asks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_subscribers_in_all_pods_are_counted_once_a_client_asks(monkeypatch: pytest.MonkeyPatch) -> None:
     wall, here, there = make_nodes()
     for node in (here, there):
         node.broker.subscribe(b"news", node.receive)
@@ -291,7 +292,7 @@ def test_subscribers_in_all_pods_are_counted_once_somebody_asks(monkeypatch: pyt
     assert here.broker.subscribers(b"news")[0] == 1
 
 
-def test_questions_about_very_many_channels_are_cut(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_queries_for_very_many_channels_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     _, here, there = make_nodes()
     monkeypatch.setattr("time.sleep", lambda _: None)
     for number in range(500):

@@ -70,7 +70,7 @@ def test_too_many_channels_are_refused_instead_of_miscounted(channels: list[byte
     )
 
 
-def test_question_of_another_client_does_not_displace_a_waiting_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_query_of_another_client_does_not_displace_a_waiting_one(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(2, monkeypatch)
     here, there = cluster.nodes
     subscribe(there, [b"news"])

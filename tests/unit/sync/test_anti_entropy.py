@@ -1,4 +1,4 @@
-"""Exchanges between two stores, every message as bytes on the way. `tests/unit/properties` has random ones."""
+"""Exchanges between two stores, with each message encoded and decoded. `tests/unit/properties` has random ones."""
 
 from collections import deque
 from zlib import crc32
@@ -201,7 +201,7 @@ def test_caller_can_end_an_exchange_early() -> None:
     assert 0 < there.entries < 500
 
 
-def listing_of(keys: range, partial: bool) -> Message:
+def key_digest_of(keys: range, partial: bool) -> Message:
     """A message of a node that lists some of the keys that `filled` has."""
     entry = Entry(NOON, 99, b"value")
     names = [b"key%d" % number for number in keys]
@@ -212,14 +212,14 @@ def listing_of(keys: range, partial: bool) -> Message:
 
 
 @pytest.mark.parametrize(("partial", "sent"), [(False, {b"key3", b"key4"}), (True, set())])
-def test_only_a_whole_listing_shows_what_the_peer_lacks(partial: bool, sent: set[bytes]) -> None:
-    answer, _ = make_anti_entropy(filled(2, 5)).answer(listing_of(range(3), partial))
+def test_only_a_whole_key_digest_shows_what_the_peer_lacks(partial: bool, sent: set[bytes]) -> None:
+    answer, _ = make_anti_entropy(filled(2, 5)).answer(key_digest_of(range(3), partial))
     assert {key for key, _ in answer.entries} == sent
     assert answer.wants == []
 
 
-def test_partial_listing_without_differences_is_answered_by_a_listing() -> None:
-    answer, _ = make_anti_entropy(filled(2, 5)).answer(listing_of(range(0), partial=True))
+def test_partial_key_digest_without_differences_is_answered_by_a_key_digest() -> None:
+    answer, _ = make_anti_entropy(filled(2, 5)).answer(key_digest_of(range(0), partial=True))
     assert [sorted(listing.keys) for listing in answer.listings] == [[b"key%d" % number for number in range(5)]]
 
 
@@ -250,7 +250,7 @@ def test_refused_entries_are_not_sent_again_and_again(busy: bool) -> None:
 
 
 class CountingStore(Store):
-    """Counts how often all items are read."""
+    """A store that counts the walks over its items."""
 
     reads = 0
 
@@ -259,8 +259,8 @@ class CountingStore(Store):
         return super().items(subtree, first)
 
 
-def test_repeated_listings_of_one_subtree_are_answered_once() -> None:
-    """A small message may have 100,000 empty listings. Each would read the whole store."""
+def test_repeated_key_digests_of_one_subtree_are_answered_once() -> None:
+    """A small message may have 100,000 empty key digests. Each would read the whole store."""
     store = CountingStore(1)
     store.put(b"k", b"value")
     hostile = make_anti_entropy(make_store(2, StoreLimits(value_bytes=0))).opening_message()
@@ -275,7 +275,7 @@ def test_leaving_node_sends_its_latest_writes_first() -> None:
         here.put(b"late%d" % number, b"write")
     send = over_the_wire(make_anti_entropy(there, budget=1000))
     exchange = make_anti_entropy(here, budget=1000).begin(leaving=True)
-    for _ in range(3):  # a greeting is the first
+    for _ in range(3):  # the first request is a ping
         exchange.receive(send(exchange.message))
     assert all(there.get_stored(b"late%d" % number) for number in range(20, 30))
 
@@ -295,7 +295,7 @@ def test_leaving_node_sends_all_writes_that_were_never_pushed_before_it_compares
     assert messages[-1].opening
 
 
-def test_pushes_repeat_for_some_seconds_what_their_sender_says_about_itself() -> None:
+def test_pushes_repeat_their_sender_metadata_for_some_seconds() -> None:
     wall = FakeWallClock()
     store = make_store(1, wall=wall)
     node = make_anti_entropy(store)

@@ -37,10 +37,10 @@ WAITS_FOR_DISCOVERY = "this node has just started and is still looking for peers
 
 
 class Case:
-    """A first sync with these peers, and a clock that stands still."""
+    """A bootstrap with these peers, and a clock that stands still."""
 
     def __init__(self, *peers: Address, search_seconds: float = 0.0) -> None:
-        """`search_seconds` is how long to look for more peers while nobody answers."""
+        """`search_seconds` is how long to look for more peers while no node answers."""
         self.clock = FakeMonotonicClock()
         self.found = [*peers]
         self.search_seconds = search_seconds
@@ -71,7 +71,7 @@ class Case:
         self.pool.failed(address, fault.state)
 
 
-def test_node_without_peers_waits_for_nobody() -> None:
+def test_node_without_peers_is_ready_at_once() -> None:
     assert Case().sync.read_delay_reason() is None
 
 
@@ -90,7 +90,7 @@ def test_starting_peer_may_lack_what_others_have() -> None:
     assert case.sync.read_delay_reason() is None
 
 
-def test_node_answers_reads_after_its_peers_know_it_and_it_has_compared_maps_again() -> None:
+def test_node_serves_reads_after_it_has_joined_its_peers_and_synced_again() -> None:
     case = Case(A, B)
     case.sync.on_exchange(A, SyncResult(ESTABLISHED, in_sync=True))
     assert (case.sync.read_delay_reason(), case.sync.peers_to_join()) == (JOINS, [A, B])
@@ -117,7 +117,8 @@ def test_node_joins_all_peers_that_run() -> None:
 
 def test_nodes_that_start_together_are_ready_without_an_established_peer() -> None:
     case = Case(A, B)
-    case.sync.on_message(ESTABLISHED._replace(joining=True), in_sync=True)  # it copied an empty map, and joins
+    # The peer has copied an empty map, and joins.
+    case.sync.on_message(ESTABLISHED._replace(joining=True), in_sync=True)
     case.exchange(A, SyncResult(STARTING, complete=True))
     case.exchange(B, SyncResult(STARTING, complete=True))
     assert case.sync.read_delay_reason() is None
@@ -168,7 +169,7 @@ def test_node_is_alone_if_its_only_peer_is_itself() -> None:
 
 @pytest.mark.parametrize("fault", [NO_ANSWER, PeerUnreachable("no route")])
 @pytest.mark.parametrize(("search_seconds", "patience"), [(0.0, 10.0), (40.0, 40.0)], ids=["fixed", "from DNS"])
-def test_silent_peers_are_waited_for(fault: PeerFault, search_seconds: float, patience: float) -> None:
+def test_unreachable_peers_are_waited_for(fault: PeerFault, search_seconds: float, patience: float) -> None:
     case = Case(A, search_seconds=search_seconds)
     case.fail(A, fault)
     assert case.missing_after(patience - 0.1) == WAITS_FOR_AN_ANSWER
@@ -199,7 +200,7 @@ def test_peer_that_sends_hardly_anything_does_not_keep_the_node_waiting() -> Non
 def test_new_peer_is_asked_again_when_the_peer_with_the_map_dies() -> None:
     case = Case(A, B)
     case.exchange(B, SyncResult(STARTING, complete=True))
-    case.receive(600_000)  # from A, as does B in the meantime
+    case.receive(600_000)  # this node copies from A, and so does B in the meantime
     case.fail(A, REFUSED)
     assert (case.sync.read_delay_reason(), case.sync.next_peer()) == (WAITS_FOR_THE_MAP, B)
 
@@ -212,7 +213,7 @@ def test_new_nodes_that_get_many_writes_do_not_wait_for_each_other() -> None:
     assert case.sync.read_delay_reason() is None
 
 
-def test_node_looks_for_more_peers_if_nobody_answers_at_the_known_addresses() -> None:
+def test_node_looks_for_more_peers_if_no_node_answers_at_the_known_addresses() -> None:
     case = Case(A, search_seconds=40)
     case.fail(A, REFUSED)
     assert (case.sync.read_delay_reason(), case.sync.is_searching()) == (WAITS_FOR_OTHER_ADDRESSES, True)
@@ -228,7 +229,7 @@ def test_search_for_peers_ends() -> None:
 
 
 @pytest.mark.parametrize(("silent", "patience"), [(2, 5.0), (3, 40.0)], ids=["as many as are new", "more"])
-def test_new_nodes_start_without_silent_ones_soon_unless_those_are_more(silent: int, patience: float) -> None:
+def test_new_nodes_start_soon_without_unreachable_ones_unless_outnumbered(silent: int, patience: float) -> None:
     case = Case(A, *(Address(f"10.0.0.{number}", 1) for number in range(10, 10 + silent)))
     for address in case.found[1:]:
         case.fail(address, PeerSilent("timed out"))

@@ -1,4 +1,4 @@
-"""The table of peers: which evidence moves an address between states, and what each state is good for."""
+"""Membership: which evidence moves an address between states, and which traffic each state gets."""
 
 import logging
 import random
@@ -23,13 +23,13 @@ class Table(Membership):
 
     def __init__(self, *listed: Address, own: tuple[Address, ...] = ()) -> None:
         self.listed = listed
-        """What discovery gives."""
+        """The addresses that discovery lists."""
         self.dns_fails = False
         self.clock = FakeMonotonicClock()
         super().__init__(lambda: self.listed, own, random.Random(1), self.clock, 46747, lambda: self.dns_fails)
 
     def cut_off(self, *addresses: Address, state: State = State.UNREACHABLE) -> None:
-        """Lets requests fail for 5 s."""
+        """Records failed requests to the peers for 5 s."""
         for seconds in (0, 5):
             self.clock.now += seconds
             for address in addresses:
@@ -85,7 +85,7 @@ def test_failing_peer_is_picked_less_often_but_never_given_up(failures: int, exp
     assert table.picks()[A] == pytest.approx(expected, abs=80)
 
 
-def test_failures_are_forgiven_after_an_answer_or_30_seconds() -> None:
+def test_backoff_ends_after_an_answer_or_30_seconds() -> None:
     table = Table(A, B)
     table.failed(A)
     table.failed(B)
@@ -105,7 +105,7 @@ def test_best_peers_come_first_and_equal_ones_in_random_order() -> None:
 
 
 @pytest.mark.parametrize("state", [State.UNREACHABLE, State.LEFT])
-def test_silent_peer_gets_one_try_per_round_until_it_is_heard(state: State) -> None:
+def test_unreachable_peer_gets_one_probe_per_round_until_it_is_heard(state: State) -> None:
     table = Table(A, B)
     assert table.pick_probe_target() is None
     table.failed(A, state)
@@ -115,7 +115,7 @@ def test_silent_peer_gets_one_try_per_round_until_it_is_heard(state: State) -> N
     assert (table.healthy(), table.pick_probe_target()) == ([A, B], None)
 
 
-def test_silent_peer_is_picked_when_there_is_no_other() -> None:
+def test_unreachable_peer_is_picked_when_there_is_no_other() -> None:
     table = Table(A)
     table.failed(A, State.UNREACHABLE)
     assert table.picks() == {A: 1700}
@@ -151,7 +151,7 @@ def test_node_with_two_addresses_gets_one_push_at_the_one_that_works() -> None:
     assert table.healthy() == [A6, B]
 
 
-def test_peers_that_never_answered_are_strangers_until_100_have() -> None:
+def test_peers_that_never_answered_are_pinged_until_100_have() -> None:
     table = Table(*(Address("10.0.0.1", port) for port in range(1, 151)))
     assert len(table.strangers()) == 100
     for address in table.listed[:98]:
@@ -168,7 +168,7 @@ def test_peers_that_never_answered_are_strangers_until_100_have() -> None:
 
 
 @pytest.mark.parametrize(("state", "seconds"), [(State.UNREACHABLE, 1.0), (State.SUSPECT, 4.0)])
-def test_writes_wait_for_a_silent_node_for_a_second_and_for_one_that_hangs_for_longer(
+def test_writes_wait_for_an_unreachable_node_for_a_second_and_for_one_that_hangs_for_longer(
     state: State, seconds: float
 ) -> None:
     table = Table(A, B)
@@ -194,7 +194,7 @@ def test_one_failure_proves_nothing_however_long_ago_it_was() -> None:
 
 def test_writes_do_not_wait_where_no_node_runs() -> None:
     table = Table(A, B, C)
-    table.failed(A, State.UNREACHABLE)  # nobody has ever answered there
+    table.failed(A, State.UNREACHABLE)  # no node has ever answered at this address
     table.failed(B, State.DEAD)
     assert table.awaits() == [C]
     table.heard(sender(1, leaving=True), "10.0.0.3")
@@ -421,7 +421,7 @@ def test_named_node_is_a_peer_if_it_is_unknown() -> None:
     ],
     ids=["known", "loopback", "loopback, IPv6", "disconnected", "copies the map", "is stopping", "takes no values"],
 )
-def test_other_senders_introduce_nobody(message: NodeMeta, host: str) -> None:
+def test_other_senders_are_not_added_as_peers(message: NodeMeta, host: str) -> None:
     table = Table(A)
     table.heard(message, host)
     assert table.known() == [A]
@@ -446,7 +446,7 @@ def test_messages_introduce_at_most_100_nodes() -> None:
 # Discovery
 
 
-def test_address_that_discovery_drops_before_anybody_answered_goes_at_once() -> None:
+def test_address_that_discovery_drops_before_any_answer_is_removed_at_once() -> None:
     table = Table(A, B)
     table.failed(A)
     table.listed = (B,)
@@ -468,7 +468,7 @@ def test_nodes_that_answer_stay_while_discovery_gives_nothing() -> None:
     assert table.known() == [A, B]
 
 
-def test_node_goes_when_it_stops_answering_if_discovery_gives_others() -> None:
+def test_node_is_removed_when_it_stops_answering_if_discovery_gives_others() -> None:
     table = Table(A, B, C)
     table.succeeded(A, 1)
     table.succeeded(B, 2)
@@ -483,7 +483,7 @@ def test_node_goes_when_it_stops_answering_if_discovery_gives_others() -> None:
     assert table.known() == [C]
 
 
-def test_node_that_still_answers_goes_five_minutes_after_discovery_dropped_it() -> None:
+def test_node_that_still_answers_is_removed_five_minutes_after_discovery_dropped_it() -> None:
     table = Table(A, B)
     table.succeeded(A, 1)
     table.listed = (B,)
@@ -496,7 +496,7 @@ def test_node_that_still_answers_goes_five_minutes_after_discovery_dropped_it() 
     assert table.known() == [B]
 
 
-def test_address_that_discovery_does_not_give_belongs_to_one_process() -> None:
+def test_address_that_discovery_does_not_list_belongs_to_one_process() -> None:
     table = Table(A, B)
     table.succeeded(A, 1)
     table.succeeded(B, 2)

@@ -1,4 +1,4 @@
-"""Which gaps between heartbeats are pauses, and who learns of them."""
+"""Which gaps between heartbeats count as process pauses, and how a pause is reported."""
 
 import threading
 

@@ -1,4 +1,4 @@
-"""What each peer last reported."""
+"""The stats that a node displays for each peer, and when they expire."""
 
 import math
 
@@ -25,7 +25,7 @@ def node_ids(reports: PeerStatsTable) -> list[int]:
     return [report.node_id for report in reports.latest()]
 
 
-def test_report_joins_requests_and_answers(now: FakeMonotonicClock) -> None:
+def test_stats_combine_requests_and_answers(now: FakeMonotonicClock) -> None:
     reports = PeerStatsTable(now, lambda _: 0.0)
     reports.called(sender(1), in_sync=False)
     assert reports.latest() == [PeerStats(1, sender(1), 1000.0, False, 1000.0)]
@@ -39,7 +39,7 @@ def test_report_joins_requests_and_answers(now: FakeMonotonicClock) -> None:
     assert reports.latest()[0].since == 1006.0
 
 
-def test_silent_peer_disappears_after_five_minutes_and_a_mere_caller_after_one(now: FakeMonotonicClock) -> None:
+def test_silent_peer_disappears_after_five_minutes_and_an_inbound_only_peer_after_one(now: FakeMonotonicClock) -> None:
     reports = PeerStatsTable(now, lambda _: 0.0)
     reports.answered(sender(1), True, A, 0.002, 0)
     reports.called(sender(2), in_sync=True)
@@ -75,7 +75,9 @@ def test_restarted_peer_replaces_the_process_before_it(now: FakeMonotonicClock) 
     assert sorted(node_ids(reports)) == [2, 3]
 
 
-def test_the_latest_thousand_callers_are_kept_besides_the_peers_that_answered(now: FakeMonotonicClock) -> None:
+def test_the_latest_thousand_inbound_only_peers_are_kept_besides_the_peers_that_answered(
+    now: FakeMonotonicClock,
+) -> None:
     reports = PeerStatsTable(now, lambda _: 0.0)
     reports.answered(sender(0), True, A, 0.002, 0)
     for node_id in range(1, 1501):
