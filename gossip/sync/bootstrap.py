@@ -29,10 +29,8 @@ import math
 import threading
 import time
 from collections.abc import Callable, Collection, Sequence
-from typing import Any
 
 from gossip.address import Address
-from gossip.bounded import BoundedDict
 from gossip.sync.discovery import AnyDiscovery
 from gossip.sync.membership import ENOUGH_PEERS, Membership
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NodeMeta, State, SyncResult
@@ -107,20 +105,22 @@ class Bootstrap:
         self._on_copied = on_copied
         self.round_is_due = threading.Event()
         """Setting this event wakes the gossip thread, so that the next round starts at once."""
-        self.cached_requests: list[BoundedDict[Any, Any]] = []
-        """What the client port remembers of requests. Those that it knows would not wait for another first sync."""
+        self.on_reads_blocked: list[Callable[[], object]] = []
+        """Callbacks that run when reads become blocked again, by `restart` or `hold_reads`. They must not block. The
+        HTTP port clears its request caches here, because a cached request skips the check of `serves_reads`."""
         self._reset()
-        self.read_delay_reason()  # a node without peers need not wait
+        # The first check makes a node without peers ready at once.
+        self.read_delay_reason()
 
     def restart(self) -> None:
         """Starts the bootstrap again and blocks reads, because this node was stale and must copy the map once more."""
         self._reset()
-        self._clear_cached_requests()
+        self._notify_reads_blocked()
         self.round_is_due.set()
 
-    def _clear_cached_requests(self) -> None:
-        for requests in self.cached_requests:
-            requests.clear()
+    def _notify_reads_blocked(self) -> None:
+        for callback in self.on_reads_blocked:
+            callback()
 
     def hold_reads(self) -> int:
         """Blocks reads after a process pause, until `release_reads` or for `CATCH_UP_SECONDS`. Returns the hold's ID.
@@ -132,7 +132,7 @@ class Bootstrap:
             if self._now() >= self._backoff_until:
                 self._held_until = self._now() + CATCH_UP_SECONDS
                 self._update_serves_reads()
-                self._clear_cached_requests()
+                self._notify_reads_blocked()
             return self.holds
 
     def release_reads(self, hold: int) -> None:

@@ -309,7 +309,8 @@ CATCHES_UP = "this node was paused, and is catching up with its peers"
 
 def test_reads_are_held_until_they_are_released_but_the_node_stays_ready() -> None:
     sync = Case().sync
-    sync.cached_requests = [routes := {b"GET /map/a": "served at once"}]
+    routes = {b"GET /map/a": "served at once"}
+    sync.on_reads_blocked.append(routes.clear)
     hold = sync.hold_reads()
     assert (sync.serves_reads, sync.read_delay_reason(), routes) == (False, CATCHES_UP, {})
     assert (sync.is_ready, sync.not_ready_reason()) == (True, None)
