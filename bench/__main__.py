@@ -15,6 +15,23 @@ SUBCOMMANDS = {
     "headline": "throughput, latency and CPU of three nodes, beside Redis with two replicas (the default)",
     "compare": "CPU and throughput of this checkout, relative to another git revision or folder",
     "scale": "latency, CPU and new connections of a write that waits for up to 64 nodes",
+    "protocols": "a lone node beside Redis and memcached, with pipelines and reads of many keys",
+    "replication-lag": "time until a write is on all nodes, for single writes and under load",
+    "messages": "latency, loss and order of pub/sub messages in a cluster",
+    "watchers": "memory and CPU that clients of GET /watch cost a node",
+    "rate-limits": "overshoot of a rate limit that several nodes share",
+    "delays": "how long the most expensive requests block other clients",
+    "bootstrap": "how fast an empty node copies a large map from a peer",
+    "anti-entropy": "bytes, requests and CPU to reconcile two stores",
+    "rollout": "write latency and lost sessions during a rolling update (needs root)",
+    "memory": "memory per entry, and the start time and resources of an idle node",
+    "sessions": "memory of a node by the number of Redis sessions",
+    "full-map": "memory of a node whose map is full",
+    "soak": "checks that memory, file descriptors and threads stay flat for hours",
+    "cache-hits": "hit ratio of a full cache, beside memcached and an exact LRU",
+    "peers": "CPU of membership operations, and size of DNS answers, with thousands of peers",
+    "simulate": "simulated spread of a write in clusters of up to a million nodes",
+    "pictures": "redraws the SVG files in docs/pictures/",
 }
 """The line in `--help` for each subcommand."""
 

@@ -1,25 +1,19 @@
-"""Measures the cost of synchronizing two stores: bytes, requests and processor time.
+"""Measures the bytes, requests and CPU time that anti-entropy needs to reconcile two stores.
 
-    python bench/anti_entropy.py [--sizes 1000 10000 100000 1000000]
-
-Two stores with n entries, d of which differ, synchronize over a real HTTP connection. All bytes in both directions
-count, HTTP heads included. Both sides run in this process, so its processor time is that of both. At the end, the cost
-of the hash tree for a write is measured.
+Two stores with n entries, d of which differ, sync over a real HTTP connection. All bytes in both directions count, HTTP
+headers included. Both stores are in this process, so the CPU time is that of both sides. A second table shows how much
+time the Merkle tree adds to a write.
 """
 
-import argparse
 import gc
 import logging
 import random
 import socket
-import sys
 import time
-from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
+from bench.common import argument_parser, verdict
 from gossip import settings
 from gossip.address import Address
 from gossip.node import Node
@@ -32,19 +26,26 @@ from gossip.sync.wire.messages import Message
 from tests.support.fakes import make_anti_entropy
 
 NOISE = random.Random(1).randbytes(2**20)
+"""Random bytes from which values are cut, so that compression cannot shrink the values."""
 SETTINGS = {"client_port": "0", "peer_port": "0", "peer_host": "127.0.0.1", "max_store_bytes": str(2**32)}
 
 MAX_IDLE_BYTES = 700
-"""For an exchange of equal stores."""
-MAX_BYTES_FOR_ONE, MAX_BYTES_FOR_EACH = 4096, 1024
-"""Overhead, without the entries themselves: for one difference, and for each of ten to a thousand."""
+"""Target for the bytes that a sync of two equal stores transfers."""
+MAX_BYTES_FOR_ONE = 4096
+"""Target for the overhead in bytes (all traffic except the entries) of a sync in which one key differs."""
+MAX_BYTES_FOR_EACH = 1024
+"""Target for the overhead in bytes per differing key of a sync in which 10 to 1,000 keys differ."""
 MAX_REQUESTS = 4
+"""Target for the number of HTTP requests in one sync."""
 MAX_TREE_MICROS = 3.0
-"""The time that the hash tree may add to a write."""
+"""Target for the microseconds that updating the Merkle tree adds to a write."""
 
 
 class Traffic:
-    """Counts the bytes that this process sends and receives as a client of peers."""
+    """Counts the bytes on all outgoing connections of this process, in both directions.
+
+    The constructor replaces `socket.create_connection` for the rest of the process, as the transport has no byte count.
+    """
 
     def __init__(self) -> None:
         self.bytes = 0
@@ -78,19 +79,20 @@ class Traffic:
 
 
 class Cost(NamedTuple):
-    """The cost of one synchronization."""
+    """The cost of one sync between two stores."""
 
     differ: int
+    """Number of keys that differed before the sync."""
     bytes: int
-    entries: int
-    """Bytes of the entries that were transferred."""
+    entry_bytes: int
+    """Encoded size of the entries that the sync had to transfer."""
     requests: int
-    cpu: float
-    """Milliseconds of processor time of both sides."""
+    cpu_ms: float
+    """Milliseconds of CPU time of both sides together."""
 
     @property
     def overhead(self) -> int:
-        return self.bytes - self.entries
+        return self.bytes - self.entry_bytes
 
     @property
     def met(self) -> bool:
@@ -105,13 +107,13 @@ def key(number: int) -> bytes:
 
 
 def value(number: int) -> bytes:
-    """Return 100 incompressible bytes."""
+    """Returns 100 incompressible bytes, which depend only on the number."""
     start = number * 7919 % (len(NOISE) - 100)
     return NOISE[start : start + 100]
 
 
 class Pair:
-    """A node and a store that synchronizes with it, with the same n entries."""
+    """A node, and a local store that syncs with the node over HTTP. Both begin with the same `n` entries."""
 
     def __init__(self, n: int, traffic: Traffic) -> None:
         self._traffic = traffic
@@ -123,7 +125,7 @@ class Pair:
         for store in (self._local, self._remote):
             store.merge((key(number), Entry(self._start + number % 1000, 3, value(number))) for number in range(n))
             store.fingerprint()
-        gc.freeze()
+        gc.freeze()  # Otherwise a garbage collection of all entries could fall into a measured sync.
         server = self._node.servers["peers"][0]
         server.start()
         self._address = Address("127.0.0.1", server.port)
@@ -134,7 +136,7 @@ class Pair:
         self._node.stop()
 
     def synchronize(self, differ: int, new: bool = False) -> Cost:
-        """Write this many keys locally, existing or new ones, and synchronize."""
+        """Overwrites `differ` local keys, or with `new` adds that many, then syncs and returns the cost of the sync."""
         numbers = range(self._n, self._n + differ) if new else random.Random(differ).sample(range(self._n), differ)
         now = self._local.clock.wall()
         written = [(key(number), Entry(now, 3, value(number + 1))) for number in numbers]
@@ -145,27 +147,29 @@ class Pair:
         cpu = time.process_time() - cpu
         assert result.in_sync, "the stores are in sync"
         entries = sum(ENTRY_BYTES + entry_size(*item) for item in written)
-        return Cost(differ, self._traffic.bytes, entries, result.requests, cpu * 1000)
+        return Cost(differ, bytes=self._traffic.bytes, entry_bytes=entries, requests=result.requests, cpu_ms=cpu * 1000)
 
     def _send(self, message: Message) -> Message:
         return codec.decode(self._post(self._address, codec.encode(message), 30.0))
 
 
 def row(n: int, name: str, cost: Cost, has_target: bool = True) -> str:
-    verdict = ("met" if cost.met else "MISSED") if has_target else ""
+    """Returns the table row for one sync of stores with `n` entries."""
+    outcome = verdict(cost.met) if has_target else ""
     each = f"{cost.overhead / cost.differ:,.0f}" if cost.differ else ""
-    figures = f"{cost.bytes:,} | {cost.overhead:,} | {each} | {cost.requests} | {cost.cpu:.1f}"
-    return f"| {n:,} | {name} | {figures} | {verdict} |"
+    figures = f"{cost.bytes:,} | {cost.overhead:,} | {each} | {cost.requests} | {cost.cpu_ms:.1f}"
+    return f"| {n:,} | {name} | {figures} | {outcome} |"
 
 
-def store_without_hash_tree() -> Store:
-    """Return a store that never updates its hash tree, for comparison."""
+def store_without_merkle_tree() -> Store:
+    """Returns a store that never updates its Merkle tree, as the baseline for the cost of a write."""
     store = Store(1, limits=StoreLimits(2**40))
     store._table.update_hash_tree = store._table._dirty.clear
     return store
 
 
-def micros_a_write(store: Store, keys: list[bytes]) -> float:
+def micros_per_write(store: Store, keys: list[bytes]) -> float:
+    """Writes the keys, and returns the microseconds per write, including the deferred update of the Merkle tree."""
     began = time.perf_counter()
     for name in keys:
         store.put(name, NOISE[:100])
@@ -173,24 +177,26 @@ def micros_a_write(store: Store, keys: list[bytes]) -> float:
     return (time.perf_counter() - began) / len(keys) * 1e6
 
 
-def writes(n: int) -> None:
-    """Print the time of a write with and without the hash tree: medians of ten interleaved runs."""
+def print_write_cost(n: int) -> None:
+    """Prints the time of a write with and without the Merkle tree, as medians of ten interleaved runs."""
     keys = [key(number) for number in random.Random(2).sample(range(n), n)]
-    print("\n| writes | microseconds | without the hash tree | difference | target | |")
+    print("\n| writes | microseconds | without the Merkle tree | difference | target | |")
     print("| --- | ---: | ---: | ---: | ---: | --- |")
-    stores = [Store(1, limits=StoreLimits(2**40)), store_without_hash_tree()]
+    stores = [Store(1, limits=StoreLimits(2**40)), store_without_merkle_tree()]
     for what in ("new keys", "overwritten keys"):
-        runs = [[micros_a_write(store, keys[number::10]) for store in stores] for number in range(10)]
-        with_it, without = (median(figures) for figures in zip(*runs, strict=True))
-        verdict = "met" if with_it - without <= MAX_TREE_MICROS else "MISSED"
-        print(f"| {what} | {with_it:.1f} | {without:.1f} | {with_it - without:.1f} | {MAX_TREE_MICROS:g} | {verdict} |")
+        runs = [[micros_per_write(store, keys[number::10]) for store in stores] for number in range(10)]
+        with_tree, without = (median(figures) for figures in zip(*runs, strict=True))
+        met = verdict(with_tree - without <= MAX_TREE_MICROS)
+        print(f"| {what} | {with_tree:.1f} | {without:.1f} | {with_tree - without:.1f} | {MAX_TREE_MICROS:g} | {met} |")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--sizes", type=int, nargs="*", default=[1_000, 10_000, 100_000, 1_000_000])
-    options = parser.parse_args()
-    logging.disable(logging.WARNING)  # about entries that are lost with these nodes
+def main(arguments: list[str]) -> None:
+    parser = argument_parser("anti-entropy", __doc__)
+    parser.add_argument(
+        "--sizes", type=int, nargs="+", default=[1_000, 10_000, 100_000, 1_000_000], help="entries in each store"
+    )
+    options = parser.parse_args(arguments)
+    logging.disable(logging.WARNING)  # A node that stops without peers warns that its entries are lost.
     traffic = Traffic()
     print("| n | d | bytes | overhead | overhead per difference | requests | CPU of both, ms | |")
     print("| ---: | ---: | ---: | ---: | ---: | ---: | ---: | --- |")
@@ -201,8 +207,4 @@ def main() -> None:
             print(row(n, f"{differ:,}", pair.synchronize(differ)), flush=True)
         print(row(n, "all new", pair.synchronize(n, new=True), has_target=False), flush=True)
         pair.close()
-    writes(max(options.sizes))
-
-
-if __name__ == "__main__":
-    main()
+    print_write_cost(max(options.sizes))

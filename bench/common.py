@@ -4,12 +4,16 @@ import argparse
 import os
 import platform
 import re
+import sys
 import threading
 import time
 from collections.abc import Sequence
 from pathlib import Path
 
 from tests.support.load import Client
+
+IMAGE_ENVIRON = {"MALLOC_ARENA_MAX": "2"}
+"""The container image's setting for glibc's allocator. Without it, a node keeps more unused memory."""
 
 
 def argument_parser(subcommand: str, description: str | None) -> argparse.ArgumentParser:
@@ -57,22 +61,37 @@ def verdict(met: bool) -> str:
     return "met" if met else "MISSED"
 
 
-def print_header() -> None:
-    """Print the head of a table whose rows `print_row` prints."""
-    print("| what | figure | target | |\n| --- | ---: | ---: | --- |")
+def print_target_head() -> None:
+    """Prints the head of a table of figures and targets, whose rows `print_target_row` prints."""
+    print("| measurement | figure | target | |\n| --- | ---: | ---: | --- |")
 
 
-def print_row(what: str, figure: float, unit: str, at_most: float | None = None, digits: int = 1) -> None:
-    """Print a figure, with its target if there is one."""
-    target = "|" if at_most is None else f"<= {at_most:g} {unit} | {verdict(figure <= at_most)}"
-    print(f"| {what} | {figure:,.{digits}f} {unit} | {target} |", flush=True)
+def print_target_row(label: str, figure: float, unit: str, at_most: float | None = None, digits: int = 1) -> None:
+    """Prints a table row with a figure and, if `at_most` is given, whether the figure meets that target."""
+    target = ("", "") if at_most is None else (f"<= {at_most:g} {unit}", verdict(figure <= at_most))
+    print_cells(label, f"{figure:,.{digits}f} {unit}", *target)
+
+
+def percentile_99(figures: Sequence[float]) -> float:
+    """Returns the figure that 99 percent of the figures don't exceed."""
+    return sorted(figures)[int(len(figures) * 0.99)]
+
+
+def child_command(subcommand: str, *arguments: object) -> list[str]:
+    """Returns the command line that runs a subcommand of `python -m bench` in a child process."""
+    return [sys.executable, "-m", "bench", subcommand, *map(str, arguments)]
 
 
 class PacedWrites:
-    """Writes at a steady rate until the end of the `with` block. The key `now` has the time of its last write."""
+    """A thread that writes 100-byte values at a steady rate, until the end of the `with` block.
+
+    About every 2 ms, the thread also writes `time.perf_counter()` to the key `now`. A reader of that key at another
+    node can so compute the replication lag.
+    """
 
     def __init__(self, client: Client, per_second: float) -> None:
         self.count = 0
+        """Number of writes so far, without the writes to the key `now`."""
         self._client = client
         self._per_second = per_second
         self._stop = threading.Event()
@@ -95,7 +114,3 @@ class PacedWrites:
             self.count = max(self.count, due)
             self._client.put("now", f"{time.perf_counter():.6f}")
             time.sleep(0.002)
-
-
-def percentile_99(figures: list[float]) -> float:
-    return sorted(figures)[int(len(figures) * 0.99)]

@@ -1,49 +1,45 @@
-"""Measures how long each endpoint and each memcached command delays other clients, in a map with a million keys.
+"""Measures how long each HTTP endpoint and each memcached command blocks other clients, in a map with a million keys.
 
-    python bench/delays.py [--keys 1000000] [--runs 1] [words ...]
-
-Each is sent in its most expensive form, one at a time. Meanwhile, another client reads one key in a loop, and a third
-one writes one. The table has the work that the node did in all, and the longest that each of the two had to wait for.
-Only processor time counts, so the figures are those of a free core, even if the machine is busy. With words, there are
-only the rows that begin with one of them.
+Each request is sent in its most expensive form, one at a time. Meanwhile, two probing clients loop: one reads a key,
+and one writes a key. The table shows the node's CPU time for the request, and the longest latency of each probe. A
+latency counts only as far as the node used CPU during it, so the figures hold for a free core even on a busy machine.
 """
 
-import argparse
 import json
 import socket
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
-from pathlib import Path
 from typing import Any, NamedTuple
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
+from bench.common import argument_parser
+from bench.measurement import cpu_seconds
 from gossip.api.routes import CLIENT_ROUTES, PEER_ROUTES
 from gossip.memcached.commands import COMMANDS
 from gossip.store.entry import Entry, encode_attributes
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message
-from tests.support.hostile.attack import processor_seconds, status_of
+from tests.support.hostile.attack import status_of
 from tests.support.hostile.messages import now, sender
 from tests.support.hostile.ports import post
 from tests.support.nodes import RunningNode
 
 MAX_DELAY_MS = 50.0
+"""A row is marked SLOW if a probe waited longer than this many milliseconds."""
 PIPELINE_BYTES = 8000
-"""Commands that arrive together, as many as the node receives at once."""
+"""Size of a pipeline of requests: about as many bytes as the node takes from a socket in one read."""
 LARGE = b"[" + b"0," * 520_000 + b"0]"
-"""A value just below the limit of 1 MiB, which is also JSON."""
+"""A value just below the size limit of 1 MiB. It is valid JSON, so that it also serves as a feature flag."""
 CACHED = encode_attributes(flags=0)
+"""The attributes of an entry that a memcached client wrote."""
 
 Entries = Iterable[tuple[bytes, Entry]]
 
 
 def merge(node: RunningNode, entries: Entries) -> None:
-    """Sends entries as a peer does, which is the fastest way to fill a map."""
+    """Sends entries to the node's peer port, which is the fastest way to fill a map."""
     source = iter(entries)
     while batch := list(islice(source, 8_000)):
         body = codec.encode(Message(sender(), opening=True, entries=batch))
@@ -51,76 +47,80 @@ def merge(node: RunningNode, entries: Entries) -> None:
 
 
 def plain(prefix: bytes, count: int, value: bytes = b"v" * 100, attributes: bytes = b"") -> Entries:
+    """Returns `count` entries whose keys are the prefix and a seven-digit number."""
     time = now()
     return ((b"%b%07d" % (prefix, number), Entry(time + number, 2, value, attributes)) for number in range(count))
 
 
-def counter(name: bytes, parts: int) -> Entries:
-    """The parts of a counter to which so many nodes have added."""
-    for node_id in range(10, parts + 10):
+def counter(name: bytes, shards: int) -> Entries:
+    """Yields the entries of a counter that `shards` different nodes have incremented, one shard for each node."""
+    for node_id in range(10, shards + 10):
         yield b"\0+%016x:%b" % (node_id, name), Entry(now(), node_id, b"1 0-0000000000000000")
 
 
 class Case(NamedTuple):
-    """The expensive form of an endpoint or a command."""
+    """One row of the table: an HTTP request or a memcached command in an expensive form."""
 
-    what: str
+    label: str
     raw: bytes
-    """All that the client sends."""
+    """The bytes that the client sends."""
     prepare: Callable[[RunningNode], object] = lambda _: None
-    """Runs before each measurement."""
+    """Called with the node before each measurement, to write the keys that the request needs."""
     until: bytes = b""
-    """The end of the last answer, if the node doesn't close the connection after it."""
+    """For a streamed response: the bytes at which the client stops reading. If empty, it reads until the node closes."""
 
 
-def http(target: str, what: str = "", body: bytes = b"", **options: Any) -> Case:
-    """One request; the node closes the connection after it."""
+def http(target: str, label: str = "", body: bytes = b"", **options: Any) -> Case:
+    """Returns a case of one HTTP request with `Connection: close`. `target` is the method and the URL."""
     length = "" if target.startswith("GET") else f"Content-Length: {len(body)}\r\n"
     head = f"{target} HTTP/1.1\r\nHost: localhost\r\n{length}"
-    return Case(_name(target.partition("?")[0], what), f"{head}Connection: close\r\n\r\n".encode() + body, **options)
+    return Case(_name(target.partition("?")[0], label), f"{head}Connection: close\r\n\r\n".encode() + body, **options)
 
 
-def pipelined(target: str, what: str = "", **options: Any) -> Case:
-    """As many requests as the node receives at once."""
-    last = http(target, what, **options)
+def pipelined(target: str, label: str = "", **options: Any) -> Case:
+    """Returns a case that pipelines `PIPELINE_BYTES` of copies of one HTTP request."""
+    last = http(target, label, **options)
     request = last.raw.replace(b"Connection: close\r\n", b"")
     count = PIPELINE_BYTES // len(request)
-    return last._replace(what=f"{last.what}, {count} at once", raw=request * count + last.raw)
+    return last._replace(label=f"{last.label}, {count} at once", raw=request * count + last.raw)
 
 
-def _name(name: str, what: str) -> str:
-    return f"{name}, {what}" if what else name
+def _name(name: str, label: str) -> str:
+    return f"{name}, {label}" if label else name
 
 
 def keys(prefix: str, count: int, digits: int = 7) -> str:
+    """Returns a query string with `count` parameters `k`, each the prefix and a number."""
     return "&".join(f"k={prefix}{number:0{digits}}" for number in range(count))
 
 
 def put(key: str, value: bytes = LARGE) -> Callable[[RunningNode], object]:
+    """Returns a function for `Case.prepare` that writes the key over HTTP."""
     return lambda node: node.put(key, value)
 
 
-def http_cases(count: int) -> dict[tuple[str, str], list[Case]]:
+def http_cases() -> dict[tuple[str, str], list[Case]]:
+    """Returns the cases for the client port, by the (method, path) of their route."""
     values = json.dumps({f"new{number}": {"value": "v" * 2000} for number in range(1000)}).encode()
     context = b'{"context": {}}'
     return {
         ("GET", "/"): [http("GET /")],
         ("GET", "/map"): [
             http(f"GET /map?{keys('p', 800)}", "800 keys"),
-            http(f"GET /map?{'&'.join(['k=hits'] * 1100)}", "a counter with 1,000 parts, 1,100 times"),
+            http(f"GET /map?{'&'.join(['k=hits'] * 1100)}", "a counter with 1,000 shards, 1,100 times"),
             http(f"GET /map?{'&'.join(['k=large'] * 900)}&format=json", "a large value 900 times as JSON"),
             http(f"GET /map?{'&'.join(['k=large'] * 12)}&format=json", "a large value 12 times as JSON"),
-            pipelined("GET /map?k=hits", "a counter with 1,000 parts"),
+            pipelined("GET /map?k=hits", "a counter with 1,000 shards"),
         ],
         ("PUT", "/map"): [http("PUT /map?k=large", "1 MiB", LARGE)],
         ("DELETE", "/map"): [
             http(f"DELETE /map?{keys('d', 800)}", "800 keys", prepare=lambda node: merge(node, plain(b"d", 800)))
         ],
         ("POST", "/map"): [http("POST /map", "1,000 values of 2 kB", values)],
-        ("GET", "/map/"): [http("GET /map/large", "1 MiB"), pipelined("GET /map/hits", "a counter with 1,000 parts")],
+        ("GET", "/map/"): [http("GET /map/large", "1 MiB"), pipelined("GET /map/hits", "a counter with 1,000 shards")],
         ("PUT", "/map/"): [http("PUT /map/large", "1 MiB", LARGE)],
         ("DELETE", "/map/"): [http("DELETE /map/gone", "1 MiB", prepare=put("gone"))],
-        ("POST", "/add"): [pipelined("POST /add?k=hits", "a counter with 1,000 parts")],
+        ("POST", "/add"): [pipelined("POST /add?k=hits", "a counter with 1,000 shards")],
         ("POST", "/renew"): [pipelined("POST /renew?k=large&ttl=1000", "1 MiB", prepare=put("large"))],
         ("POST", "/take"): [http("POST /take?k=gone", "1 MiB", b"", prepare=put("gone"))],
         ("POST", "/limit"): [pipelined("POST /limit?k=a&max=1000000&per=60")],
@@ -150,14 +150,15 @@ def http_cases(count: int) -> dict[tuple[str, str], list[Case]]:
 
 
 def expire(node: RunningNode, count: int) -> None:
-    """Returns at the moment at which so many values expire."""
+    """Writes `count` values that expire in the same second, and sleeps until that second begins."""
     second = now() // 10**6 + 40
     merge(node, plain(b"e", count, attributes=encode_attributes(second * 10**6)))
     assert now() < second * 10**6, "too slow"
     time.sleep(max(0.0, second - now() / 10**6))
 
 
-def peer_cases(count: int) -> dict[tuple[str, str], list[Case]]:
+def peer_cases() -> dict[tuple[str, str], list[Case]]:
+    """Returns the cases for the peer port, by the (method, path) of their route."""
     entries = codec.encode(Message(sender(), opening=True, entries=[*plain(b"x", 20_000)]))
     return {
         ("GET", "/healthz"): [pipelined("GET /healthz")],
@@ -168,24 +169,25 @@ def peer_cases(count: int) -> dict[tuple[str, str], list[Case]]:
     }
 
 
-def line(command: str, what: str = "", data: bytes | None = None, **options: Any) -> Case:
-    """One command; the client leaves after it."""
+def line(command: str, label: str = "", data: bytes | None = None, **options: Any) -> Case:
+    """Returns a case of one memcached command, followed by `quit` so that the node closes the connection."""
     raw = command.encode() + b"\r\n" + (b"" if data is None else data + b"\r\n")
-    return Case(_name(command.partition(" ")[0], what), raw + b"quit\r\n", **options)
+    return Case(_name(command.partition(" ")[0], label), raw + b"quit\r\n", **options)
 
 
-def lines(command: str, what: str = "", data: bytes | None = None, **options: Any) -> Case:
-    """As many commands as the node receives at once."""
-    one = line(command, what, data, **options)
+def lines(command: str, label: str = "", data: bytes | None = None, **options: Any) -> Case:
+    """Returns a case that pipelines `PIPELINE_BYTES` of copies of one memcached command."""
+    one = line(command, label, data, **options)
     raw = one.raw.removesuffix(b"quit\r\n")
     count = PIPELINE_BYTES // len(raw)
-    return one._replace(what=f"{one.what}, {count} at once", raw=raw * count + b"quit\r\n")
+    return one._replace(label=f"{one.label}, {count} at once", raw=raw * count + b"quit\r\n")
 
 
 def command_cases(count: int) -> dict[bytes, list[Case]]:
+    """Returns the cases for the memcached port, by command name, for a map with `count` keys."""
     many = " ".join(f"c{number:07}" for number in range(min(count // 2, 250_000)))
     fewer = many[: 30_000 * 9 - 1]
-    short = " ".join(["n"] * 30_000)  # below 64 KiB, so that the event loop answers it
+    short = " ".join(["n"] * 30_000)  # A command below 64 KiB runs on the event loop, not on a worker thread.
     value = LARGE[:-2]
     large = partial(store, "L", value)
     almost_large = partial(store, "L", value[:-1000])
@@ -196,18 +198,18 @@ def command_cases(count: int) -> dict[bytes, list[Case]]:
             line(f"get {many}", "250,000 keys"),
             line(f"get {fewer}", "30,000 keys"),
             line(f"get {short}", "30,000 short keys", prepare=counted),
-            line(f"get {' '.join(['hits'] * 1500)}", "a counter with 1,000 parts, 1,500 times"),
+            line(f"get {' '.join(['hits'] * 1500)}", "a counter with 1,000 shards, 1,500 times"),
         ],
         b"gets": [line(f"gets {many}", "250,000 keys"), line(f"gets {fewer}", "30,000 keys")],
         b"gat": [line(f"gat 1000 {fewer}", "30,000 keys"), lines("gat 1000 L", "1 MB", prepare=large)],
         b"gats": [line(f"gats 1000 {short}", "30,000 short keys", prepare=counted)],
         b"set": [line(f"set L 0 0 {len(value)}", "1 MB", value), lines("set a 0 0 1", "", b"1")],
-        b"add": [line(f"add A 0 0 {len(value)}", "1 MB", value, prepare=lambda node: talk(node, b"delete A\r\n"))],
+        b"add": [line(f"add A 0 0 {len(value)}", "1 MB", value, prepare=lambda node: send_memcached(node, b"delete A\r\n"))],
         b"replace": [line(f"replace L 0 0 {len(value)}", "1 MB", value, prepare=large)],
         b"append": [lines("append L 0 0 1", "1 MB", b"1", prepare=almost_large)],
         b"prepend": [lines("prepend L 0 0 1", "1 MB", b"1", prepare=almost_large)],
         b"cas": [lines("cas L 0 0 1 1", "1 MB", b"1", prepare=large)],
-        b"incr": [lines("incr n 1", prepare=counted), lines("incr hits 1", "a counter with 1,000 parts")],
+        b"incr": [lines("incr n 1", prepare=counted), lines("incr hits 1", "a counter with 1,000 shards")],
         b"decr": [lines("decr n 1", prepare=counted)],
         b"touch": [lines("touch L 1000", "1 MB", prepare=large)],
         b"delete": [line("delete L", "1 MB", prepare=large)],
@@ -221,21 +223,23 @@ def command_cases(count: int) -> dict[bytes, list[Case]]:
         b"mg": [lines("mg L v", "1 MB", prepare=large), lines("mg L T1000", "1 MB", prepare=large)],
         b"ms": [lines("ms L 1 MA", "1 MB", b"1", prepare=almost_large)],
         b"md": [lines("md L I T1000", "1 MB", prepare=large)],
-        b"ma": [lines("ma n", prepare=counted), lines("ma hits", "a counter with 1,000 parts")],
+        b"ma": [lines("ma n", prepare=counted), lines("ma hits", "a counter with 1,000 shards")],
         b"mn": [lines("mn")],
     }  # fmt: skip
 
 
-def talk(node: RunningNode, raw: bytes) -> None:
+def send_memcached(node: RunningNode, raw: bytes) -> None:
+    """Sends commands to the node's memcached port, and discards the replies."""
     receive(node.memcached_port, raw + b"quit\r\n", b"")
 
 
 def store(key: str, value: bytes, node: RunningNode) -> None:
-    talk(node, f"set {key} 0 0 {len(value)}\r\n".encode() + value + b"\r\n")
+    """Writes a value with the memcached command `set`."""
+    send_memcached(node, f"set {key} 0 0 {len(value)}\r\n".encode() + value + b"\r\n")
 
 
 def receive(port: int, raw: bytes, until: bytes) -> int:
-    """Sends these bytes, and reads up to the end of the last answer. Returns how many bytes came back."""
+    """Sends `raw`, reads until `until` arrives or the node closes the connection, and returns the bytes read."""
     with socket.create_connection(("127.0.0.1", port), timeout=900) as client:
         threading.Thread(target=client.sendall, args=(raw,), daemon=True).start()
         size, buffer = 0, bytearray(2**18)
@@ -247,7 +251,7 @@ def receive(port: int, raw: bytes, until: bytes) -> int:
 
 
 class Prober(threading.Thread):
-    """Another client, which sends the same request in a loop and keeps the longest time for one."""
+    """A probing client: a thread that repeats one request every millisecond, and records its longest latency."""
 
     def __init__(self, node: RunningNode, port: int, request: bytes) -> None:
         super().__init__(daemon=True)
@@ -255,21 +259,22 @@ class Prober(threading.Thread):
         self._socket = socket.create_connection(("127.0.0.1", port), timeout=900)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._request = request
-        self._over = threading.Event()
+        self._stopped = threading.Event()
         self.longest = 0.0
 
     def run(self) -> None:
-        while not self._over.is_set():
-            start, used = time.perf_counter(), processor_seconds(self._node)
+        while not self._stopped.is_set():
+            start, used = time.perf_counter(), cpu_seconds(self._node.process.pid)
             self._socket.sendall(self._request)
             assert self._socket.recv(4096)
-            delay, used = time.perf_counter() - start, processor_seconds(self._node) - used
+            delay, used = time.perf_counter() - start, cpu_seconds(self._node.process.pid) - used
+            # Time in which the node used no CPU is due to other processes on this machine, and doesn't count.
             self.longest = max(self.longest, min(delay, used))
             time.sleep(0.001)
 
     def stop(self) -> float:
-        """Returns the longest time in milliseconds."""
-        self._over.set()
+        """Stops the probing thread, and returns its longest latency in milliseconds."""
+        self._stopped.set()
         self.join()
         self._socket.close()
         return self.longest * 1000
@@ -282,26 +287,28 @@ HTTP_PROBES = (
 MEMCACHED_PROBES = b"get kept\r\n", b"set other 0 0 1\r\n1\r\n"
 
 
-def measure(node: RunningNode, port: int, case: Case, probed: int, probes: tuple[bytes, bytes]) -> tuple[float, ...]:
-    """Returns how long the node worked, and the longest delay of a read and of a write, in milliseconds."""
+def measure(
+    node: RunningNode, port: int, case: Case, probe_port: int, probes: tuple[bytes, bytes]
+) -> tuple[float, ...]:
+    """Runs a case, and returns the node's CPU time and the longest read and write latency of the probes, in ms."""
     case.prepare(node)
-    probers = [Prober(node, probed, probe) for probe in probes]
+    probers = [Prober(node, probe_port, probe) for probe in probes]
     for prober in probers:
         prober.start()
     time.sleep(0.02)
-    start = processor_seconds(node)
-    assert receive(port, case.raw, case.until) or case.what.startswith("quit")
-    duration = processor_seconds(node) - start
+    start = cpu_seconds(node.process.pid)
+    assert receive(port, case.raw, case.until) or case.label.startswith("quit")
+    duration = cpu_seconds(node.process.pid) - start
     time.sleep(0.02)
     return (duration * 1000, *(prober.stop() for prober in probers))
 
 
 def cases(node: RunningNode, count: int) -> Iterator[tuple[int, Case, int, tuple[bytes, bytes]]]:
-    """Yields each case with its port, and the port and the requests of the other clients."""
+    """Yields (port for the case, case, port for the probes, the probes' read and write request) for each row."""
     yield node.client_port, http("GET /map?k=kept", "for comparison"), node.client_port, HTTP_PROBES
     for routes, found, port in (
-        (CLIENT_ROUTES, http_cases(count), node.client_port),
-        (PEER_ROUTES, peer_cases(count), node.peer_port),
+        (CLIENT_ROUTES, http_cases(), node.client_port),
+        (PEER_ROUTES, peer_cases(), node.peer_port),
     ):
         assert found.keys() == {(route.method, route.path) for route in routes}, "add a case for each route"
         for group in found.values():
@@ -312,12 +319,12 @@ def cases(node: RunningNode, count: int) -> Iterator[tuple[int, Case, int, tuple
         yield from ((node.memcached_port, case, node.memcached_port, MEMCACHED_PROBES) for case in group)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def main(arguments: list[str]) -> None:
+    parser = argument_parser("delays", __doc__)
     parser.add_argument("--keys", type=int, default=1_000_000, help="default 1,000,000")
     parser.add_argument("--runs", type=int, default=1, help="default 1")
-    parser.add_argument("words", nargs="*", help="measures only rows that begin with one of these words")
-    options = parser.parse_args()
+    parser.add_argument("prefixes", nargs="*", help="measure only rows that begin with one of these prefixes")
+    options = parser.parse_args(arguments)
     with RunningNode("--max-store-bytes=2Gi", "--memcached-port=0") as node:
         merge(node, plain(b"p", options.keys // 2))
         merge(node, plain(b"c", options.keys // 2, attributes=CACHED))
@@ -325,15 +332,11 @@ def main() -> None:
         merge(node, counter(b"hits", 1000))
         node.put("large", LARGE)
         node.put("kept", b"1")
-        print("| what | work | longest read | longest write | |\n| --- | ---: | ---: | ---: | --- |", flush=True)
-        for port, case, probed, probes in cases(node, options.keys):
-            if options.words and not case.what.startswith(tuple(options.words)):
+        print("| request | CPU | longest read | longest write | |\n| --- | ---: | ---: | ---: | --- |", flush=True)
+        for port, case, probe_port, probes in cases(node, options.keys):
+            if options.prefixes and not case.label.startswith(tuple(options.prefixes)):
                 continue
-            figures = [measure(node, port, case, probed, probes) for _ in range(options.runs)]
-            work, read, write = (min(column) for column in zip(*figures, strict=True))
+            figures = [measure(node, port, case, probe_port, probes) for _ in range(options.runs)]
+            cpu, read, write = (min(column) for column in zip(*figures, strict=True))
             slow = "" if max(read, write) <= MAX_DELAY_MS else "SLOW"
-            print(f"| {case.what} | {work:,.1f} ms | {read:,.1f} ms | {write:,.1f} ms | {slow} |", flush=True)
-
-
-if __name__ == "__main__":
-    main()
+            print(f"| {case.label} | {cpu:,.1f} ms | {read:,.1f} ms | {write:,.1f} ms | {slow} |", flush=True)

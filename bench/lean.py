@@ -1,14 +1,13 @@
-"""A model of how a write spreads, with arrays in place of nodes, so that a million nodes fit.
+"""The lean model: simulates how a write spreads with arrays in place of nodes, so that a million nodes fit in memory.
 
-Gossip rounds: each node contacts one other node at random. If one of the two stored the write when the round began,
-both do afterwards. That takes one request when the contacted node has the write, and a second one when the caller has
-it.
+Gossip rounds: each node contacts one random other node. If either node had the write when the round began, both have it
+afterwards. That takes one request if the contacted node has the write, and a second request if the caller has it.
 
-Broadcast: as in `gossip.sync.broadcast`. A range of the ring is split into branches. The first peer of a branch gets
-the message, and relays it to the rest of the branch. When it doesn't answer in time, the next one is tried. Nodes
-relay a message only once.
+Broadcast: a node splits its range of the ring of peers into branches. The first peer of each branch gets the message,
+and relays it to the rest of the branch. If that peer doesn't reply in time, the sender tries the next peer of the
+branch. Each node relays a message only once.
 
-`tests/simulation/test_lean.py` compares both with the real code.
+`tests/simulation/test_lean.py` checks both models against the real code.
 """
 
 from collections.abc import Iterator
@@ -32,7 +31,7 @@ def rounds(nodes: int, seed: int, loss: float = 0.0, churn: float = 0.0, first: 
     stored = numbers < first
     while True:
         peers = rng.integers(0, nodes - 1, nodes)
-        peers += peers >= numbers
+        peers += peers >= numbers  # Skips each node's own number, so that no node contacts itself.
         answered = rng.random(nodes) >= 1 - (1 - loss) ** 2
         second_arrives = rng.random(nodes) >= loss
         peer_stored = stored[peers]
@@ -50,45 +49,48 @@ def rounds_to_all(nodes: int, seed: int, loss: float = 0.0, first: int = 1) -> i
 
 
 class BroadcastResult(NamedTuple):
-    """How far a broadcast comes without gossip rounds."""
+    """The outcome of one simulated broadcast, without help from gossip rounds."""
 
     reached: int
-    """Nodes that store the write, including its writer."""
+    """Number of nodes that have the write in the end, including the writer."""
     messages: int
-    """Messages that arrived."""
+    """Number of messages that arrived, including duplicates."""
     hops: int
-    """Length of the longest path."""
+    """Number of hops on the longest path from the writer to a node."""
     timeouts: float
-    """Timeouts, one after the other, on the path to the median node."""
+    """Median, over the reached nodes, of the number of timeouts that delayed the write on its path to the node."""
 
 
 class _Deliveries(NamedTuple):
-    """Messages that arrive, one in each row. Nodes are numbered in the order of the ring."""
+    """Delivered messages as parallel arrays, with one index per message. Nodes are numbered in ring order."""
 
     node: Numbers
     last: Numbers
-    """The last node of the branch that the receiver relays to."""
+    """For each message, the last node of the branch to which the receiver must relay the message."""
     timeouts: Numbers
-    """Timeouts on the path to it."""
+    """For each message, the number of timeouts on its path from the writer."""
     hops: Numbers
 
     def only(self, which: Flags | Numbers) -> "_Deliveries":
+        """Returns the messages that a boolean mask or an array of indexes selects."""
         return _Deliveries(*(column[which] for column in self))
 
 
 def broadcast(nodes: int, fanout: int, seed: int, loss: float = 0.0) -> BroadcastResult:
-    """Pushes a write from one node to all others."""
+    """Simulates the broadcast of one write. `loss` is the probability that a message or a reply is lost."""
     rng = np.random.default_rng(seed)
+    # For each node except the writer: the timeouts on the write's path to the node, or -1 while it is not reached.
     timeouts = np.full(nodes - 1, -1)
-    """For each node that was reached; -1 for the others."""
     messages = hops = 0
-    waiting = _Deliveries(*(np.array([number]) for number in (-1, nodes - 2, 0, 0)))  # the writer is before all others
+    # The writer is node -1, so that its branch, up to the last node, holds all other nodes.
+    waiting = _Deliveries(node=np.array([-1]), last=np.array([nodes - 2]), timeouts=np.array([0]), hops=np.array([0]))
     while waiting.node.size:
         now = waiting.timeouts == waiting.timeouts.min()
         arrived = _relay(waiting.only(now), fanout, loss, rng)
         messages += arrived.node.size
         new = arrived.only(timeouts[arrived.node] < 0)
-        new = new.only(np.unique(new.node, return_index=True)[1])
+        _, first_per_node = np.unique(new.node, return_index=True)
+        new = new.only(first_per_node)
         timeouts[new.node] = new.timeouts
         hops = max(hops, int(new.hops.max(initial=0)))
         waiting = _join([waiting.only(~now), new])
@@ -97,10 +99,10 @@ def broadcast(nodes: int, fanout: int, seed: int, loss: float = 0.0) -> Broadcas
 
 
 def _relay(received: _Deliveries, fanout: int, loss: float, rng: np.random.Generator) -> _Deliveries:
-    """Returns the deliveries that the receivers of these make, to all branches at the same time."""
+    """Returns the messages that arrive when each receiver of `received` relays to all of its branches in parallel."""
     peers = received.last - received.node
     branches = np.minimum(fanout, peers)
-    made = [received.only(branches < 0)]
+    made = [received.only(branches < 0)]  # Begins with an empty selection, because `_join` needs at least one.
     for number in range(fanout):
         senders = np.flatnonzero(branches > number)
         node, last = (received.node[senders] + peers[senders] * n // branches[senders] for n in (number, number + 1))
@@ -115,5 +117,6 @@ def _relay(received: _Deliveries, fanout: int, loss: float, rng: np.random.Gener
     return _join(made)
 
 
-def _join(pieces: list[_Deliveries]) -> _Deliveries:
-    return _Deliveries(*map(np.concatenate, zip(*pieces, strict=True)))
+def _join(groups: list[_Deliveries]) -> _Deliveries:
+    """Returns all messages of several `_Deliveries` as one."""
+    return _Deliveries(*map(np.concatenate, zip(*groups, strict=True)))

@@ -1,34 +1,29 @@
-"""Measures the memory of entries, and a node's start time, idle memory, threads and processor time.
+"""Measures the memory per entry, and an idle node's start time, memory, threads and CPU.
 
-    python bench/memory.py [--max-entries 1000000]
-
-Memory per entry is the growth of a new process's resident memory, without keys and values. In small stores an entry
-takes more, because fewer entries share each of the hash tree's 65,536 leaves. The target is for a million: it is
-what the store assumes when it decides how many cache entries fit into the memory.
+The overhead of an entry is the growth of a new process's resident memory, minus keys and values. It is higher in small
+stores, because fewer entries share each of the Merkle tree's 65,536 leaves. The targets apply to a million entries:
+they are the overheads that the store assumes when it computes how many cache entries fit into memory.
 """
 
 import argparse
 import os
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from pathlib import Path
 from statistics import median
 
 import requests
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
-from bench.common import print_header, print_row
+from bench.common import argument_parser, child_command, print_target_head, print_target_row
+from bench.measurement import cpu_seconds
 from gossip.clock import MICROS
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.store import Store
 from gossip.store.table import CACHE_OVERHEAD, ENTRY_OVERHEAD, NUMBER_OVERHEAD, StoreLimits
 from tests.support.nodes import RunningNode, wait_until
-from tests.support.probes import MIB, cpu_seconds, resident
+from tests.support.probes import MIB, resident
 
 IDLE_SECONDS = 20
 CONNECTIONS = 512
@@ -36,15 +31,16 @@ BATCH = 10_000
 
 
 def write_cached(store: Store, key: bytes, value: bytes, ttl: int = 0) -> None:
-    """Write what a memcached client would write, and then read."""
+    """Writes a cache entry as a memcached client does, and records one read of it for LRU eviction."""
     expiry = store.clock.wall() + ttl * MICROS if ttl else 0
     store.write(key, value, encode_attributes(expiry, flags=0))
-    store.touch(bytes([*key]))  # each request has its own copy of the key
+    store.touch(bytes([*key]))  # Copies the key, because each real request has a key object of its own.
     if len(store.cache.reads) > BATCH:
         store.cache.renew_used()
 
 
 def write_cached_counter(store: Store, key: bytes, _: bytes) -> None:
+    """Writes a cache entry and increments it, as a memcached client's `set` and `incr` do."""
     write_cached(store, key, b"1")
     store.add(key, 1)
 
@@ -57,13 +53,14 @@ KINDS: dict[str, tuple[Callable[[Store, bytes, bytes], object], int]] = {
     "cached with expiry": (partial(write_cached, ttl=86_400), ENTRY_OVERHEAD + CACHE_OVERHEAD),
     "cached counters": (write_cached_counter, 2 * ENTRY_OVERHEAD + CACHE_OVERHEAD + NUMBER_OVERHEAD),
 }
-"""How to write each kind of entry, and what the store assumes that it takes besides key and value, in bytes."""
+"""For each kind of entry: the function that writes one, and the overhead in bytes that the store assumes for it."""
 
 
 def fill(kind: str, count: int, value_bytes: int) -> None:
-    """Fill a store in this process, and print the overhead of each key in bytes."""
+    """Fills a store in this process with `count` entries of a kind, and prints the overhead per key in bytes."""
     store = Store(1, limits=StoreLimits(store_bytes=2**40))
-    write, before = KINDS[kind][0], resident()
+    write, _ = KINDS[kind]
+    before = resident()
     for number in range(count):
         write(store, b"key-%07d" % number, b"%0*d" % (value_bytes, number))
     store.cache.renew_used()
@@ -72,17 +69,19 @@ def fill(kind: str, count: int, value_bytes: int) -> None:
 
 
 def measure_entries(max_entries: int) -> None:
+    """Prints the overhead per entry for each kind and store size. Each store is filled in a new process."""
     for kind, (_, assumed) in KINDS.items():
         for count in (10_000, 100_000, 1_000_000):
             for value_bytes in (10, 100):
                 if count <= max_entries:
-                    command = [sys.executable, __file__, "--fill", kind, str(count), str(value_bytes)]
+                    command = child_command("memory", "--fill", kind, count, value_bytes)
                     overhead = float(subprocess.run(command, check=True, capture_output=True, text=True).stdout)
-                    what = f"overhead of an entry: {count:,} {kind}, values of {value_bytes} B"
-                    print_row(what, overhead, "B", assumed if count >= 1_000_000 else None)
+                    label = f"overhead of an entry: {count:,} {kind}, values of {value_bytes} B"
+                    print_target_row(label, overhead, "B", assumed if count >= 1_000_000 else None)
 
 
 def start_milliseconds() -> float:
+    """Starts a node, and returns the milliseconds until its first HTTP response."""
     start = time.monotonic()
     with RunningNode() as node:
         requests.get(f"{node.url}/stats", timeout=5)
@@ -90,36 +89,35 @@ def start_milliseconds() -> float:
 
 
 def measure_idle_node() -> None:
-    print_row("start to first response", median(start_milliseconds() for _ in range(9)), "ms", 250)
+    """Prints the start time, memory, threads and CPU of a lone idle node, and the memory of idle connections."""
+    print_target_row("start to first response", median(start_milliseconds() for _ in range(9)), "ms", at_most=250)
     with RunningNode() as node, ExitStack() as stack:
         pid = node.process.pid
         wait_until(lambda: "is up" in node.log)
-        print_row("resident memory after the start", resident(pid) / MIB, "MiB", 26)
-        print_row("threads", len(os.listdir(f"/proc/{pid}/task")), "", 8)
+        print_target_row("resident memory after the start", resident(pid) / MIB, "MiB", at_most=26)
+        print_target_row("threads", len(os.listdir(f"/proc/{pid}/task")), "", at_most=8)
         before = cpu_seconds(pid)
         time.sleep(IDLE_SECONDS)
-        print_row("processor when idle, without peers", (cpu_seconds(pid) - before) / IDLE_SECONDS * 100, "%", 0.3)
+        print_target_row(
+            "CPU when idle, without peers", (cpu_seconds(pid) - before) / IDLE_SECONDS * 100, "%", at_most=0.3
+        )
         memory = resident(pid)
         for _ in range(CONNECTIONS):
             session = stack.enter_context(requests.Session())
             session.get(f"{node.url}/map?k=a", timeout=5)
-        print_row(f"{CONNECTIONS} idle connections", (resident(pid) - memory) / MIB, "MiB", 20)
+        print_target_row(f"{CONNECTIONS} idle connections", (resident(pid) - memory) / MIB, "MiB", at_most=20)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def main(arguments: list[str]) -> None:
+    parser = argument_parser("memory", __doc__)
     parser.add_argument(
         "--max-entries", type=int, default=1_000_000, help="size of the largest store; default 1,000,000"
     )
     parser.add_argument("--fill", nargs=3, help=argparse.SUPPRESS)
-    options = parser.parse_args()
+    options = parser.parse_args(arguments)
     if options.fill:
         fill(options.fill[0], int(options.fill[1]), int(options.fill[2]))
         return
-    print_header()
+    print_target_head()
     measure_idle_node()
     measure_entries(options.max_entries)
-
-
-if __name__ == "__main__":
-    main()

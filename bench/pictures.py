@@ -1,12 +1,12 @@
 """Draws the pictures in the docs, as SVG files in `docs/pictures/`. The charts show the tables of `docs/sizing.md`.
 
-    python bench/pictures.py
-
-Each picture has a background of its own, and other colours in dark mode.
+Each picture has a background of its own, and uses other colours in dark mode.
 """
 
 import re
 from pathlib import Path
+
+from bench.common import argument_parser
 
 DOCS = Path(__file__).resolve().parent.parent / "docs"
 
@@ -23,11 +23,11 @@ text { fill: #e6edf3 } .page { fill: #0d1117 } .box { fill: #161b22; stroke: #6e
 .curve { fill: none } .curve.a { stroke: #4493f8 } .curve.b { stroke: #d29922 } .curve.c { stroke: #7d8590 }
 .on { fill: #0d1117 }
 }"""
-"""`a` to `c` are the colours of data, and `on` is text on them."""
+"""The CSS of all pictures. The classes `a`, `b` and `c` colour data, and `on` colours text on top of those colours."""
 
 
 class Picture:
-    """An SVG picture, drawn from the top left corner."""
+    """An SVG picture. Coordinates are pixels from the top left corner, and `kind` names CSS classes of `STYLE`."""
 
     def __init__(self, width: int, height: int, title: str) -> None:
         self._parts = [
@@ -54,6 +54,7 @@ class Picture:
 
 
 def pod() -> Picture:
+    """Returns the diagram of a pod's two ports, and of the callers that may use each port."""
     picture = Picture(760, 225, "A pod with its two ports, and who may enter")
     picture.box(20, 40, 400, 170)
     picture.text(20, 28, "pod", "strong")
@@ -80,6 +81,7 @@ def pod() -> Picture:
 
 
 def update() -> Picture:
+    """Returns the timeline of a rolling update of two pods."""
     picture = Picture(760, 250, "A rolling update: a new pod copies the map before an old one stops")
     pods = (
         ("old pod 1", ((110, 330, "has the map", "a"), (330, 415, "hands over", "b"))),
@@ -101,6 +103,7 @@ def update() -> Picture:
 
 
 def partition() -> Picture:
+    """Returns two timelines of a delete during a network partition: with the tombstone kept, and after its GC."""
     picture = Picture(760, 312, "A key that is deleted during a network partition")
     cases = (
         (40, "Shorter than a day: the key stays deleted", 520, "deleted", "c"),
@@ -127,7 +130,7 @@ def partition() -> Picture:
 
 
 def rows(first_column: str) -> list[list[float]]:
-    """The numbers in the table whose first column has this title. Cells without a number end their row."""
+    """Returns the rows of the table in `docs/sizing.md` with this first heading. Cells without a number are omitted."""
     table = (DOCS / "sizing.md").read_text().partition(f"| {first_column} |")[2].partition("\n\n")[0]
     found = []
     for line in table.splitlines()[2:]:
@@ -137,13 +140,14 @@ def rows(first_column: str) -> list[list[float]]:
 
 
 def memory() -> Picture:
+    """Returns the line chart of a node's memory by MAX_STORE_BYTES, from the table in `docs/sizing.md`."""
     picture = Picture(760, 300, "Memory of a node by the size of its map")
-    most_x, most_y = 256, 2000
+    max_x, max_y = 256, 2000
 
     def place(size: float, mebibytes: float) -> tuple[float, float]:
-        return 70 + 480 * size / most_x, 250 - 215 * mebibytes / most_y
+        return 70 + 480 * size / max_x, 250 - 215 * mebibytes / max_y
 
-    for mebibytes in range(0, most_y + 1, 500):
+    for mebibytes in range(0, max_y + 1, 500):
         _, y = place(0, mebibytes)
         picture.line((70, y), (550, y), kind="grid")
         picture.text(62, y + 4, f"{mebibytes:,}", "end small")
@@ -164,6 +168,7 @@ def memory() -> Picture:
 
 
 def processor() -> Picture:
+    """Returns the bar chart of each pod's CPU by write throughput, from the table in `docs/sizing.md`."""
     picture = Picture(760, 280, "Processor time of each pod by writes per second")
     for percent in (0, 5, 10, 15):
         y = 220 - 12 * percent
@@ -191,12 +196,10 @@ PICTURES = {
     "memory": memory,
     "processor": processor,
 }
+"""The function that draws each picture, by the picture's file name without `.svg`."""
 
 
-def main() -> None:
+def main(arguments: list[str]) -> None:
+    argument_parser("pictures", __doc__).parse_args(arguments)
     for name, draw in PICTURES.items():
         (DOCS / "pictures" / f"{name}.svg").write_text(str(draw()))
-
-
-if __name__ == "__main__":
-    main()

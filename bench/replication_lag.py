@@ -1,87 +1,68 @@
 """Measures how long writes take to reach all nodes of a cluster.
 
-    python bench/replication_lag.py [--nodes 8 32] [FLAGS OF THE NODES]
-
-All nodes are real processes on loopback. First, single writes are made at each node in turn, and all nodes are polled
-until they have the value. Then one of eight nodes gets 2,000 writes per second, and the lag of the others is measured.
+All nodes are real processes on loopback. First, single writes go to each node in turn, and all nodes are polled until
+they have the value. Then one of eight nodes gets 2,000 writes per second, and the lag of the other nodes is measured.
+Unknown options are passed to the nodes.
 """
 
-import argparse
-import sys
 import time
-from contextlib import ExitStack
-from pathlib import Path
 from statistics import median
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
-from bench.common import PacedWrites, percentile_99, verdict
-from gossip.commands.demo.nodes import free_ports
+from bench import servers
+from bench.common import PacedWrites, argument_parser, percentile_99, verdict
 from tests.support.load import Client
-from tests.support.nodes import RunningNode, wait_until
+from tests.support.nodes import RunningNode
 
 TARGETS = {8: (40.0, 400.0), 32: (150.0, 1500.0)}
-"""The median and the maximum in milliseconds, by number of nodes."""
+"""Targets for the (median, maximum) lag of a single write in milliseconds, by number of nodes."""
 MAX_TRANSFERS = 1.5
-"""Entries that a node receives for each write."""
+"""Target for the number of times that each node receives a write's entry, on average."""
 MAX_LAG_MS = 1000.0
 MAX_GET_P99_MS = 10.0
 
 
-class Cluster:
-    """Nodes that are each other's peers, with a client for each."""
+def seconds_to_all(clients: list[Client], key: str, writer: int) -> float:
+    """Writes a new key with the client at index `writer`, and returns the seconds until all clients can read it."""
+    assert clients[writer].put(key, "v")
+    start = time.perf_counter()
+    missing = clients
+    while missing := [client for client in missing if not client.get(key)]:
+        time.sleep(0.001)
+    return time.perf_counter() - start
 
-    def __init__(self, stack: ExitStack, size: int, *flags: str) -> None:
-        ports = free_ports(size)
-        peers = "--peers=" + ",".join(f"127.0.0.1:{port}" for port in ports)
-        self.nodes = [stack.enter_context(RunningNode(peers, *flags, peer_port=port)) for port in ports]
-        self.clients = [Client(node) for node in self.nodes]
-        wait_until(self._pushes_reach_all, seconds=120, what="a cluster that pushes writes")
 
-    def _pushes_reach_all(self) -> bool:
-        """Return whether ten writes in a row arrive sooner than any gossip round would bring them."""
-        return all(self.seconds_to_all(f"warmup{number}") < 0.5 for number in range(10))
-
-    def seconds_to_all(self, key: str, writer: int = 0) -> float:
-        """Write at one node, and return the seconds until all nodes have the value."""
-        assert self.clients[writer].put(key, "v")
-        start = time.perf_counter()
-        missing = self.clients
-        while missing := [client for client in missing if not client.get(key)]:
-            time.sleep(0.001)
-        return time.perf_counter() - start
-
-    def entries_received(self) -> int:
-        return sum(int(node.stats()["nEntriesIn"]) for node in self.nodes)
+def entries_received(nodes: list[RunningNode]) -> int:
+    """Returns the number of entries that all nodes together have received from peers."""
+    return sum(int(node.stats()["nEntriesIn"]) for node in nodes)
 
 
 def single_writes(size: int, writes: int, flags: list[str]) -> str:
-    """Return the table's row for a cluster of this size."""
-    with ExitStack() as stack:
-        cluster = Cluster(stack, size, *flags)
-        before = cluster.entries_received()
+    """Makes single writes in a cluster of `size` nodes, and returns the table row with their lag."""
+    with servers.cluster(size, *flags) as cluster:
+        clients = [Client(node) for node in cluster.nodes]
+        before = entries_received(cluster.nodes)
         lags = []
         for number in range(writes):
             time.sleep(0.02)
-            lags.append(cluster.seconds_to_all(f"key{number}", writer=number % size) * 1000)
-        transfers = (cluster.entries_received() - before) / size / writes
-    typical, worst = TARGETS.get(size, (float("inf"), float("inf")))
-    met = verdict(median(lags) <= typical and max(lags) <= worst and transfers <= MAX_TRANSFERS)
+            lags.append(seconds_to_all(clients, f"key{number}", writer=number % size) * 1000)
+        transfers = (entries_received(cluster.nodes) - before) / size / writes
+    median_target, maximum_target = TARGETS.get(size, (float("inf"), float("inf")))
+    met = verdict(median(lags) <= median_target and max(lags) <= maximum_target and transfers <= MAX_TRANSFERS)
     return (
-        f"| {size} | {median(lags):.1f} | {typical:g} | {max(lags):.1f} | {worst:g} "
+        f"| {size} | {median(lags):.1f} | {median_target:g} | {max(lags):.1f} | {maximum_target:g} "
         f"| {transfers:.2f} | {MAX_TRANSFERS:g} | {met} |"
     )
 
 
 def steady_writes(per_second: int, seconds: float, flags: list[str]) -> str:
-    """Return the table's row for eight nodes, one of which gets writes at this rate."""
-    with ExitStack() as stack:
-        cluster = Cluster(stack, 8, *flags)
+    """Writes steadily at one of eight nodes, and returns the table row with the others' lag and read latency."""
+    with servers.cluster(8, *flags) as cluster:
+        writer, *readers = (Client(node) for node in cluster.nodes)
         latencies, lags = [], []
         start = time.perf_counter()
-        with PacedWrites(Client(cluster.nodes[0]), per_second) as writes:
+        with PacedWrites(writer, per_second) as writes:
             while time.perf_counter() - start < seconds:
-                for client in cluster.clients[1:]:
+                for client in readers:
                     sent = time.perf_counter()
                     written = float(client.get("now") or start)
                     now = time.perf_counter()
@@ -97,13 +78,13 @@ def steady_writes(per_second: int, seconds: float, flags: list[str]) -> str:
     )
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def main(arguments: list[str]) -> None:
+    parser = argument_parser("replication-lag", __doc__)
     parser.add_argument("--nodes", type=int, nargs="*", default=[8, 32], help="cluster sizes; default 8 32")
     parser.add_argument("--writes", type=int, default=200, help="single writes for each size; default 200")
     parser.add_argument("--rate", type=int, default=2000, help="steady writes per second; 0 for none")
     parser.add_argument("--seconds", type=float, default=10.0, help="duration of the steady writes; default 10")
-    options, flags = parser.parse_known_args()
+    options, flags = parser.parse_known_args(arguments)
     if options.nodes:
         print("| nodes | median ms | target | maximum ms | target | entries received per write | target | |")
         print("| ---: | ---: | ---: | ---: | ---: | ---: | ---: | --- |")
@@ -113,7 +94,3 @@ def main() -> None:
         print("\n| writes/s at one of 8 nodes | lag, median ms | maximum ms | target | GET p99 ms | target | |")
         print("| ---: | ---: | ---: | ---: | ---: | ---: | --- |")
         print(steady_writes(options.rate, options.seconds, flags))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""Draws how gossip rounds and broadcast hops grow with the cluster, for `bench/simulate.py --plot FILE`."""
+"""Draws how gossip rounds and broadcast hops grow with the cluster, for `python -m bench simulate --plot FILE`."""
 
 import math
 from pathlib import Path
@@ -8,19 +8,19 @@ import matplotlib.pyplot as plt
 from matplotlib.axes import Axes
 
 Points = dict[str, list[tuple[int, float]]]
-"""The lines of a plot by name, as pairs of nodes and a figure. The line `REAL` is drawn as dots."""
+"""A plot's data series by name, each as (cluster size, value) pairs. The series named `REAL` is drawn as dots."""
 
 REAL = "real code"
 COLOURS = ["#0072b2", "#e69f00", "#009e73", "#cc4778"]
 
 
 def theory(nodes: int) -> float:
-    """Return the expected rounds of push-pull gossip (Karp et al. 2000)."""
+    """Returns the expected number of push-pull gossip rounds until all nodes have a write (Karp et al. 2000)."""
     return math.log(nodes, 3) + math.log2(math.log(nodes))
 
 
 def draw(path: Path, rounds: Points, hops: Points) -> None:
-    """Save both plots side by side."""
+    """Saves an image with two plots by cluster size: gossip rounds on the left, broadcast hops on the right."""
     mpl.use("Agg")
     figure, (left, right) = plt.subplots(1, 2, figsize=(10, 4.2), facecolor="white", layout="constrained")
     _draw_lines(left, rounds)

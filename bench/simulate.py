@@ -1,53 +1,51 @@
 """Simulates how writes spread in clusters of up to a million nodes.
 
-    python bench/simulate.py [--max-nodes 1000000] [--plot FILE]
-
 Up to 10,000 nodes run the real code, on one thread in virtual time. Their messages are encoded, and the bytes counted
-without HTTP, which adds about 370 bytes per request. A lean model of the same algorithms (`bench/lean.py`) goes on to
+without HTTP, which adds about 370 bytes per request. A lean model of the same algorithms (`bench/lean.py`) covers
 larger clusters. Where both run, both results are printed. This takes about eight minutes, or 90 s with 1,000 nodes.
 
 In the tables, a round is one `GOSSIP_INTERVAL`, `lost` is the fraction of messages that are lost, and `copies` is how
-often a node receives the write. TCP repeats lost packets. So a message is lost only if a machine fails, the network is
+often a node receives the write. TCP retransmits lost packets, so a message is lost only if a machine fails, the network is
 partitioned, or a peer doesn't answer in time.
 """
 
-import argparse
-import sys
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 from statistics import mean
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
 from bench import lean, scale_plot, spreading
+from bench.common import argument_parser, print_cells, print_table_head
 from bench.scale_plot import REAL, Points
 from gossip.sync.wire.transport import PUSH_TIMEOUT
 from tests.support.simulator import synchronous
 
 RUNS = {10: 20, 100: 10, 1_000: 3, 10_000: 1}
-"""Simulations of the real code for each number of nodes, each with another seed."""
+"""Number of simulations of the real code by cluster size. Each simulation has a different seed."""
 LEAN_RUNS = {10: 200, 100: 200, 1_000: 100, 10_000: 50, 100_000: 10, 1_000_000: 3}
+"""Number of simulations of the lean model by cluster size."""
 LOSSES = (0.0, 0.1, 0.2, 0.4)
 FANOUTS = (1, 2, 3, 8)
 CHURN = 0.01
 """The fraction of nodes that are replaced by empty ones after each round."""
 STEADY = slice(20, 30)
-"""The rounds in which the result of churn is measured."""
+"""The gossip rounds over which the steady-state fraction of nodes with the write is averaged under churn."""
 SUBSETS = {
     "10 %, random": spreading.random_subsets(0.1),
     "41 %, random": spreading.random_subsets(0.41),
     "41 %, the same": spreading.same_subset(0.41),
 }
-"""Peers that each node knows. 41 % of 10,000 is what the largest DNS response can name."""
+"""Ways in which discovery gives each node only some peers. The largest DNS answer holds 41 % of 10,000 nodes."""
 
 Rows = Iterator[list[object]]
 
 
 def print_table(title: str, headings: list[str], rows: Rows) -> None:
-    print(f"\n{title}\n\n| {' | '.join(headings)} |\n|{' ---: |' * len(headings)}")
+    """Prints a title and a Markdown table, each row as soon as it is computed."""
+    print(f"\n{title}")
+    print_table_head([], headings)
     for row in rows:
-        print("| " + " | ".join(map(str, row)) + " |", flush=True)
+        print_cells(*row)
 
 
 def percent(fraction: float) -> str:
@@ -60,6 +58,7 @@ def mean_and_max(figures: Iterable[float]) -> str:
 
 
 def rounds_only() -> Rows:
+    """Yields rows on how gossip rounds alone spread a write in the real code, by cluster size and message loss."""
     for nodes, runs in RUNS.items():
         for loss in LOSSES:
             results = [spreading.propagate(nodes, seed, loss) for seed in range(runs)]
@@ -69,6 +68,7 @@ def rounds_only() -> Rows:
 
 
 def synchronous_rounds(points: Points) -> Rows:
+    """Yields rows that compare the real code, the lean model and theory in lockstep rounds. Adds the plot's points."""
     for nodes, runs in LEAN_RUNS.items():
         for loss in LOSSES:
             rounds = mean(lean.rounds_to_all(nodes, seed, loss) for seed in range(runs))
@@ -83,20 +83,22 @@ def synchronous_rounds(points: Points) -> Rows:
 
 
 def broadcast(points: Points) -> Rows:
+    """Yields rows with the hops and latency of a loss-free broadcast, by size and fan-out. Adds the plot's points."""
     for nodes in LEAN_RUNS:
         for fanout in FANOUTS:
             if fanout == 1 and nodes > 1_000:
-                continue  # a chain of all nodes
+                continue  # With fan-out 1, the broadcast is a chain through all nodes, which is slow to simulate.
             hops = lean.broadcast(nodes, fanout, seed=1).hops
             if fanout > 1:
                 points.setdefault(f"fan-out {fanout}", []).append((nodes, hops))
             cells: list[object] = ["", "", "", ""]
-            if nodes in RUNS and (nodes < 10_000 or fanout == 3):  # 10,000 nodes take a minute each
+            if nodes in RUNS and (nodes < 10_000 or fanout == 3):  # Each run with 10,000 nodes takes a minute.
                 results = [spreading.push_only(nodes, fanout, seed) for seed in range(min(3, RUNS[nodes]))]
                 assert all(result.stored == nodes for result in results)
                 if fanout > 1:
                     points.setdefault(REAL, []).append((nodes, results[0].hops))
-                p50, last = (1000 * max(column) for column in zip(*((r.p50, r.last) for r in results), strict=True))
+                p50 = 1000 * max(result.p50 for result in results)
+                last = 1000 * max(result.last for result in results)
                 cells = [
                     max(result.hops for result in results),
                     f"{p50:.0f}",
@@ -107,24 +109,26 @@ def broadcast(points: Points) -> Rows:
 
 
 def broadcast_with_losses() -> Rows:
+    """Yields rows with the reach and latency of a broadcast with fan-out 3, by cluster size and message loss."""
     for nodes, runs in LEAN_RUNS.items():
         for loss in LOSSES[1:]:
-            models = [lean.broadcast(nodes, 3, seed, loss) for seed in range(min(10, runs))]
+            models = [lean.broadcast(nodes, fanout=3, seed=seed, loss=loss) for seed in range(min(10, runs))]
             reached = mean(model.reached for model in models) / nodes
             p50 = PUSH_TIMEOUT * mean(model.timeouts for model in models)
             cells = ["", "", ""]
             if nodes in RUNS and nodes <= 1_000:
                 seeds = range(RUNS[nodes])
-                results = [spreading.push_only(nodes, 3, seed, loss, seconds=60) for seed in seeds]
+                results = [spreading.push_only(nodes, fanout=3, seed=seed, loss=loss, seconds=60) for seed in seeds]
                 cells = [
                     percent(mean(result.stored for result in results) / nodes),
                     f"{mean(result.p50 for result in results):.1f}",
-                    mean_and_max(spreading.propagate(nodes, seed, loss, 3).rounds for seed in seeds),
+                    mean_and_max(spreading.propagate(nodes, seed, loss, fanout=3).rounds for seed in seeds),
                 ]
             yield [f"{nodes:,}", percent(loss), *cells, percent(reached), f"{p50:.1f}"]
 
 
 def churn() -> Rows:
+    """Yields rows on how a write spreads while empty nodes keep replacing others, by cluster size."""
     simulations: tuple[Callable[..., Iterator[int]], ...] = (synchronous.rounds, lean.rounds)
     for nodes in list(LEAN_RUNS)[1:]:
         cells: list[object] = [] if nodes in RUNS else ["", ""]
@@ -136,6 +140,7 @@ def churn() -> Rows:
 
 
 def partial_discovery() -> Rows:
+    """Yields rows on how a write spreads if each node knows only a subset of its peers."""
     for nodes in list(RUNS)[1:]:
         for name, known in SUBSETS.items():
             seeds = range(min(3, RUNS[nodes]))
@@ -146,16 +151,17 @@ def partial_discovery() -> Rows:
 
 
 def idle() -> Rows:
+    """Yields rows with the bytes that a node of an idle cluster sends per gossip round, by cluster size."""
     for nodes in RUNS:
         average, busiest = spreading.idle(nodes)
         yield [f"{nodes:,}", f"{average:.0f}", f"{busiest:.0f}"]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def main(arguments: list[str]) -> None:
+    parser = argument_parser("simulate", __doc__)
     parser.add_argument("--max-nodes", type=int, default=1_000_000, help="the largest cluster; default 1,000,000")
     parser.add_argument("--plot", type=Path, help="also draw rounds and hops into this file")
-    options = parser.parse_args()
+    options = parser.parse_args(arguments)
     for sizes in (RUNS, LEAN_RUNS):
         for nodes in [nodes for nodes in sizes if nodes > options.max_nodes]:
             del sizes[nodes]
@@ -194,7 +200,3 @@ def main() -> None:
     print_table("Idle cluster: bytes sent by a node in a round", ["nodes", "average", "maximum"], idle())
     if options.plot:
         scale_plot.draw(options.plot, rounds, hops)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""How a write spreads in a simulated cluster that runs the real code, for `bench/simulate.py`."""
+"""Measures how a write spreads in a simulated cluster that runs the real code, for `python -m bench simulate`."""
 
 import math
 from collections.abc import Callable
@@ -10,38 +10,39 @@ from tests.support.simulator.world import World
 
 KEY, VALUE = b"key", b"v" * 100
 DELAY = 0.002
-"""Longest time that a message takes, in seconds; half of that on average."""
+"""Maximum network latency of a simulated message, in seconds. The average latency is half of the maximum."""
 NEVER = 1e6
-"""An interval so long that no gossip round begins."""
+"""A gossip interval in seconds that is so long that no gossip round begins during a simulation."""
 IDLE_KEYS = 20
-"""Keys of an idle cluster: enough that nodes compare digests, not lists of keys."""
+"""Number of keys in an idle cluster: enough that nodes compare Merkle tree hashes instead of lists of keys."""
 
 Known = Callable[[World], None]
-"""Sets the addresses that discovery gives each node."""
+"""A function that sets, for each node of a simulated cluster, which peer addresses discovery returns."""
 
 
 class Propagation(NamedTuple):
-    """How one write spread."""
+    """The outcome of simulating how one write spreads through a cluster."""
 
     stored: int
-    """Nodes that store it in the end."""
+    """Number of nodes that have the write in the end."""
     rounds: float
-    """Gossip rounds until all nodes stored it; infinite if they never did."""
+    """Number of gossip rounds until all nodes had the write; infinite if the simulation had no gossip rounds."""
     bytes: float
-    """Bytes that a node sent meanwhile, on average."""
+    """Average number of bytes that a node sent while the write spread."""
     copies: float
-    """Copies of the entry that a node received, on average."""
+    """Average number of times that a node received the written entry."""
     messages: int
-    """Pushes that arrived."""
+    """Number of push messages that arrived."""
     hops: int
-    """Length of the longest path of pushes."""
+    """Number of pushes on the longest path from the writer to a node."""
     p50: float
-    """Seconds until half of the nodes that pushes reached had the write."""
+    """Median seconds until a push brought the write to a node, over the nodes that pushes reached."""
     last: float
-    """Seconds until all of them had it."""
+    """Seconds until the last node that pushes reached had the write."""
 
 
 def _result(world: World, written: Entry, rounds: float, began: float) -> Propagation:
+    """Returns the statistics of a finished simulation, whose write was made at the virtual time `began`."""
     depth = {0: 0}
     times: dict[int, float] = {}
     for at, sender, receiver in world.pushes:
@@ -53,18 +54,27 @@ def _result(world: World, written: Entry, rounds: float, began: float) -> Propag
     stored = sum(node.store.get_stored(KEY) == written for node in world.nodes)
     sent = sum(node.sent for node in world.nodes) / nodes
     p50, last = seconds[len(seconds) // 2], seconds[-1]
-    return Propagation(stored, rounds, sent, copies, len(world.pushes), max(depth.values()), p50, last)
+    return Propagation(
+        stored=stored,
+        rounds=rounds,
+        bytes=sent,
+        copies=copies,
+        messages=len(world.pushes),
+        hops=max(depth.values()),
+        p50=p50,
+        last=last,
+    )
 
 
 def propagate(nodes: int, seed: int, loss: float = 0.0, fanout: int = 0, known: Known | None = None) -> Propagation:
-    """Writes at one node of a running cluster, and waits until all nodes store it."""
+    """Writes at one node of a running cluster, and simulates until all nodes have the write."""
     world = World(nodes, seed, fanout=fanout)
     if known:
         known(world)
     world.run(1)
     for node in world.nodes:
         node.sent = 0
-    world.network.loss, world.network.delay = loss, DELAY * bool(fanout)
+    world.network.loss, world.network.delay = loss, DELAY if fanout else 0.0
     began = world.now
     written = world.nodes[0].put(KEY, VALUE)
     waiting = world.nodes
@@ -76,7 +86,7 @@ def propagate(nodes: int, seed: int, loss: float = 0.0, fanout: int = 0, known: 
 def push_only(
     nodes: int, fanout: int, seed: int, loss: float = 0.0, known: Known | None = None, seconds: float = 2.0
 ) -> Propagation:
-    """Writes at one node, and lets pushes alone spread it. All others know which address is the writer's."""
+    """Simulates one write that spreads only by pushes. All nodes already know the writer's address and node ID."""
     world = World(nodes, seed, fanout=fanout, interval=NEVER)
     if known:
         known(world)
@@ -89,7 +99,7 @@ def push_only(
 
 
 def random_subsets(fraction: float) -> Known:
-    """Each node knows this fraction of all nodes, at random."""
+    """Returns a discovery setup in which each node knows its own random `fraction` of all nodes."""
 
     def know(world: World) -> None:
         for node in world.nodes:
@@ -99,7 +109,7 @@ def random_subsets(fraction: float) -> Known:
 
 
 def same_subset(fraction: float) -> Known:
-    """All nodes know the same fraction of all nodes, without the writer."""
+    """Returns a discovery setup in which all nodes know one shared `fraction` of the nodes, excluding the writer."""
 
     def know(world: World) -> None:
         some = world.addresses[-round(fraction * len(world.nodes)) :]
@@ -109,7 +119,7 @@ def same_subset(fraction: float) -> Known:
 
 
 def idle(nodes: int, rounds: int = 10) -> tuple[float, float]:
-    """Returns the bytes that a node of an idle cluster sends in a round: the average, and those of the busiest node."""
+    """Returns the bytes that a node of an idle cluster sends per gossip round, as (average node, busiest node)."""
     world = World(nodes, seed=1)
     first = world.nodes[0]
     for number in range(IDLE_KEYS):

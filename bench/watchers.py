@@ -1,32 +1,27 @@
-"""Measures what watchers cost a node: memory for each, and the latency of a GET while all receive many events.
+"""Measures the cost of clients of `GET /watch`: memory per watcher, and CPU and GET latency during steady writes.
 
-    python bench/watchers.py [--watchers 200] [--rate 1000]
-
-The watchers are connections of a separate process that only reads.
+All watchers are connections of one separate process, which only reads.
 """
 
 import argparse
 import selectors
 import socket
 import subprocess
-import sys
 import time
-from pathlib import Path
 from statistics import median
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-
-from bench.common import PacedWrites, percentile_99, print_header, print_row
+from bench.common import PacedWrites, argument_parser, child_command, percentile_99, print_target_head, print_target_row
+from bench.measurement import cpu_seconds
 from tests.support.load import Client
 from tests.support.nodes import RunningNode, wait_until
-from tests.support.probes import KIB, cpu_seconds, resident
+from tests.support.probes import KIB, resident
 
 MAX_KIB_PER_WATCHER = 100.0
 MAX_GET_P99_MS = 10.0
 
 
 def watch(port: int, count: int) -> None:
-    """Open this many watchers, report that they are connected, and print how many events they received at the end."""
+    """Opens `count` watch streams and prints `watching`. When all streams have ended, prints the number of events."""
     selector = selectors.DefaultSelector()
     for _ in range(count):
         connection = socket.create_connection(("127.0.0.1", port))
@@ -47,7 +42,7 @@ def watch(port: int, count: int) -> None:
 
 
 def measure_reads(node: RunningNode, watchers: str, per_second: float, seconds: float, at_most: float | None) -> int:
-    """Print the latency of GETs during steady writes. Return the number of writes."""
+    """Prints the GET latency and the node's CPU during steady writes, and returns the number of writes."""
     client, latencies = Client(node), []
     client.put("read", "v" * 100)
     cpu = cpu_seconds(node.process.pid)
@@ -61,34 +56,34 @@ def measure_reads(node: RunningNode, watchers: str, per_second: float, seconds: 
         count = writes.count
     cpu = cpu_seconds(node.process.pid) - cpu
     load = f"{count / seconds:,.0f} writes/s and {watchers}"
-    print_row(f"GET with {load}, median", median(latencies), "ms", digits=2)
-    print_row(f"GET with {load}, p99", percentile_99(latencies), "ms", at_most, digits=2)
-    print_row(f"processor with {load}", cpu / seconds * 100, "%", digits=0)
+    print_target_row(f"GET with {load}, median", median(latencies), "ms", digits=2)
+    print_target_row(f"GET with {load}, p99", percentile_99(latencies), "ms", at_most, digits=2)
+    print_target_row(f"CPU with {load}", cpu / seconds * 100, "%", digits=0)
     return count
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def main(arguments: list[str]) -> None:
+    parser = argument_parser("watchers", __doc__)
     parser.add_argument("--watchers", type=int, default=200, help="default 200")
     parser.add_argument("--rate", type=float, default=1000, help="writes per second; default 1000")
     parser.add_argument("--seconds", type=float, default=10.0, help="duration of the writes; default 10")
     parser.add_argument("--watch", nargs=2, type=int, help=argparse.SUPPRESS)
-    options = parser.parse_args()
+    options = parser.parse_args(arguments)
     if options.watch:
         watch(*options.watch)
         return
-    print_header()
+    print_target_head()
     with RunningNode() as node:
-        measure_reads(node, "no watchers", options.rate, options.seconds, None)
+        measure_reads(node, "no watchers", options.rate, options.seconds, at_most=None)
     with RunningNode() as node:
         wait_until(lambda: "is up" in node.log)
         before = resident(node.process.pid)
 
         def print_memory(when: str) -> None:
             each = (resident(node.process.pid) - before) / KIB / options.watchers
-            print_row(f"memory per watcher {when}", each, "KiB", MAX_KIB_PER_WATCHER)
+            print_target_row(f"memory per watcher {when}", each, "KiB", MAX_KIB_PER_WATCHER)
 
-        command = [sys.executable, __file__, "--watch", str(node.client_port), str(options.watchers)]
+        command = child_command("watchers", "--watch", node.client_port, options.watchers)
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as watchers:
             assert watchers.stdout
             assert watchers.stdout.readline() == "watching\n"
@@ -98,13 +93,9 @@ def main() -> None:
             print_memory("after the writes, with the change log")
             node.process.terminate()
             events = int(watchers.stdout.read()) / options.watchers
-        print_row(
+        print_target_row(
             "events per watcher and write, including those of the benchmark's own key `now`",
             events / writes,
             "",
             digits=2,
         )
-
-
-if __name__ == "__main__":
-    main()

@@ -1,0 +1,28 @@
+"""The load generator never counts a failed request as a success."""
+
+import pytest
+
+from bench import workloads
+from bench.load import BadReply
+
+
+@pytest.mark.parametrize(
+    ("workload", "reply"),
+    [
+        (workloads.http_put(wait_for_all=True), b"HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n"),
+        (workloads.http_get(), b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"),
+        (workloads.redis_get(), b"$-1\r\n"),
+        (workloads.redis_setex(), b"-ERR\r\n"),
+        (workloads.redis_setex_and_wait(replicas=2), b"+OK\r\n:1\r\n"),
+        (workloads.memcached_get(), b"END\r\n"),
+    ],
+)
+def test_error_miss_or_missing_ack_invalidates_the_run(workload, reply):
+    with pytest.raises(BadReply):
+        workload.is_complete(reply)
+
+
+def test_reply_is_complete_only_with_its_last_byte():
+    reply = b"$300\r\n" + b"v" * 300 + b"\r\n"
+    is_complete = workloads.redis_get().is_complete
+    assert [length for length in range(1, 309) if is_complete(reply[:length])] == [308]
