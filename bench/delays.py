@@ -67,7 +67,7 @@ class Case(NamedTuple):
     prepare: Callable[[RunningNode], object] = lambda _: None
     """Called with the node before each measurement, to write the keys that the request needs."""
     until: bytes = b""
-    """For a streamed response: the bytes at which the client stops reading. If empty, it reads until the node closes."""
+    """The bytes that end the reading of a streamed response. If empty, the client reads until the node closes."""
 
 
 def http(target: str, label: str = "", body: bytes = b"", **options: Any) -> Case:
@@ -187,10 +187,12 @@ def command_cases(count: int) -> dict[bytes, list[Case]]:
     """Returns the cases for the memcached port, by command name, for a map with `count` keys."""
     many = " ".join(f"c{number:07}" for number in range(min(count // 2, 250_000)))
     fewer = many[: 30_000 * 9 - 1]
-    short = " ".join(["n"] * 30_000)  # A command below 64 KiB runs on the event loop, not on a worker thread.
+    # A command below 64 KiB runs on the event loop, not on a worker thread.
+    short = " ".join(["n"] * 30_000)
     value = LARGE[:-2]
     large = partial(store, "L", value)
     almost_large = partial(store, "L", value[:-1000])
+    deleted = partial(send_memcached, raw=b"delete A\r\n")
     counted = partial(store, "n", b"1")
     cached = partial(plain, b"c", count // 2, attributes=CACHED)
     return {
@@ -204,7 +206,7 @@ def command_cases(count: int) -> dict[bytes, list[Case]]:
         b"gat": [line(f"gat 1000 {fewer}", "30,000 keys"), lines("gat 1000 L", "1 MB", prepare=large)],
         b"gats": [line(f"gats 1000 {short}", "30,000 short keys", prepare=counted)],
         b"set": [line(f"set L 0 0 {len(value)}", "1 MB", value), lines("set a 0 0 1", "", b"1")],
-        b"add": [line(f"add A 0 0 {len(value)}", "1 MB", value, prepare=lambda node: send_memcached(node, b"delete A\r\n"))],
+        b"add": [line(f"add A 0 0 {len(value)}", "1 MB", value, prepare=deleted)],
         b"replace": [line(f"replace L 0 0 {len(value)}", "1 MB", value, prepare=large)],
         b"append": [lines("append L 0 0 1", "1 MB", b"1", prepare=almost_large)],
         b"prepend": [lines("prepend L 0 0 1", "1 MB", b"1", prepare=almost_large)],

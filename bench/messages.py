@@ -12,7 +12,7 @@ import time
 from collections import Counter
 from dataclasses import dataclass, field
 
-from bench.common import argument_parser, child_command, percentile_99
+from bench.common import argument_parser, child_command, percentile_99, print_table_head
 from bench.measurement import cpu_seconds
 from tests.support.cluster import cluster
 from tests.support.nodes import RunningNode
@@ -109,7 +109,7 @@ class Publisher:
 
 
 def measure(nodes: list[RunningNode], publishing: int, per_second: int, seconds: float) -> None:
-    """Publishes `per_second` messages per second in total at the first `publishing` nodes, and prints a table row."""
+    """Publishes a total of `per_second` messages per second at the first `publishing` nodes, and prints a row."""
     command = child_command(
         "messages", "--publishers", publishing, "--subscribe", *(node.client_port for node in nodes)
     )
@@ -147,9 +147,7 @@ def main(arguments: list[str]) -> None:
         subscribe(options.subscribe, options.publishers)
         return
     with cluster([["--gossip-interval=1"]] * options.nodes) as nodes:
-        print(
-            "| messages | lost | duplicated | out of order | median latency | p99 | publisher's CPU | other node's CPU |"
-        )
-        print("| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |")
+        counts, latencies = ["lost", "duplicated", "out of order"], ["median latency", "p99"]
+        print_table_head(["messages"], [*counts, *latencies, "publisher's CPU", "other node's CPU"])
         for rate in options.rates:
             measure(nodes, options.publishers, rate, options.seconds)

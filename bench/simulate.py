@@ -5,8 +5,8 @@ without HTTP, which adds about 370 bytes per request. A lean model of the same a
 larger clusters. Where both run, both results are printed. This takes about eight minutes, or 90 s with 1,000 nodes.
 
 In the tables, a round is one `GOSSIP_INTERVAL`, `lost` is the fraction of messages that are lost, and `copies` is how
-often a node receives the write. TCP retransmits lost packets, so a message is lost only if a machine fails, the network is
-partitioned, or a peer doesn't answer in time.
+often a node receives the write. TCP retransmits lost packets, so a message is lost only if a machine fails, the network
+is partitioned, or a peer doesn't answer in time.
 """
 
 from collections.abc import Callable, Iterable, Iterator

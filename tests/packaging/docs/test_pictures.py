@@ -11,7 +11,7 @@ from tests.packaging.docs.markdown import DOCS
 @pytest.mark.parametrize("name", PICTURES)
 def test_picture_is_up_to_date(name: str) -> None:
     picture = (DOCS / "pictures" / f"{name}.svg").read_text()
-    assert picture == str(PICTURES[name]()), "run `python bench/pictures.py`"
+    assert picture == str(PICTURES[name]()), "run `python -m bench pictures`"
     assert ElementTree.fromstring(picture).tag == "{http://www.w3.org/2000/svg}svg"
 
 
