@@ -52,6 +52,11 @@ class Traffic:
         traffic = self
 
         class Counting(socket.socket):
+            def send(self, data: Any, *flags: int) -> int:
+                count = super().send(data, *flags)
+                traffic.bytes += count
+                return count
+
             def sendall(self, data: Any, *flags: int) -> None:
                 traffic.bytes += len(data)
                 super().sendall(data, *flags)

@@ -39,12 +39,15 @@ class Picture:
         self.box(0, 0, width, height, "page")
 
     def text(self, x: float, y: float, text: str, kind: str = "") -> None:
+        """Draws text whose baseline is at `y`."""
         self._parts.append(f'<text x="{x:g}" y="{y:g}" class="{kind}">{text}</text>')
 
     def box(self, x: float, y: float, width: float, height: float, kind: str = "box") -> None:
+        """Draws a rounded rectangle whose top left corner is at (x, y)."""
         self._parts.append(f'<rect x="{x:g}" y="{y:g}" width="{width:g}" height="{height:g}" rx="4" class="{kind}"/>')
 
     def line(self, *points: tuple[float, float], kind: str = "line", arrow: bool = False) -> None:
+        """Draws a line through the points, optionally with an arrowhead at the last point."""
         path = " ".join(f"{x:g},{y:g}" for x, y in points)
         tip = ' marker-end="url(#tip)"' if arrow else ""
         self._parts.append(f'<polyline points="{path}" class="{kind}"{tip}/>')
