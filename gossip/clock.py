@@ -48,9 +48,7 @@ class HybridClock:
         clock. `set_back_by` compares them with new readings to measure a backward step of the wall clock."""
 
     def issue(self) -> int:
-        """Returns a new timestamp: the wall clock time, or one microsecond past the latest timestamp if that is
-        greater.
-        """
+        """Returns a new timestamp: the greater of the wall clock time and the latest timestamp plus 1 microsecond."""
         self.latest = max(self.wall(), self.latest + 1)
         return self.latest
 

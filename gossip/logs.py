@@ -201,9 +201,7 @@ def configure(level: str, log_format: str, output: LineWriter) -> LogHandler:
 
 
 def remove_keys(record: logging.LogRecord) -> bool:
-    """Logging filter for ACCESS_LOG=without-keys: strips map keys from an access log record, and always keeps the
-    record.
-    """
+    """Logging filter for ACCESS_LOG=without-keys: strips the map's keys from an access log record. Drops no record."""
     fields = vars(record)
     for name in ("query", "keys"):
         fields.pop(name, None)

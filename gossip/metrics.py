@@ -88,8 +88,7 @@ class CommandCounter:
 
 
 class Tally:
-    """Counts and durations of the requests that one thread has answered. Only that thread writes to it, so it has no
-    lock.
+    """Counts and durations of the requests that one thread has answered. It needs no lock: only that thread writes.
 
     `count` records each request. One later call of `time` records the duration of the whole batch, which saves a clock
     reading per request.
@@ -119,9 +118,7 @@ class Tally:
             self.counts.setdefault(method, {})[status] = 1
 
     def began_earlier(self, start: float) -> None:
-        """Gives the most recently counted request its own monotonic start time, because it began before the current
-        batch.
-        """
+        """Records the monotonic start time of the last counted request, which began before the current batch."""
         self.untimed -= 1
         self._own_starts.append(start)
 

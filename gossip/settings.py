@@ -44,9 +44,7 @@ _COMMENT = re.compile(rf"(^|[\s{_PADDING}])#[ \t].*", re.MULTILINE)
 
 
 def _strip_value(text: str) -> str:
-    """Returns a setting's text without surrounding quotes and whitespace, a trailing `# comment`, or invisible
-    characters.
-    """
+    """Returns a setting's text without surrounding quotes and spaces, a `# comment`, or invisible characters."""
     return _COMMENT.sub("", _INVISIBLE.sub("", text)).lstrip(_PADDING).rstrip(_PADDING + ",;")
 
 
@@ -333,9 +331,7 @@ class Settings:
         return {field for field, source in self.sources.items() if source != DEFAULTS}
 
     def by_source(self) -> dict[str, dict[str, object]]:
-        """Returns the value of each setting, formatted as a user would write it, grouped as {source: {setting name:
-        value}}.
-        """
+        """Returns each setting's value, formatted as a user would write it, as {source: {setting name: value}}."""
         found: dict[str, dict[str, object]] = {source: {} for source in SOURCES}
         for setting in SETTINGS:
             found[self.sources[setting.field]][setting.name] = _format_value(getattr(self, setting.field))
@@ -353,9 +349,7 @@ class Settings:
 
     @property
     def ports(self) -> dict[str, tuple[tuple[str, ...], int]]:
-        """The (hosts, port) on which the node listens, by setting name, such as "PEER_PORT". Disabled ports are left
-        out.
-        """
+        """The (hosts, port) of each port that the node opens, by setting name, such as "PEER_PORT"."""
         ports = {
             "CLIENT_PORT": (self.client_host, self.client_port),
             "PEER_PORT": (self.peer_host, self.peer_port),
@@ -483,9 +477,7 @@ def _first_line(text: str) -> str:
 
 
 def _check_limits(settings: Settings) -> None:
-    """Raises SettingError if TOMBSTONE_TTL is too short for GOSSIP_INTERVAL, or MAX_VALUE_BYTES exceeds
-    MAX_STORE_BYTES.
-    """
+    """Raises SettingError if TOMBSTONE_TTL is too short for GOSSIP_INTERVAL, or MAX_VALUE_BYTES exceeds the store."""
     if settings.tombstone_ttl < MIN_ROUNDS_PER_TOMBSTONE * settings.gossip_interval:
         shown, minimum = (
             f"TOMBSTONE_TTL={settings.tombstone_ttl:g}",
@@ -507,8 +499,6 @@ def _check_ports(settings: Settings) -> None:
 
 
 def _overlap(one: str, other: str) -> bool:
-    """Returns whether two listen addresses conflict on one port: they are equal, or one is a wildcard that covers the
-    other.
-    """
+    """Returns whether two listen addresses conflict on one port: they are equal, or a wildcard covers the other."""
     both_v4 = ":" not in one + other
     return one == other or ALL_INTERFACES in (one, other) or (both_v4 and "0.0.0.0" in (one, other))  # noqa: S104

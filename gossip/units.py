@@ -13,18 +13,14 @@ _BYTES = {"k": 10**3, "M": 10**6, "G": 10**9, "Ki": 2**10, "Mi": 2**20, "Gi": 2*
 
 
 def to_whole(text: str) -> int:
-    """Parses a non-negative integer: plain digits, or the scientific notation in which Helm prints large numbers
-    (6.7108864e+07).
-    """
+    """Parses a non-negative integer: plain digits, or scientific notation as Helm prints it (6.7108864e+07)."""
     if not (re.fullmatch(r"[0-9]+|[0-9](\.[0-9]+)?e\+[0-9]{2}", text) and float(text).is_integer()):
         raise ValueError(text)
     return int(float(text))
 
 
 def to_seconds(text: str) -> float:
-    """Parses a duration and returns it in seconds: a plain number of seconds, or a time with units, such as 500ms or
-    1h30m.
-    """
+    """Parses a duration and returns it in seconds: a plain number of seconds, or a time such as 500ms or 1h30m."""
     if re.fullmatch(r"([0-9]+(\.[0-9]*)?|\.[0-9]+)(e\+[0-9]{2})?", text):
         return float(text)
     return round(_sum_terms(text, _SECONDS), 6)

@@ -21,9 +21,7 @@ PIECE_BYTES = 64 * 1024
 
 
 class Reader(asyncio.StreamReader):
-    """A StreamReader whose `readable` event is set when data, EOF or an error arrives, so a task can wait without
-    reading.
-    """
+    """A StreamReader whose `readable` event is set on data, EOF or an error, so a task can wait without reading."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(loop=loop)
@@ -175,16 +173,12 @@ class AsyncClient(Operations):
             self._connections.close()
 
     def keep(self, key: str, value: bytes | str, *, ttl: float) -> "AsyncKept":
-        """Returns an async context manager that writes a value, renews its TTL in the background, and deletes it on
-        exit.
-        """
+        """Returns an async context manager that writes a value, keeps renewing its TTL, and deletes it on exit."""
         return AsyncKept(self, key, value, ttl)
 
     @asynccontextmanager
     async def follow(self, prefix: str, callback: Callback | None = None) -> AsyncIterator[MirroredKeys]:
-        """Yields, to an `async with` block, a read-only dict of the keys that start with `prefix`, kept up to date by a
-        task.
-        """
+        """Yields to an `async with` block a read-only dict of the keys with `prefix`, kept up to date by a task."""
         async with self.watch(prefix=prefix) as watch:
             keys = MirroredKeys(asyncio.run, self, watch, prefix, callback)
             await keys.read()
@@ -216,9 +210,7 @@ class AsyncClient(Operations):
 
 
 class AsyncEvents(EventStream, AsyncIterator[T]):
-    """Base class of async watches and subscriptions: connects on entering an `async with` block, and disconnects on
-    exit.
-    """
+    """Base class of async watches and subscriptions: connects for the duration of an `async with` block."""
 
     async def __aenter__(self: "Stream") -> "Stream":
         """Starts the stream. Raises NotReachable or RequestRefused."""

@@ -259,9 +259,7 @@ class MirroredKeys(Mapping[str, bytes]):
         return thread
 
     async def follow(self) -> None:
-        """Keeps the mirror up to date: applies watch events, and reloads all keys when needed, until the watch is
-        closed.
-        """
+        """Updates the mirror until its watch is closed: applies each event, and reloads all keys when needed."""
         while not self._watch.closed:
             try:
                 if not self._complete:

@@ -113,8 +113,7 @@ class Client(Closing):
     entries = _iterator(Operations.entries)
 
     def keep(self, key: str, value: bytes | str, *, ttl: float) -> "Kept":
-        """Writes a value, renews its TTL in the background during a `with` block, and deletes the key when the block
-        ends.
+        """Writes a value, keeps renewing its TTL during a `with` block, and deletes the key when the block ends.
 
         If the process dies inside the block, the value expires after `ttl` seconds. If another client overwrites the
         key, the other client's value stays until it expires or is deleted; then `value` is written again.
@@ -122,8 +121,7 @@ class Client(Closing):
         return Kept(self._operations, key, value, ttl)
 
     def follow(self, prefix: str, callback: Callback | None = None) -> "Mirror":
-        """Returns a local, read-only dict of all keys that start with `prefix`, which a background thread keeps up to
-        date.
+        """Returns a local, read-only dict of all keys that start with `prefix`, which a thread keeps up to date.
 
         Use it for values that you read often. `callback(key, value)` is called for each key of the initial load, and
         for each change; the value is None if the key was deleted or has expired.

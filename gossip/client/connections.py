@@ -79,9 +79,7 @@ class HttpResponse(NamedTuple):
 
     @property
     def confirmed(self) -> int | None:
-        """Number of peers that acked the write, from the Gossip-Confirmed header; None if the request did not wait for
-        acks.
-        """
+        """Number of peers that acked the write (Gossip-Confirmed header); None if the request did not wait for acks."""
         text = self.headers.get("gossip-confirmed")
         return int(text) if text else None
 
@@ -332,8 +330,7 @@ class Connections:
         raise NotReachable(f"no node answers at {' or '.join(DEFAULT_URLS)}")
 
     async def _probe(self, url: str | None, seconds: float) -> str | None:
-        """Probes `url` with `GET /stats` and no token. Returns the response text, or None if nothing answers in
-        `seconds`.
+        """Sends `GET /stats` to `url` without a token. Returns the response text, or None after `seconds` or an error.
 
         A node answers this request even while it is bootstrapping.
         """

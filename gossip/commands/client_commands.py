@@ -54,9 +54,7 @@ def _own_port() -> str | None:
 
 
 def _read_token(path: str) -> str:
-    """Returns the first token in a file, skipping empty lines and comments, so that the node's CLIENT_TOKEN_FILE works
-    too.
-    """
+    """Returns the first token in a file. Skips empty lines and comments, so a node's CLIENT_TOKEN_FILE works too."""
     from gossip.security.secret_files import UnusableFile, read_lines
 
     try:

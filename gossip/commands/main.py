@@ -73,9 +73,7 @@ def _run(argv: Sequence[str]) -> int:
 
 
 def describe_commands() -> str:
-    """Returns the "commands" section of `gossipcar --help`: each command's name and the first sentence of its
-    description.
-    """
+    """Returns the "commands" section of `gossipcar --help`: each command's name and a one-line summary."""
     commands = _parser(with_node_settings=False).descriptions
     width = shutil.get_terminal_size().columns - 2  # as argparse does
     lines = [

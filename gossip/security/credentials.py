@@ -112,9 +112,7 @@ class ReloadingValue(Generic[_Value]):
 
 
 class Certificates(ReloadingValue[tuple[ssl.SSLContext, ssl.SSLContext]]):
-    """The (server, client) pair of TLS contexts for mutual TLS between peers, reloaded when the certificate files
-    change.
-    """
+    """The (server, client) pair of TLS contexts for mutual TLS between peers, reloaded when the files change."""
 
     def __init__(self, cert: str, key: str, authority: str, now: Callable[[], float] = time.monotonic) -> None:
         """Loads the PEM files at the paths of the node's certificate, its private key, and the certificate authority.
@@ -254,9 +252,7 @@ def warn_about_open_ports(settings: Settings, credentials: Credentials) -> None:
 
 
 def _is_reachable(hosts: Sequence[str]) -> bool:
-    """Returns whether other machines can reach a port that listens on `hosts`, that is, whether any host is not
-    loopback.
-    """
+    """Returns whether other machines can reach a port that listens on `hosts`: whether any host is not loopback."""
     return not all(ipaddress.ip_address(host).is_loopback for host in hosts)
 
 

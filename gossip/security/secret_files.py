@@ -109,9 +109,7 @@ def _with_byte_order_marks(secret: bytes) -> Iterator[bytes]:
 
 
 def _warn_about_comments(path: str, lines: Sequence[bytes]) -> None:
-    """Warns of each line that begins with # but is used as a secret or token, because it may have been meant as a
-    comment.
-    """
+    """Warns of each line that begins with # but counts as a secret or token, because it may be meant as a comment."""
     for number, line in enumerate(lines, 1):
         if line.startswith(b"#"):
             log.warning(

@@ -80,9 +80,7 @@ class Dnsmasq:
         self.kill()
 
     def run(self, *config: str, hosts: Sequence[str] = (), ttl: int = 1) -> None:
-        """Starts or restarts dnsmasq with extra `config` lines, `hosts` records (`ADDRESS NAME`), and a record TTL in
-        seconds.
-        """
+        """Starts or restarts dnsmasq with `config` lines, `hosts` lines (`ADDRESS NAME`), and a TTL in seconds."""
         self.kill()
         self._write_hosts(hosts)
         listen = [f"listen-address={address}" for address in self._listen]

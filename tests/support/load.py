@@ -37,8 +37,7 @@ class Client:
 
 
 def allowed_by_window(clients: list[Client], quota: int, seconds: int, load: float, windows: int) -> list[int]:
-    """Sends rate-limited requests at `load` times the quota, and returns the number allowed in each of `windows`
-    windows.
+    """Sends requests at `load` times a rate limit's quota. Returns the number allowed in each of `windows` windows.
 
     Each window lasts `seconds`. The run starts at the next window boundary.
     """

@@ -46,8 +46,10 @@ class Client:
         self.stream.flush()
 
     def read(self) -> object:
-        """Reads one reply: an int, bytes for a bulk string, a list for an aggregate, None for null, else its line, such
-        as `+OK`.
+        """Reads and returns one RESP reply.
+
+        The result is an int, bytes for a bulk string, a list for an aggregate, None for null, or else the line, such as
+        `+OK`.
         """
         line = self.stream.readline().removesuffix(b"\r\n")
         kind, rest = line[:1], line[1:]

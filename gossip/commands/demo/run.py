@@ -184,8 +184,9 @@ class Write:
         return not self.missing_at or time.monotonic() - self.time >= _WRITE_TIMEOUT
 
     def poll(self) -> None:
-        """Reads the written key at each node that lacks it: in a loop for the first _POLL_SECONDS after the write,
-        later once per call.
+        """Reads the written key at each node that lacks it, and records when the key appears.
+
+        Polls in a loop for the first _POLL_SECONDS after the write, and later once per call.
         """
         while True:
             for node in self.missing_at:

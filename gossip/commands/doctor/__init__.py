@@ -10,9 +10,7 @@ OK, WARNING, WRONG = "ok", "warning", "wrong"
 
 
 class Finding(NamedTuple):
-    """The result of one of the doctor's checks: its severity (OK, WARNING or WRONG), what was checked, and the
-    explanation.
-    """
+    """The result of one of the doctor's checks: the severity (OK, WARNING or WRONG), the subject, and the diagnosis."""
 
     level: str
     subject: str

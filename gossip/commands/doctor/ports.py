@@ -97,9 +97,7 @@ class PortCheck:
         return finding
 
     def _may_be_node(self, address: Address, fault: PeerFault) -> bool:
-        """Returns whether the program at `address` is probably a node with other settings, although contacting it
-        failed.
-        """
+        """Returns whether the program at `address`, which gave no valid reply, may be a node with other settings."""
         is_untrusted = isinstance(fault, (SignatureRejected, NotAuthenticated, TlsFailed))
         return is_untrusted or (self._serves_clients and not connection_problem(address))
 

@@ -50,9 +50,7 @@ PEER = sender()
 
 
 def opening(entries: Iterable[tuple[bytes, Entry]] = (), by: NodeMeta | None = None) -> bytes:
-    """Returns the encoded first message of an anti-entropy exchange, with `entries`, from the sender `by` or a random
-    one.
-    """
+    """Returns the encoded first message of an anti-entropy exchange, from the sender `by` or from a random sender."""
     return codec.encode(Message(by or sender(), opening=True, entries=[*entries]))
 
 

@@ -1,6 +1,4 @@
-"""A table of request builders for each of a node's ports, so that one test with hostile clients can run on every
-protocol.
-"""
+"""Request builders for each of a node's ports, so that one test with hostile clients can run on every protocol."""
 
 import re
 from collections.abc import Callable, Sequence
@@ -52,9 +50,7 @@ def _get(keys: Sequence[bytes]) -> bytes:
 
 
 def _evaluate(keys: Sequence[bytes]) -> bytes:
-    """Builds an OFREP request for one feature flag, or for all flags if given several keys: OFREP cannot request a
-    subset.
-    """
+    """Builds an OFREP request for one feature flag, or for all flags if given several keys (OFREP has no subsets)."""
     return post(b"{}", path=f"/ofrep/v1/evaluate/flags/{keys[0].decode()}" if len(keys) == 1 else _ALL_FLAGS)
 
 

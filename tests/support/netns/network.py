@@ -250,9 +250,7 @@ class Network:
         self._set_table(host, "filter", "INPUT", [f"-p tcp {packets} -j REJECT"])
 
     def vanish(self, node: HostNode, end: Callable[[], None]) -> None:
-        """Stops a node by calling `end`, then drops all packets to its host, as happens to the address of a deleted
-        pod.
-        """
+        """Stops a node by calling `end`, then drops all packets to its host, like the address of a deleted pod."""
         end()
         self.drop(node.host, "-i eth0")
 

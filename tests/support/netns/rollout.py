@@ -72,8 +72,7 @@ class Visits:
 
 
 def roll_out(network: Network, seconds: float) -> Visits:
-    """Replaces the pods one by one under traffic, waiting `seconds` before and after each start. Returns the traffic's
-    results.
+    """Replaces the pods one by one under traffic, waiting `seconds` before and after each start. Returns the visits.
 
     The network needs six hosts. As in Kubernetes, DNS answers are cached for 30 s, so old pods don't see the new pods
     in DNS yet, and new pods still see the removed ones.
