@@ -1,1 +1,1 @@
-"""The replicated map of one node: entries, clock, hash tree and the lock that guards them. Does no I/O."""
+"""The replicated map of one node: its entries, its Merkle tree and the lock that guards them. Does no I/O."""

@@ -1,68 +1,114 @@
-"""Admission control: whether the store has room for a client's write.
+"""Capacity: how full the store is, and whether it admits a client's write.
 
-A write is refused only if values that can't be evicted leave no room for it. Cache entries are evicted and tombstones
-are shed after the write.
+Invariants:
+
+- Only live values count: tombstones and the entries of an extension never cause a write to be refused.
+- Evict after the write: a write is refused only if values that can't be evicted leave no space for it. Cache entries
+  are evicted, and tombstones are shed, once the write is stored.
 """
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from threading import get_ident
 
-from gossip.store.entry import entry_size, last_use
+from gossip.store.entry import INTERNAL, entry_size, last_use
 from gossip.store.errors import StoreFull
-from gossip.store.pn_counter import INTERNAL
-from gossip.store.table import Table
+from gossip.store.lru_index import LruIndex
+from gossip.store.table import CACHE_OVERHEAD, ENTRY_OVERHEAD, NUMBER_OVERHEAD, Table
+from gossip.store.tombstones import Tombstones
+
+TOMBSTONE_ALLOWANCE = 1.5
+"""Multiple of the store's limits that values and tombstones may take together. Beyond it, tombstones are shed."""
 
 
 class Capacity:
-    """The room in a store. Methods are called with the store's lock held, unless they say otherwise."""
+    """Measures a store against its limits. Methods are called with the store's lock held, unless they say otherwise."""
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: Table, tombstones: Tombstones, lru: LruIndex, counter_keys: Collection[bytes]) -> None:
         self._table = table
+        self._tombstones = tombstones
+        self._lru = lru
+        self._counter_keys = counter_keys
+        self.max_memory = table.limits.memory_bytes
+        """Bytes of estimated memory above which cache entries are evicted and tombstones are shed."""
         self._admitted_threads: set[int] = set()
-        """Threads that are running a transaction for which there was room."""
+        """IDs of the threads that are inside `admit`. Their writes are not checked again."""
+
+    # Usage
+
+    def live_usage(self) -> tuple[int, int]:
+        """Returns the (bytes, entries) of the map's values, without tombstones and without an extension's entries."""
+        table, tombstones = self._table, self._tombstones
+        return (
+            table.total_bytes - tombstones.size - table.extension_bytes,
+            table.entries - tombstones.count - table.extension_entries,
+        )
+
+    def fill(self) -> float:
+        """Returns the fraction of the store that values take, by the tightest limit: bytes, entries or memory."""
+        size, entries = self.live_usage()
+        memory = self._estimate_memory(size, entries)
+        return max(size / self._table.max_bytes, entries / self._table.max_entries, memory / self.max_memory)
+
+    def tombstones_fit(self) -> bool:
+        """Returns whether the store can keep all of its tombstones in addition to its values."""
+        table = self._table
+        if not table.fits(new_bytes=1, new_entries=1, allowance=TOMBSTONE_ALLOWANCE):
+            return False
+        return self._estimate_memory(table.total_bytes, table.entries) <= self.max_memory
+
+    def _estimate_memory(self, size: int, entries: int) -> int:
+        """Returns the bytes of memory for `entries` entries of `size` bytes in total, plus the store's indexes."""
+        indexes = CACHE_OVERHEAD * self._lru.count + NUMBER_OVERHEAD * len(self._counter_keys)
+        return size + ENTRY_OVERHEAD * entries + indexes
+
+    # Admission control
 
     def check(self, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
-        """Raises StoreFull unless there is room for these values, each with its attributes."""
-        growth = new_keys = 0
-        for key, item in items.items():
-            size, count = self._table.growth(key, *item)
-            growth += size
-            new_keys += count
-        self.check_growth(growth, new_keys, items)
+        """Raises StoreFull unless the store can take all of these writes, given as key -> (value, attributes)."""
+        new_bytes = new_entries = 0
+        for key, (value, attributes) in items.items():
+            size, count = self._table.growth(key, value, attributes)
+            new_bytes += size
+            new_entries += count
+        self.check_growth(new_bytes, new_entries, items)
 
-    def check_growth(self, growth: int, new_keys: int, keys: Collection[bytes] = ()) -> None:
-        """Raises StoreFull unless the store may grow by this many bytes and entries, by writes to these keys."""
-        table, cache = self._table, self._table.cache
-        if table.has_room(growth, new_keys) or get_ident() in self._admitted_threads:
+    def check_growth(self, new_bytes: int, new_entries: int, keys: Collection[bytes] = ()) -> None:
+        """Raises StoreFull unless the store may grow by these bytes and entries through writes to `keys`."""
+        table = self._table
+        if table.fits(new_bytes, new_entries) or get_ident() in self._admitted_threads:
             return
-        if cache.may_evict:
-            growth -= cache.size
-            new_keys -= cache.count
+        may_evict = self._lru.may_evict
+        if may_evict:
+            new_bytes -= self._lru.size
+            new_entries -= self._lru.count
         for key, old in table.find_all(keys):
-            # The room of a tombstone or of an evictable entry counts as free already, so replacing it frees nothing.
-            if old.value is None or (cache.may_evict and key[0] != INTERNAL and last_use(old)):
-                growth += entry_size(key, old)
-                new_keys += 1
-        if not table.has_room_for_values(growth, new_keys):
+            # The space of a tombstone or of an evictable entry counts as free already, so replacing it frees nothing.
+            if old.value is None or (may_evict and key[0] != INTERNAL and last_use(old)):
+                new_bytes += entry_size(key, old)
+                new_entries += 1
+        size, entries = self.live_usage()
+        if new_entries > 0 and entries + new_entries > table.max_entries:
+            raise StoreFull
+        if new_bytes > 0 and size + new_bytes > table.max_bytes:
             raise StoreFull
 
     @contextmanager
     def admit(self, sizes: Mapping[bytes, int]) -> Iterator[None]:
-        """Checks the room for a transaction once, so that none of this thread's writes in it is refused.
+        """Checks the capacity for a whole transaction, so that none of this thread's writes in the block is refused.
 
-        `sizes` has the most bytes of value and attributes that each key may get. Raises StoreFull. Takes the lock
-        itself.
+        `sizes` maps each key to the most bytes of value and attributes that the key may get. Raises StoreFull. Takes
+        the lock itself.
         """
         table, thread = self._table, get_ident()
-        if thread in self._admitted_threads:  # an enclosing transaction includes this one
+        if thread in self._admitted_threads:  # a nested transaction is covered by the check of the enclosing one
             yield
             return
-        growths = [table.growth(key, None, b"") for key in sizes]
+        growths = [table.growth(key, value=None, attributes=b"") for key in sizes]
         if growths:
             with table.lock:
-                growth = sum(sizes.values()) + sum(size for size, _ in growths)
-                self.check_growth(growth, sum(count for _, count in growths), sizes)
+                new_bytes = sum(sizes.values()) + sum(size for size, _ in growths)
+                self.check_growth(new_bytes, sum(count for _, count in growths), sizes)
         self._admitted_threads.add(thread)
         try:
             yield

@@ -1,4 +1,10 @@
-"""The change log, from which watchers read. It is bounded, and records nothing until the first client watches."""
+"""The change log, from which watchers read.
+
+Invariants:
+
+- No gaps: changes have consecutive sequence numbers, so a watcher can tell that it has fallen behind.
+- Bounded: the log drops its oldest changes, and records nothing until the first client watches.
+"""
 
 import threading
 from collections import deque
@@ -6,45 +12,60 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from gossip.store.entry import Entry, entry_size
+from gossip.store.pn_counter import client_key
 
 MAX_CHANGES = 10_000
+"""Maximum number of changes in the change log."""
 MAX_CHANGE_BYTES = 8 * 1024 * 1024
-"""The log keeps this many changes, with keys and values of this many bytes; the latest one in any case."""
+"""Maximum bytes of keys, values and attributes in the change log. The latest change is kept even if it is larger."""
 
 
 class Change(NamedTuple):
-    """A key got another entry: by a write here, by a merge, or because its value expired."""
+    """A record that a key got a new entry: by a local write, by a merge, or because its value expired."""
 
     number: int
+    """The sequence number of the change on this node, starting at 1."""
     key: bytes
     entry: Entry
 
 
 class Changes:
-    """The latest changes, numbered without gaps. Safe to use from any thread, except `add`."""
+    """A bounded log of the store's latest changes. Safe to use from any thread, except for the `on_` methods."""
 
     def __init__(self, lock: threading.Lock) -> None:
-        """`lock` is the store's."""
+        """Creates an empty log that is guarded by `lock`, the store's lock."""
         self.recording = False
         """Whether changes are recorded. False until a client watches for the first time."""
         self.latest = 0
-        """The number of the last change; 0 before the first."""
+        """The sequence number of the latest change; 0 before the first change."""
         self._lock = lock
         self._changes: deque[Change] = deque()
         self._bytes = 0
         self._wake: Callable[[], None] = lambda: None
         self._wake_wanted = False
         self._unannounced = False
-        """Whether there are changes since `wake` was last called."""
+        """Whether changes were recorded since watchers were last woken."""
 
     def start(self, wake: Callable[[], None]) -> None:
-        """Starts recording. `wake` is called as `wake_after_latest` describes, and must not block."""
+        """Starts recording changes. `wake` is called on the first change after each `wake_after_latest`, and must not
+        block."""
         with self._lock:
             self.recording = True
             self._wake = wake
 
-    def add(self, key: bytes, entry: Entry) -> None:
-        """Records a change. Call it with the lock held, and only while recording."""
+    def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
+        """Records a key's new entry, unless only its attributes have changed. Call this with the lock held."""
+        if not self.recording or new is None or not client_key(key):
+            return
+        if old is None or old.write_id != new.write_id or old.value != new.value:
+            self._add(key, new)
+
+    def on_drop(self, key: bytes, old: Entry) -> None:
+        """Records a value that was removed without a tombstone as deleted. Call this with the lock held."""
+        if self.recording and old.value is not None and client_key(key):
+            self._add(key, old._replace(value=None))
+
+    def _add(self, key: bytes, entry: Entry) -> None:
         self.latest += 1
         self._changes.append(Change(self.latest, key, entry))
         self._bytes += entry_size(key, entry)
@@ -54,7 +75,7 @@ class Changes:
         self._unannounced = True
 
     def reset(self) -> None:
-        """Forgets all changes, so that watchers must read the map again."""
+        """Empties the log and skips a sequence number, so that all watchers must read the map again."""
         with self._lock:
             self.latest += 1
             self._changes.clear()
@@ -63,21 +84,24 @@ class Changes:
         self.notify()
 
     def wake_after_latest(self) -> int:
-        """Returns the number of the last change, and asks for one call of `wake` once there is another."""
+        """Returns the latest sequence number, and requests one call of the wake callback at the next change."""
         with self._lock:
             self._wake_wanted, self._unannounced = self.recording, False
             return self.latest
 
     def since(self, number: int, until: int, limit: int) -> list[Change] | None:
-        """Returns up to `limit` changes after `number`, up to `until`; None if some are no longer in the log."""
+        """Returns up to `limit` changes with sequence numbers above `number` and up to `until`.
+
+        Returns None if some of these changes are no longer in the log.
+        """
         with self._lock:
-            first = self.latest - len(self._changes)  # all changes after this number are in the log
+            first = self.latest - len(self._changes)  # the log holds every change with a greater sequence number
             if not first <= number <= self.latest:
                 return None
             return [self._changes[at - first] for at in range(number, min(until, number + limit, self.latest))]
 
     def notify(self) -> None:
-        """Calls `wake` if it is due. Call this without the lock, after every change."""
+        """Calls the wake callback if it was requested and there are new changes. Call this without the lock."""
         if self._unannounced and self._wake_wanted:
             self._unannounced = self._wake_wanted = False
             self._wake()

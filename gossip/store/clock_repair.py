@@ -1,93 +1,116 @@
-"""Corrects the times of what a node wrote while its clock was ahead.
+"""Repairs the timestamps of entries that a node wrote while its wall clock was ahead.
 
-Peers refuse entries whose time is too far in the future. So when the clock is right again, the node *dates back* these
-entries, and peers accept them.
+Peers refuse entries whose timestamp is too far in the future. So when the clock is right again, the node *restamps*
+these entries with earlier times, and peers accept them.
 
-Rule 1: only entries that no peer can have accepted are dated back: their time is more than twice `MAX_CLOCK_SKEW`
-        ahead. A peer's clock may be ahead by once that much.
-Rule 2: all their times are reduced by what the clock was set back. So they count as written when they really were, and
-        win or lose against the writes of peers accordingly.
-Rule 3: nodes on the same machine have the same wrong clock, and accept each other's entries. So each node dates back
-        all entries, whoever wrote them, and all nodes come to the same times.
-Rule 4: a clock is right if it was not set for some seconds, and a peer's clock agrees.
+Invariants:
+
+- Only unaccepted entries: an entry is restamped only if it is more than twice `MAX_CLOCK_SKEW` ahead. No peer can have
+  accepted it, even a peer whose own clock is ahead by `MAX_CLOCK_SKEW`.
+- True order: all times are reduced by the amount that the clock was set back. So the entries count as written when they
+  really were, and win or lose against the writes of peers accordingly.
+- Deterministic: nodes on one machine share the wrong clock and accept each other's entries. So each node restamps all
+  such entries, whichever node wrote them, and all nodes compute the same timestamps.
+- Trusted clock: the wall clock counts as right once it has not been set for some seconds and a peer's clock agrees.
 """
 
-from gossip.store.entry import NEVER, Entry, expiry_of, last_use, latest_time, renew_use, replace_expiry, revision_of
-from gossip.store.pn_counter import INTERNAL, decode_part, encode_part
+from gossip.store.counter_buffer import CounterBuffer
+from gossip.store.entry import (
+    INTERNAL,
+    NEVER,
+    Entry,
+    expiry_of,
+    last_use,
+    latest_time,
+    renew_use,
+    replace_expiry,
+    revision_of,
+)
+from gossip.store.eviction import LruEvictor
+from gossip.store.maintenance import Maintenance
+from gossip.store.pn_counter import decode_part, encode_shard
 from gossip.store.table import SLICE, Table
 
 
 class ClockRepair:
-    """The correction of a store after its clock was ahead."""
+    """Restamps a store's entries after the node's wall clock was ahead and has been set back."""
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: Table, counters: CounterBuffer, evictor: LruEvictor, maintenance: Maintenance) -> None:
         self._table = table
-        self._correction = 0, 0
-        """By how much entries are dated back now, and the latest time that stays."""
+        self._counters = counters
+        self._evictor = evictor
+        self._maintenance = maintenance
+        self._set_back = 0
+        """Microseconds that the running repair subtracts from timestamps."""
+        self._latest_known = 0
+        """The latest timestamp that a peer may have accepted. The running repair changes only later timestamps."""
 
     @property
     def lead(self) -> int:
-        """How many microseconds the stamps issued here are too far ahead of the wall clock for peers to accept."""
+        """Microseconds by which this node's timestamps exceed the latest timestamp that peers accept; 0 if they
+        don't."""
         return max(0, self._table.clock.latest - self._table.max_time)
 
     def correct(self, peers_wall: int) -> None:
-        """Dates back what was written while the clock was ahead, if it now agrees with a peer's wall clock.
+        """Restamps entries written while the wall clock was ahead, if that clock now agrees with a peer's wall clock.
 
-        Takes the lock itself, in slices.
+        Takes the lock itself, in batches.
         """
         table, clock, max_skew = self._table, self._table.clock, self._table.limits.skew_micros
         if self.lead <= max_skew or abs(peers_wall - clock.wall()) > max_skew:
             return
-        table.expiry.sweep()  # as it forgets the horizon
+        self._maintenance.sweep()  # evicted entries must be removed before the eviction watermark is reset below
         with table.lock:
             set_back, latest_known = clock.set_back_by(), table.max_time + max_skew
             if set_back <= 0 or clock.latest <= latest_known:
                 return
-            table.counts.write()
+            self._counters.flush()
             clock.latest -= set_back
-            table.cache.watermark = table.cache.flushed_until = 0  # peers tell the right ones
-            self._correction = set_back, latest_known
-            table.unsettled.add(self)
+            self._evictor.watermark = self._evictor.flushed_until = 0  # peers will send the correct watermark
+            self._set_back, self._latest_known = set_back, latest_known
+            table.running_passes.add(self)
         try:
-            # Each number is changed with its parts, as these name the time of its plain entry.
-            most = max(map(len, table.numbers.copy().values()), default=0)
-            table.in_slices([*table.numbers], table.settle, SLICE // (1 + most) or 1)
-            table.in_slices((key for key, entry in table.items() if latest_time(entry) > latest_known), self._date_back)
+            # A counter is restamped together with its shards, because each shard names the stamp of the plain entry.
+            counter_keys = self._counters.shards.counter_keys.copy()
+            most_shards = max(map(len, counter_keys.values()), default=0)
+            table.in_batches(counter_keys, table.catch_up, size=SLICE // (1 + most_shards) or 1)
+            ahead = (key for key, entry in self._maintenance.items() if latest_time(entry) > latest_known)
+            table.in_batches(ahead, self._restamp_keys)
         finally:
             with table.lock:
-                table.unsettled.discard(self)
+                table.running_passes.discard(self)
 
-    def settle(self, key: bytes) -> None:
-        """Dates an entry back, because its key is about to change."""
-        if self in self._table.unsettled:
-            self._date_back([key, *self._table.counts.parts.keys_of(key)])
+    def repair_key(self, key: bytes) -> None:
+        """Restamps the key's entry and counter shards now, if a repair is running. Call this with the lock held."""
+        if self in self._table.running_passes:
+            self._restamp_keys([key, *self._counters.shards.keys_of(key)])
 
-    def _date_back(self, keys: list[bytes]) -> None:
-        set_back, latest_known = self._correction
+    def _restamp_keys(self, keys: list[bytes]) -> None:
         for key in keys:
             old = self._table.find(key)
-            if old and latest_time(old) > latest_known:
-                self._table.send(key, date_back(key, old, set_back, latest_known))
+            if old and latest_time(old) > self._latest_known:
+                self._table.set_and_replicate(key, restamp(key, old, self._set_back, self._latest_known))
 
 
-def date_back(key: bytes, entry: Entry, micros: int, latest_known: int) -> Entry:
-    """Returns the entry with earlier times. Times up to `latest_known` stay, because peers may know them."""
-    time, value, attributes = entry.stamp, entry.value, entry.attributes
+def restamp(key: bytes, entry: Entry, micros: int, latest_known: int) -> Entry:
+    """Returns the entry with its times moved back by `micros`. Times up to `latest_known` stay: peers may know them."""
+    stamp, value, attributes = entry.stamp, entry.value, entry.attributes
     used = last_use(entry)
-    if used != time and used > latest_known:
+    if used != stamp and used > latest_known:
         attributes = renew_use(attributes, used - micros)
-        if time <= latest_known and revision_of(attributes) and used < expiry_of(attributes) < NEVER:
-            # A first TTL keeps the stamp. Only the last use shows that the wrong clock gave it.
+        if stamp <= latest_known and revision_of(attributes) and used < expiry_of(attributes) < NEVER:
+            # Giving a value its first TTL keeps the timestamp, so only the last use shows that the wrong clock set it.
             attributes = replace_expiry(attributes, expiry_of(attributes) - micros)
-    if time <= latest_known:
+    if stamp <= latest_known:
         return entry._replace(attributes=attributes)
-    time -= micros
-    part = decode_part(key, entry) if key[0] == INTERNAL else None
-    if part:
-        base, node_id, mark = part.base
-        base -= micros if base > latest_known else 0
-        time, value = max(time, base), encode_part(part._replace(base=(base, node_id, mark))).value
+    stamp -= micros
+    shard = decode_part(key, entry) if key[0] == INTERNAL else None
+    if shard:
+        base = shard.base
+        if base.stamp > latest_known:
+            base = base._replace(stamp=base.stamp - micros)
+        stamp, value = max(stamp, base.stamp), encode_shard(shard._replace(base=base)).value
     expiry = expiry_of(attributes)
     if micros < expiry < NEVER:
         attributes = replace_expiry(attributes, expiry - micros)
-    return Entry(time, entry.origin, value, attributes)
+    return Entry(stamp, entry.origin, value, attributes)

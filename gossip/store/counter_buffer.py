@@ -1,15 +1,18 @@
-"""What this node counts: its parts of numbers and of rate limits (see `gossip.store.pn_counter` and
-`gossip.store.rate_limits`).
+"""The write-back buffer for this node's counter shards and rate-limit hits, and the upkeep of stored shards.
 
-Rule 1: they change in memory, and their entries are written when somebody needs them: gossip, a watcher, or an entry of
-        a peer. So a busy counter costs no more than a look into a dict.
-Rule 2: few may wait, so that the next reader of the store has little to do.
+`gossip.store.pn_counter` and `gossip.store.rate_limits` define the two data types.
+
+Invariants:
+
+- Write-back: a shard changes in memory, and its entry is written only when gossip, a watcher or a merge needs it. So an
+  increment of a hot counter costs little more than a dict lookup.
+- Bounded flush: at most `MAX_DIRTY_SHARDS` shards are dirty, so flushing the buffer is quick.
 """
 
 from collections.abc import Callable
 
 from gossip.clock import MICROS
-from gossip.store.entry import NEVER, Entry, add_older_expiry, has_value, newest
+from gossip.store.entry import INTERNAL, NEVER, Entry, add_older_expiry, has_value, newest
 from gossip.store.pn_counter import (
     COUNTER,
     RATE_LIMIT,
@@ -17,50 +20,57 @@ from gossip.store.pn_counter import (
     CounterShards,
     client_key,
     decode_part,
-    encode_part,
-    follow,
-    superseded,
+    encode_shard,
+    follow_ttl_change,
+    superseded_shard,
 )
 from gossip.store.rate_limits import RateLimits, SharedHits
 from gossip.store.table import Table
 
-MAX_UNWRITTEN = 100
-"""This many parts may have changed in memory only: 1 ms of work for the next reader of the store."""
+MAX_DIRTY_SHARDS = 100
+"""Number of shards that may have changed in memory only. Writing their entries takes 1 ms."""
 
 RECENT_MICROS = 10 * MICROS
-"""A busy part is among the recent writes only once in this time, so that it leaves room for others."""
+"""A hot shard is added to the list of recent writes once per this many microseconds, so it doesn't crowd others out."""
 
-REPLACED_AT_ONCE = 500
-"""Outdated parts replaced in one go, about 3 ms. The others wait; they don't count any more, either."""
+MAX_SUPERSEDED_AT_ONCE = 500
+"""Number of superseded shards that are turned into tombstones in one step, about 3 ms. The sweep does the rest."""
+
+_MakeEntry = Callable[[bytes, Entry | None], Entry | None]
+"""A function that gets a dirty shard's key and stored entry, and returns its new entry; None to write nothing."""
 
 
 class CounterBuffer:
-    """The numbers and rate limits of a store. Methods are called with the store's lock held."""
+    """The counters and rate limits of a store. Methods need the store's lock held, unless they say otherwise."""
 
     def __init__(self, table: Table) -> None:
         self._table = table
-        self.parts = CounterShards(table.node_id, table.clock, table.find)
+        self.shards = CounterShards(table.node_id, table.clock, find=table.find)
         self.rate_limits = RateLimits(table.node_id, table.clock)
-        self._unwritten: dict[bytes, Callable[[bytes, Entry | None], Entry | None]] = {}
-        """The keys of this node's parts that have changed in memory only. The functions make their new entries."""
-        self._is_following = False
-        """Whether `_follow` is storing parts. Each of them makes the table call `replace_outdated` again."""
+        self.surplus_entries = 0
+        """Number of entries to subtract from the key count: a counter is one key, but has an entry per shard."""
+        self.unreconciled: set[bytes] = set()
+        """The keys of counters that still have superseded shards, which the next sweep turns into tombstones."""
+        self._dirty: dict[bytes, _MakeEntry] = {}
+        """The keys of this node's shards that have changed in memory only, with the function that encodes each."""
+        self._is_rebasing = False
+        """Whether `_follow_ttl_change` is storing shards. Each store would otherwise re-enter `reconcile`."""
 
-    def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> bytes:
-        """The store has another entry under an internal key, or none any more. Returns the key that clients see."""
-        self.rate_limits.on_change(key, old, new)
-        return self.parts.on_change(key, new)
+    # Buffering
 
-    def change(self, name: bytes, key: bytes, part: CounterShard) -> bool:
-        """Changes this node's part of a number. Returns False if it has none yet: then its entry must be written."""
-        if key not in self.parts.of(name):
+    def update(self, name: bytes, key: bytes, shard: CounterShard) -> bool:
+        """Changes this node's shard of a counter in memory. Returns False if the shard has no stored entry yet.
+
+        The caller must then write the shard's entry itself.
+        """
+        if key not in self.shards.shards_of(name):
             return False
-        self._write_later(key, self.parts.make_entry)  # first, because it may write all other parts
-        self.parts.change(name, key, part)
+        self._mark_dirty(key, self.shards.make_entry)  # this may flush the buffer, so it must precede the change
+        self.shards.change(name, key, shard)
         return True
 
     def count_request(self, name: bytes, quota: int, seconds: int, cost: int) -> tuple[bool, int, int]:
-        """Counts a request if it is within a rate limit, and returns what `SharedHits.count` does."""
+        """Counts a request if it is within a rate limit. Returns (is allowed, remaining quota, seconds to wait)."""
         limits, micros = self.rate_limits, seconds * MICROS
         now = limits.now()
         window = now // micros
@@ -69,86 +79,114 @@ class CounterBuffer:
             hits = SharedHits(window)
         elif hits.window < window:
             if hits.unwritten:
-                self.write()
+                self.flush()
             hits.advance(window)
-        was_written = not hits.unwritten
+        was_clean = not hits.unwritten
         result = hits.count(quota, micros, cost, now)
-        if hits.unwritten and was_written:
+        if hits.unwritten and was_clean:
             limits.by_name[name] = hits
-            self._write_later(self.parts.own_key(RATE_LIMIT, name), limits.make_entry)
+            self._mark_dirty(self.shards.own_key(RATE_LIMIT, name), limits.make_entry)
         return result
 
-    def _write_later(self, key: bytes, make_entry: Callable[[bytes, Entry | None], Entry | None]) -> None:
-        """Notes that a part of this node has changed in memory. `make_entry` makes its entry from the old one."""
-        if key not in self._unwritten:
-            if len(self._unwritten) >= MAX_UNWRITTEN:
-                self.write()
-            self._unwritten[key] = make_entry
+    def _mark_dirty(self, key: bytes, make_entry: _MakeEntry) -> None:
+        """Notes that a shard of this node has changed in memory, and queues its key for replication."""
+        if key not in self._dirty:
+            if len(self._dirty) >= MAX_DIRTY_SHARDS:
+                self.flush()
+            self._dirty[key] = make_entry
             self._table.outbox.add(key)
 
-    def write(self) -> None:
-        """Writes the entries of all that has changed in memory."""
-        for key, make_entry in self._unwritten.items():
+    def flush(self) -> None:
+        """Writes the entries of all shards and rate-limit hits that have changed in memory only."""
+        for key, make_entry in self._dirty.items():
             old = self._table.find(key)
             if entry := make_entry(key, old):
                 self._table.set_next(key, entry)
                 if old is None or old.stamp // RECENT_MICROS != entry.stamp // RECENT_MICROS:
                     self._table.recent.append(key)
-        self._unwritten.clear()
-        self.parts.on_written()
+        self._dirty.clear()
+        self.shards.trim_decoded()
 
-    def write_all(self) -> None:
-        """Does the same, but takes the lock itself."""
-        if self._unwritten:
+    def lock_and_flush(self) -> None:
+        """Takes the store's lock and flushes the buffer, if any shard is dirty. Call this without the lock."""
+        if self._dirty:
             with self._table.lock:
-                self.write()
+                self.flush()
             self._table.after_change()
 
-    def admit(self, key: bytes, entry: Entry, now: int) -> Entry | None:
-        """Returns what a peer's entry under an internal key becomes here; None if it must wait for its plain entry.
+    # Following the table
 
-        A part follows the plain entry before it is compared with the stored part, which has done so already.
+    def on_internal_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
+        """Updates the counters, the rate limits and `surplus_entries` for a changed internal key."""
+        self.rate_limits.on_change(key, old, new)
+        counters_before = len(self.shards.counter_keys)
+        name = self.shards.on_change(key, new)
+        self.surplus_entries += _value_count(new) - _value_count(old)
+        # A counter counts as one key, in place of its plain entry, from its first shard until its last shard is gone.
+        if new_counters := len(self.shards.counter_keys) - counters_before:
+            self.surplus_entries += new_counters * (_value_count(self._table.find(name)) - 1)
+
+    def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
+        """Reconciles a counter's shards when the counter's plain entry or one of its shards has changed."""
+        if key in self.shards.counter_keys:
+            self.surplus_entries += _value_count(new) - _value_count(old)
+            if new:
+                self.reconcile(key)
+        elif key[0] == INTERNAL and _value_count(new) and (name := client_key(key)) in self.shards.counter_keys:
+            self.reconcile(name)
+
+    def admit(self, key: bytes, entry: Entry, now: int) -> Entry | None:
+        """Returns the entry to merge for a peer's internal entry; None for a shard whose plain entry has not arrived.
+
+        A peer's shard gets the counter's TTL changes first, because the stored shard that it competes with has them.
         """
         name = client_key(key)
-        part = decode_part(key, entry) if name else None
-        if part is None:
+        shard = decode_part(key, entry) if name else None
+        if shard is None:
             return entry
         plain = self._table.find(name)
-        if part.revision and (plain is None or plain[:2] < part.base[:2]) and self.parts.is_ahead(name, part, plain):
+        lacks_base = plain is None or plain.write_id < shard.base.write_id
+        if shard.revision and lacks_base and self.shards.is_ahead(name, shard, plain):
             return None
-        followed = follow(part, plain, now) if plain and has_value(plain, now) else None
-        return newest(entry, encode_part(followed)) if followed else entry
+        followed = follow_ttl_change(shard, plain, now) if plain and has_value(plain, now) else None
+        return newest(entry, encode_shard(followed)) if followed else entry
 
-    def _follow(self, name: bytes, plain: Entry) -> None:
-        """Gives the parts of a number the TTL of its plain entry, and rebases them if that is a revision."""
-        table, now = self._table, self._table.clock.wall()
-        if not plain.attributes or not has_value(plain, now):
-            return
-        self._is_following = True
-        try:
-            for key, part in [*self.parts.of(name).items()]:
-                if followed := follow(part, plain, now):
-                    table.clock.observe(followed.write[0])
-                    table.set(key, encode_part(followed))
-                    if followed.base != part.base and key == self.parts.own_key(COUNTER, name):
-                        table.outbox.add(key)  # nodes of earlier releases don't rebase it
-        finally:
-            self._is_following = False
-
-    def replace_outdated(self, name: bytes) -> None:
-        """Brings the parts of a number in line with its plain entry. Those that it supersedes become tombstones."""
+    def reconcile(self, name: bytes) -> None:
+        """Brings a counter's shards in line with its plain entry: they get its TTL, or become tombstones if older."""
         table, plain = self._table, self._table.find(name)
-        if plain is None or self._is_following:
+        if plain is None or self._is_rebasing:
             return
-        self._follow(name, plain)
-        outdated = self.parts.outdated(name, plain, REPLACED_AT_ONCE)
-        for key, part in table.find_all(outdated):
-            table.set(key, superseded(part, plain))
-        if outdated:  # disconnected nodes may still add to the number, so this entry must not be forgotten early
+        self._follow_ttl_change(name, plain)
+        superseded = self.shards.superseded_keys(name, plain, MAX_SUPERSEDED_AT_ONCE)
+        for key, shard_entry in table.find_all(superseded):
+            table.set(key, superseded_shard(shard_entry, plain))
+        if superseded:  # partitioned nodes may still increment the old counter, so tombstone GC must keep this entry
             attributes = add_older_expiry(plain.attributes, NEVER)
             if attributes != plain.attributes:
                 table.set(name, plain._replace(attributes=attributes))
-        if len(outdated) == REPLACED_AT_ONCE:
-            self.parts.unfinished.add(name)
+        if len(superseded) == MAX_SUPERSEDED_AT_ONCE:
+            self.unreconciled.add(name)
         else:
-            self.parts.unfinished.discard(name)
+            self.unreconciled.discard(name)
+
+    def _follow_ttl_change(self, name: bytes, plain: Entry) -> None:
+        """Gives a counter's shards the TTL of its plain entry, and rebases them if the plain entry is a revision."""
+        table, now = self._table, self._table.clock.wall()
+        if not plain.attributes or not has_value(plain, now):
+            return
+        self._is_rebasing = True
+        try:
+            for key, shard in [*self.shards.shards_of(name).items()]:
+                if followed := follow_ttl_change(shard, plain, now):
+                    entry = encode_shard(followed)
+                    table.clock.observe(entry.stamp)
+                    table.set(key, entry)
+                    if followed.base != shard.base and key == self.shards.own_key(COUNTER, name):
+                        table.outbox.add(key)  # nodes of releases up to 0.5 can't rebase the shard themselves
+        finally:
+            self._is_rebasing = False
+
+
+def _value_count(entry: Entry | None) -> int:
+    """Returns 1 for an entry with a value, and 0 for a tombstone or a missing entry."""
+    return 1 if entry and entry.value is not None else 0

@@ -1,22 +1,26 @@
 """Entries, their attributes and expiry, and the last-write-wins rule that makes all nodes converge.
 
-Each key has one entry: a value, or a tombstone that stands for its absence. Its stamp says when it was written, and its
-origin which node did it. Together they order all writes of all nodes: no node issues a stamp twice, and no two
-processes share a node ID. A TTL change is no write: it keeps the stamp (see `gossip.store.ttl`).
+Each key has one entry: a value, or a tombstone that stands for the value's absence.
 
-An expired entry becomes a tombstone with the same stamp and origin. Nodes don't tell each other: each one goes by its
-own clock.
+Invariants:
 
-A tombstone keeps older values from returning with a node that was disconnected. If these values expire as well, it is
-needed only until the last one has. An example:
+- Total order: an entry's timestamp says when it was written, and its origin says by which node. Together they order all
+  writes of all nodes, because no node issues a timestamp twice and no two processes share a node ID. A TTL change is
+  not a write, and keeps the timestamp (see `gossip.store.ttl`).
+- Local expiry: an expired entry becomes a tombstone with the same timestamp and origin. Each node does this by its own
+  clock, and sends no message about it.
+- Shadowed expiry: a tombstone keeps older values from returning with a node that was partitioned. If these values
+  expire as well, the tombstone is needed only until the last of them has expired. An entry records that time as its
+  *shadowed expiry*, if it is later than the entry's own expiry.
 
-    12:00  `a` is written with a ttl of an hour. A node that is disconnected from now on has it until 13:00.
-    12:10  `a` is written again, with a ttl of a minute. The entry expires at 12:11, but notes 13:00 as its
-           *older expiry*: when the last of the values that it replaced expires.
+An example:
+
+    12:00  `a` is written with a TTL of an hour. A node that is partitioned from now on has the value until 13:00.
+    12:10  `a` is written again, with a TTL of a minute. The entry expires at 12:11; its shadowed expiry is 13:00.
     12:11  The entry expires, and its tombstone stays until 13:00.
 
-Most keys are written with the same ttl again and again. Then no replaced value expires later than the entry itself, so
-it needs no older expiry, and its key leaves nothing.
+Most keys are written with the same TTL each time. No replaced value then outlives the entry, so the entry needs no
+shadowed expiry, and its key leaves no tombstone.
 """
 
 import struct
@@ -27,101 +31,137 @@ from typing import NamedTuple
 from gossip.clock import MICROS
 
 MAX_KEY_BYTES = 65_535
-"""The longest key: its length travels in two bytes."""
+"""Maximum length of a key. The wire format encodes the length in two bytes."""
 
 MAX_TYPE_BYTES = 255
-"""The longest content type that is kept."""
+"""Maximum length of a content type that is stored with a value."""
 
 MAX_TTL_SECONDS = 10**9
-"""The longest expiry, thirty years after the write. Later ones count as this."""
+"""The longest TTL, about thirty years. An entry with a later expiry expires this long after its timestamp."""
+
+_MAX_TTL_MICROS = MAX_TTL_SECONDS * MICROS
+
+INTERNAL = 0
+"""The first byte of internal keys, such as the keys of counter shards. A client's key can't begin with this byte."""
+
+# The tags of attributes, each with the content that follows the attribute's header.
+_EXPIRY = 1  # when the value expires (8 bytes)
+_CONTENT_TYPE = 2  # the HTTP content type
+_SHADOWED_EXPIRY = 3  # when the last of the replaced values expires (8 bytes)
+_CACHE = 4  # a cache entry's memcached flags (4 bytes), then its last use (8 bytes) unless that is its timestamp
+_VERSION = 5  # an XOR mask for the value's version (8 bytes), then memcached's lease flags (1 byte)
+_NO_EVICT = 6  # no content: a Redis client wrote the value without a TTL
+_REVISION = 7  # the revision number (4 bytes)
+_REBASES = 8  # no content: the node that owns this counter shard can rebase shards
 
 _ATTRIBUTE = struct.Struct(">BH")
+"""The header of an attribute: its tag, and the length of its content."""
 _MICROS = struct.Struct(">Q")
 _FLAGS = struct.Struct(">I")
-_VERSION_AND_MARKS = struct.Struct(">QB")
+_MASK_AND_LEASE_FLAGS = struct.Struct(">QB")
 _REVISION_NUMBER = struct.Struct(">I")
-EXPIRY_BYTES = _ATTRIBUTE.size + _MICROS.size
-"""The length of attributes that are only an expiry."""
+_LEADING_EXPIRY = struct.Struct(">3sQ")
+"""An expiry attribute as (header, time). Writers put the expiry first, so that it decodes without a search."""
+_EXPIRY_AND_FLAGS = struct.Struct(">3sQ3s4x")
+"""The attributes of a cache entry with a TTL, as Redis `SETEX` writes them: (expiry header, time, cache header)."""
+EXPIRY_BYTES = _LEADING_EXPIRY.size
+"""The length of an encoded expiry attribute, with its header."""
 _FLAGS_BYTES = _ATTRIBUTE.size + _FLAGS.size
-"""The length of attributes that are only the flags of a cache entry."""
-_EXPIRY, _CONTENT_TYPE, _OLDER_EXPIRY, _CACHE, _VERSION, _KEPT, _REVISION, _REBASES = range(1, 9)
-"""The tags of attributes. Times have 8 bytes. A cache entry has the client's flags (4), and its last use if that is not
-its write. A version has what to mix into stamp and origin (8), and marks (1). A revision has its number (4)."""
+"""The length of an encoded cache attribute that holds only the flags, with its header."""
 _REVISION_HEAD = _ATTRIBUTE.pack(_REVISION, _REVISION_NUMBER.size)
-_EXPIRY_HEAD, _OLDER_HEAD = (_ATTRIBUTE.pack(tag, _MICROS.size) for tag in (_EXPIRY, _OLDER_EXPIRY))
+_EXPIRY_HEAD = _ATTRIBUTE.pack(_EXPIRY, _MICROS.size)
+_SHADOWED_HEAD = _ATTRIBUTE.pack(_SHADOWED_EXPIRY, _MICROS.size)
 _CACHE_SIZES = _FLAGS.size, _FLAGS.size + _MICROS.size
-_CACHE_HEADS = _ATTRIBUTE.pack(_CACHE, _CACHE_SIZES[0]), _ATTRIBUTE.pack(_CACHE, _CACHE_SIZES[1])
-NO_EVICT = _ATTRIBUTE.pack(_KEPT, 0)
-"""Attributes of a value that a client of Redis wrote without an expiry. It is flushed like a cache entry, but never
+_CACHE_HEADS = _FLAGS_HEAD, _FLAGS_AND_USE_HEAD = tuple(_ATTRIBUTE.pack(_CACHE, size) for size in _CACHE_SIZES)
+_FLAGS_HEAD_AT_END = slice(-_FLAGS_BYTES, -_FLAGS.size)
+"""Where the header of the cache attribute is, in attributes that end with a cache entry's flags."""
+
+NO_EVICT = _ATTRIBUTE.pack(_NO_EVICT, 0)
+"""Attributes of a value that a Redis client wrote without a TTL. `FLUSHDB` deletes the value, but it is never
 evicted."""
-PERMANENT = b"", NO_EVICT
-"""The usual attributes of values that neither expire nor are evicted."""
 REBASES = _ATTRIBUTE.pack(_REBASES, 0)
-"""An attribute of a counter's part: its node rebases parts (see `gossip.store.pn_counter`). Releases up to 0.5 don't."""
+"""An attribute of a counter shard, which says that its node keeps shards across TTL changes. Releases up to 0.5
+don't."""
 MAX_ATTRIBUTES_BYTES = 65_535
 MAX_ATTRIBUTES = 16
-"""How many attributes of an entry are read. Others are ignored, because reading thousands would block the store."""
+"""Maximum number of attributes decoded per entry. The rest are ignored, as decoding thousands would stall the store."""
 
 SEED_TIME = 1
-"""The stamp of values to start with: below every write. Instead of a node ID they have a hash. So all nodes agree, and
-a changed value is another version."""
+"""The timestamp of seeds, the initial values that a node starts with. It is below the timestamp of every write.
+
+A seed's origin is a hash of its content. So all nodes agree on the entry, and a changed seed is another version.
+"""
 
 REVISED_SEED_TIME = 1_600_000_000 * MICROS
-"""The stamp of an entry that expires but has no real time: a seed with an expiry, or the anchor of a counter. It is in
-2020, so it is below every write too, but `MAX_TTL_SECONDS` lets the entry live until 2052."""
+"""The timestamp of an entry that has a TTL but no real write time: a seed with a TTL, or the anchor of a counter.
+
+The time is in 2020, so it is below every write, but `MAX_TTL_SECONDS` still lets the entry live until 2052.
+"""
 
 MAX_ORIGIN = 2**64 - 1
 MAX_REVISION = 2**32 - 1
 
 NEVER = 2**64 - 1
-"""The last expiry of a key that has, or had, a value without an expiry."""
+"""The expiry time that means "never". It is the shadowed expiry of a key that has had a value without a TTL."""
 
-SPREAD_MICROS = 30 * MICROS
-"""How long a tombstone is needed at least after its write, so that it reaches the nodes that have an older value."""
+PROPAGATION_MICROS = 30 * MICROS
+"""Microseconds allowed for a write to reach all nodes. A tombstone is kept at least this long after its timestamp."""
 
-RENEWAL_MICROS = 300 * MICROS
-"""The same if the key had a value that would have lived longer. A node that is disconnected for a short time may renew
-that value, and the tombstone must then still be there."""
+RENEWAL_GRACE_MICROS = 300 * MICROS
+"""Microseconds for which a tombstone is kept at least if it hides a value that would have lived longer.
+
+A briefly partitioned node may extend that value's TTL, and the tombstone must still exist when the node returns.
+"""
+
+
+WriteId = tuple[int, int]
+"""The (timestamp, origin) of an entry, which identifies a write and orders it among the writes of all nodes."""
 
 
 class Entry(NamedTuple):
     """The state of one key: a value or a tombstone, and which write it comes from."""
 
     stamp: int
-    """When it was written, in microseconds since the Unix epoch, by the writer's hybrid logical clock. Values to start
-    with have the stamp `SEED_TIME`."""
+    """The timestamp of the write, in microseconds since the Unix epoch, from the writer's hybrid logical clock."""
     origin: int
-    """The ID of the node that wrote it: 64 random bits, drawn at each process start. A revision adds its number;
-    `write_of` returns the ID without it."""
+    """The ID of the node that wrote the entry: 64 random bits, drawn at each process start.
+
+    A revision adds its revision number to the ID; `write_of` returns the ID without that number.
+    """
     value: bytes | None
     """The value; None marks a tombstone."""
     attributes: bytes = b""
-    """Expiry and content type, encoded. Unknown attributes are kept and passed on, so that versions can mix."""
+    """Encoded metadata such as expiry and content type. Unknown attributes are passed on, so that releases can mix."""
 
+    @property
+    def write_id(self) -> WriteId:
+        """The entry's (timestamp, origin), by which last write wins orders entries."""
+        return self.stamp, self.origin
 
-WriteId = tuple[int, int]
-"""The stamp and the origin of an entry."""
 
 new_entry: Callable[[tuple[int, int, bytes | None, bytes]], Entry] = partial(tuple.__new__, Entry)
-"""Makes an entry from its four fields, in half the time of `Entry(...)`."""
+"""Builds an entry from a tuple of its four fields, in half the time of `Entry(...)`. Meant for bulk decoding."""
 
 
 def entry_size(key: bytes, entry: Entry) -> int:
-    """The bytes that an entry counts for: its key, value and attributes."""
+    """Returns the bytes that an entry counts against the store's limit: those of its key, value and attributes."""
     return len(key) + len(entry.value or b"") + len(entry.attributes)
 
 
 def newest(a: Entry, b: Entry) -> Entry:
-    """The last-write-wins rule: returns the entry that stays, of two for the same key.
+    """Returns the winner of two entries for one key, by last write wins; `a` if the two are equal.
 
-    It is a total order, so merging is commutative, associative and idempotent: the order of delivery doesn't matter.
+    The order is total, so merging is commutative, associative and idempotent: the order of delivery doesn't matter.
     """
-    if a[:2] != b[:2]:
-        return a if a[:2] > b[:2] else b
+    if a.stamp != b.stamp:
+        return a if a.stamp > b.stamp else b
+    if a.origin != b.origin:
+        return a if a.origin > b.origin else b
     return a if _content(a) >= _content(b) else b
 
 
 def _content(entry: Entry) -> tuple[bool, bytes, bytes]:
+    """Returns the tie-breaker for entries with equal timestamp and origin. A value beats a tombstone."""
     return (entry.value is not None, entry.value or b"", entry.attributes)
 
 
@@ -134,85 +174,91 @@ def encode_attributes(expiry: int = 0, content_type: bytes = b"", flags: int | N
     encoded = _EXPIRY_HEAD + _MICROS.pack(expiry) if expiry else b""
     if content_type:
         encoded += _ATTRIBUTE.pack(_CONTENT_TYPE, len(content_type)) + content_type
-    return encoded if flags is None else encoded + _ATTRIBUTE.pack(_CACHE, _FLAGS.size) + _FLAGS.pack(flags)
+    return encoded if flags is None else encoded + _FLAGS_HEAD + _FLAGS.pack(flags)
 
 
 def replace_expiry(attributes: bytes, expiry: int) -> bytes:
-    """Returns the attributes with another expiry, in microseconds since the Unix epoch."""
-    return encode_attributes(expiry) + _join(item for item in _decode_attributes(attributes) if item[0] != _EXPIRY)
+    """Returns the attributes with a new expiry, in microseconds since the Unix epoch. An expiry of 0 removes the
+    TTL."""
+    others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag != _EXPIRY]
+    return encode_attributes(expiry) + _join(others)
 
 
 def encode_revision(number: int) -> bytes:
-    """Encodes the number of a revision (see `gossip.store.revisions`)."""
+    """Returns the attribute that holds a revision number, which counts TTL changes (see `gossip.store.revisions`)."""
     return _REVISION_HEAD + _REVISION_NUMBER.pack(number)
 
 
 def has_revision(attributes: bytes) -> bool:
-    """Whether the attributes include the number of a revision, even if it is 0."""
+    """Returns whether the attributes include a revision number, even if that number is 0."""
     return _REVISION_HEAD in attributes and bool(_find(attributes, _REVISION, _REVISION_NUMBER.size))
 
 
 def revision_of(attributes: bytes) -> int:
-    """The number of the revision; 0 for an entry as it was written."""
-    if _REVISION_HEAD not in attributes:  # the common case
+    """Returns the revision number in the attributes; 0 for an entry that no TTL change has revised."""
+    if _REVISION_HEAD not in attributes:
         return 0
     return int.from_bytes(_find(attributes, _REVISION, _REVISION_NUMBER.size), "big")
 
 
-def split_history(attributes: bytes) -> tuple[bytes, bytes]:
-    """Returns the attributes that clients decide, and those that the store adds: revision and older expiry."""
-    if _REVISION_HEAD not in attributes and _OLDER_HEAD not in attributes:  # the common case
+def split_attributes(attributes: bytes) -> tuple[bytes, bytes]:
+    """Returns (the attributes that clients control, the attributes that the store adds: revision and shadowed
+    expiry)."""
+    if _REVISION_HEAD not in attributes and _SHADOWED_HEAD not in attributes:
         return attributes, b""
-    decided = history = b""
+    controlled = history = b""
     for tag, content in _decode_attributes(attributes):
-        if tag in (_REVISION, _OLDER_EXPIRY):
+        if tag in (_REVISION, _SHADOWED_EXPIRY):
             history += _ATTRIBUTE.pack(tag, len(content)) + content
         else:
-            decided += _ATTRIBUTE.pack(tag, len(content)) + content
-    return decided, history
+            controlled += _ATTRIBUTE.pack(tag, len(content)) + content
+    return controlled, history
 
 
 def write_of(entry: Entry) -> WriteId:
-    """The stamp and the node ID of the write that the value comes from. No TTL change alters them."""
+    """Returns the (timestamp, node ID) of the write that the entry's value comes from. TTL changes don't alter them."""
     revision = revision_of(entry.attributes)
     if not revision:
         return entry.stamp, entry.origin
-    stamp = entry.stamp - (revision > entry.origin)  # the origin has carried over into the stamp
+    stamp = entry.stamp
+    if revision > entry.origin:  # adding the revision number has overflowed the origin, and carried into the timestamp
+        stamp -= 1
     return SEED_TIME if stamp == REVISED_SEED_TIME else stamp, (entry.origin - revision) & MAX_ORIGIN
 
 
 def version_of(entry: Entry) -> int:
-    """A number that changes with each write of the value, but stays if only its attributes change."""
+    """Returns the value's version: an integer that changes with each write, but not when only attributes change."""
     stamp, origin = write_of(entry)
-    return stamp ^ origin ^ _version_and_marks(entry.attributes)[0]
+    mask, _ = _version_mask_and_lease_flags(entry.attributes)
+    return stamp ^ origin ^ mask
 
 
 def lease_flags_of(attributes: bytes) -> int:
-    """The bits that memcached clients have set to agree on who computes a new value; 0 if there are none."""
-    return _version_and_marks(attributes)[1]
+    """Returns the bits that memcached clients have set to agree on which of them recomputes the value; 0 if none are
+    set."""
+    _, lease_flags = _version_mask_and_lease_flags(attributes)
+    return lease_flags
 
 
-def replace_lease_flags(attributes: bytes, marks: int) -> bytes:
-    """Returns the attributes with other marks. With more marks they become greater, so they win everywhere."""
-    return _set_version(attributes, _version_and_marks(attributes)[0], marks)
+def replace_lease_flags(attributes: bytes, lease_flags: int) -> bytes:
+    """Returns the attributes with new memcached lease flags. Attributes with more flags set win a merge on every
+    node."""
+    mask, _ = _version_mask_and_lease_flags(attributes)
+    others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag not in (_EXPIRY, _VERSION)]
+    if mask or lease_flags:  # this attribute goes first, where its high tag makes the attributes compare greater
+        others.insert(0, (_VERSION, _MASK_AND_LEASE_FLAGS.pack(mask, lease_flags)))
+    return encode_attributes(expiry_of(attributes)) + _join(others)
 
 
-def _version_and_marks(attributes: bytes) -> tuple[int, int]:
+def _version_mask_and_lease_flags(attributes: bytes) -> tuple[int, int]:
     """Returns the XOR mask for `version_of` and the bits for `lease_flags_of`; (0, 0) if the entry has neither.
 
     Only nodes of release 0.5 set a mask. Their TTL changes give a value a new stamp, and the mask keeps its version.
     """
-    if len(attributes) < _ATTRIBUTE.size + _VERSION_AND_MARKS.size:  # the common cases
+    if len(attributes) < _ATTRIBUTE.size + _MASK_AND_LEASE_FLAGS.size:
         return 0, 0
-    content = _find(attributes, _VERSION, _VERSION_AND_MARKS.size)
+    content = _find(attributes, _VERSION, _MASK_AND_LEASE_FLAGS.size)
     return (int.from_bytes(content[:-1], "big"), content[-1]) if content else (0, 0)
-
-
-def _set_version(attributes: bytes, difference: int, marks: int) -> bytes:
-    others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag not in (_EXPIRY, _VERSION)]
-    if difference or marks:  # in front, because its tag is the greatest
-        others.insert(0, (_VERSION, _VERSION_AND_MARKS.pack(difference, marks)))
-    return encode_attributes(expiry_of(attributes)) + _join(others)
 
 
 def _join(attributes: Iterable[tuple[int, bytes]]) -> bytes:
@@ -220,33 +266,35 @@ def _join(attributes: Iterable[tuple[int, bytes]]) -> bytes:
 
 
 def expiry_of(attributes: bytes) -> int:
-    """When the entry expires, in microseconds since the Unix epoch; 0 if it doesn't."""
-    if len(attributes) < EXPIRY_BYTES:  # the common cases
+    """Returns the expiry time in the attributes, in microseconds since the Unix epoch; 0 if they have no expiry."""
+    if len(attributes) < EXPIRY_BYTES:
         return 0
-    if attributes.startswith(_EXPIRY_HEAD):
-        return int.from_bytes(attributes[_ATTRIBUTE.size : EXPIRY_BYTES], "big")
-    return _decode_time(attributes, _EXPIRY_HEAD)
+    head, expiry = _LEADING_EXPIRY.unpack_from(attributes)
+    return expiry if head == _EXPIRY_HEAD else _decode_time(attributes, _EXPIRY_HEAD)
 
 
 def content_type_of(attributes: bytes) -> bytes:
-    """The content type that the value was written with; empty if there was none."""
+    """Returns the content type that the value was written with; empty if there was none."""
     return _find(attributes, _CONTENT_TYPE)
 
 
 def flags_of(attributes: bytes) -> int | None:
-    """The flags of a memcached client; None if the entry is no cache entry."""
+    """Returns the memcached client flags of a cache entry; None if the attributes are not those of a cache entry."""
     content = _cache_content(attributes)
     return int(_FLAGS.unpack_from(content)[0]) if content else None
 
 
-def is_kept_value(attributes: bytes) -> bool:
+def has_no_evict(attributes: bytes) -> bool:
+    """Returns whether the attributes include `NO_EVICT`, which marks a value that a Redis client wrote without a
+    TTL."""
     return attributes == NO_EVICT or (
-        NO_EVICT in attributes and any(tag == _KEPT for tag, _ in _decode_attributes(attributes))
+        NO_EVICT in attributes and any(tag == _NO_EVICT for tag, _ in _decode_attributes(attributes))
     )
 
 
 def has_rebases(attributes: bytes) -> bool:
-    """Whether the attributes of a part include `REBASES`."""
+    """Returns whether a counter shard's attributes say that its node keeps shards across TTL changes (see
+    `REBASES`)."""
     if REBASES not in attributes:
         return False
     return attributes in (REBASES, NO_EVICT + REBASES) or any(
@@ -255,25 +303,27 @@ def has_rebases(attributes: bytes) -> bool:
 
 
 def is_flushable(attributes: bytes) -> bool:
-    """Whether a client of memcached or Redis wrote the value. Flushing their data deletes it."""
-    return attributes == NO_EVICT or any(tag in (_CACHE, _KEPT) for tag, _ in _decode_attributes(attributes))
+    """Returns whether a memcached or Redis client wrote the value, so that their flush commands delete it."""
+    return attributes == NO_EVICT or any(tag in (_CACHE, _NO_EVICT) for tag, _ in _decode_attributes(attributes))
 
 
 def is_renewable(attributes: bytes) -> bool:
-    """Whether nodes may change the attributes of an entry that they did not write."""
+    """Returns whether any node may change these attributes in place, which holds for values with a TTL and cache
+    entries."""
     return expiry_of(attributes) > 0 or flags_of(attributes) is not None
 
 
 def last_use(entry: Entry) -> int:
-    """The time that decides when a cache entry is evicted (see `gossip.store.eviction`); 0 if it is no cache entry."""
+    """Returns the time by which LRU eviction orders a cache entry: its write or latest promotion; 0 for other
+    entries."""
     attributes = entry.attributes
     if not attributes or attributes == NO_EVICT:
         return 0
     start = EXPIRY_BYTES if attributes.startswith(_EXPIRY_HEAD) else 0
     length = len(attributes) - start
-    if not length:  # the common cases: only an expiry, or a cache entry that was never renewed
+    if not length:  # the only attribute is an expiry
         return 0
-    if length == _FLAGS_BYTES and attributes.startswith(_CACHE_HEADS[0], start):
+    if length == _FLAGS_BYTES and attributes.startswith(_FLAGS_HEAD, start):
         return entry.stamp
     content = _cache_content(attributes)
     if len(content) <= _FLAGS.size:
@@ -281,40 +331,50 @@ def last_use(entry: Entry) -> int:
     return int.from_bytes(content[_FLAGS.size :], "big")
 
 
+def expiry_and_last_use(entry: Entry) -> tuple[int, int]:
+    """Returns when the entry expires and when it was last used; 0 if it has no TTL, or is not a cache entry."""
+    if len(entry.attributes) == _EXPIRY_AND_FLAGS.size:  # fast path for a newly written cache entry with a TTL
+        expiry_head, expiry, cache_head = _EXPIRY_AND_FLAGS.unpack(entry.attributes)
+        if expiry_head == _EXPIRY_HEAD and cache_head == _FLAGS_HEAD and expiry - entry.stamp <= _MAX_TTL_MICROS:
+            return expiry, entry.stamp
+    return effective_expiry(entry), last_use(entry)
+
+
 def latest_time(entry: Entry) -> int:
-    """The latest time that a node's clock gave to an entry: that of the write, or of its last use."""
+    """Returns the latest clock reading in an entry: its timestamp, or its last use if that is later."""
     return max(entry.stamp, last_use(entry))
 
 
 def _is_only_cache(entry: Entry) -> bool:
-    """Whether the key of this value or tombstone had only values that were cache entries."""
-    return flags_of(entry.attributes) is not None and _decode_time(entry.attributes, _OLDER_HEAD) != NEVER
+    """Returns whether every value that the key of this entry has ever had was a cache entry."""
+    return flags_of(entry.attributes) is not None and _decode_time(entry.attributes, _SHADOWED_HEAD) != NEVER
 
 
-def remains_of(evicted: Entry) -> Entry | None:
-    """Returns the tombstone that replaces an evicted entry, or None if it needs none.
+def eviction_tombstone(evicted: Entry) -> Entry | None:
+    """Returns the tombstone that replaces an evicted entry; None if the entry needs no tombstone.
 
-    It needs one if its key once held a value that was not a cache entry. A peer could bring that value back.
-    The tombstone of a revision expires at its last use. Its age counts from then, because the stamp may be years old.
+    A tombstone is needed if the key once held a value that was not a cache entry, because a peer could bring that value
+    back. The tombstone of a revision expires at its last use, so that its age for GC counts from then and not from a
+    timestamp that may be years old.
     """
-    if _decode_time(evicted.attributes, _OLDER_HEAD) != NEVER:
+    if _decode_time(evicted.attributes, _SHADOWED_HEAD) != NEVER:
         return None
     expiry = last_use(evicted) if revision_of(evicted.attributes) else 0
     return evicted._replace(value=None, attributes=replace_expiry(evicted.attributes, expiry))
 
 
 def is_from_expiry(tombstone: Entry) -> bool:
-    """Whether a tombstone stands for an expired value, and not for a deleted or evicted one (see `remains_of`)."""
+    """Returns whether a tombstone stands for an expired value, as opposed to a deleted or evicted value."""
     return effective_expiry(tombstone) not in (0, last_use(tombstone))
 
 
 def renew_use(attributes: bytes, time: int) -> bytes:
-    """Returns the attributes with another last use, if they are those of a cache entry.
+    """Returns a cache entry's attributes with `time` as the last use. The attributes of other entries stay as they are.
 
-    With a later one they become greater, so they win everywhere.
+    Attributes with a later last use compare greater, so they win a merge on every node.
     """
-    if len(attributes) == _FLAGS_BYTES and attributes.startswith(_CACHE_HEADS[0]):  # the common case
-        return _CACHE_HEADS[1] + attributes[-_FLAGS.size :] + _MICROS.pack(time)
+    if len(attributes) == _FLAGS_BYTES and attributes.startswith(_FLAGS_HEAD):  # fast path: only flags so far
+        return _FLAGS_AND_USE_HEAD + attributes[-_FLAGS.size :] + _MICROS.pack(time)
     renewed = b""
     for tag, content in _decode_attributes(attributes):
         if tag == _CACHE and len(content) in _CACHE_SIZES:
@@ -324,32 +384,34 @@ def renew_use(attributes: bytes, time: int) -> bytes:
 
 
 def _cache_content(attributes: bytes) -> bytes:
-    """The flags of a cache entry (4 bytes), and maybe its last use (8 bytes); empty if it is none."""
+    """Returns the content of the cache attribute: flags (4 bytes) and an optional last use (8); empty if there is
+    none."""
     start = EXPIRY_BYTES if attributes.startswith(_EXPIRY_HEAD) else 0
     left = len(attributes) - start
     if not left or attributes == NO_EVICT:
-        return b""  # the common cases: nothing but an expiry, or only that before
+        return b""  # the attributes are empty, only an expiry, or only `NO_EVICT`
     if attributes.startswith(_CACHE_HEADS, start) and left == _ATTRIBUTE.size + attributes[start + _ATTRIBUTE.size - 1]:
         return attributes[start + _ATTRIBUTE.size :]
     return _find(attributes, _CACHE, *_CACHE_SIZES)
 
 
 def _find(attributes: bytes, tag: int, *sizes: int) -> bytes:
-    """The content of the first attribute with this tag, and with one of these sizes if given; empty without one."""
+    """Returns the content of the first attribute with this tag, and with one of `sizes` if given; empty if there is
+    none."""
     at, end = 0, len(attributes)
-    for _ in range(MAX_ATTRIBUTES):  # `_decode_attributes`, inlined: each read of a counter with a TTL comes here
+    for _ in range(MAX_ATTRIBUTES):
         start = at + _ATTRIBUTE.size
         if start > end:
             break
-        other, length = _ATTRIBUTE.unpack_from(attributes, at)
+        found_tag, length = _ATTRIBUTE.unpack_from(attributes, at)
         at = start + length
-        if other == tag and at <= end and (not sizes or length in sizes):
+        if found_tag == tag and at <= end and (not sizes or length in sizes):
             return attributes[start:at]
     return b""
 
 
 def _decode_attributes(attributes: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yields tag and content of the first attributes; ignores a truncated one."""
+    """Yields (tag, content) for up to `MAX_ATTRIBUTES` encoded attributes. A truncated attribute is ignored."""
     at = 0
     for _ in range(MAX_ATTRIBUTES):
         if len(attributes) - at < _ATTRIBUTE.size:
@@ -361,34 +423,31 @@ def _decode_attributes(attributes: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 def has_value(entry: Entry | None, now: int) -> bool:
-    """Whether a reader gets a value at this time: the entry exists, is no tombstone, and has not expired."""
+    """Returns whether a read at the time `now` gets a value: the entry exists, is not a tombstone, and has not
+    expired."""
     return entry is not None and entry.value is not None and not 0 < effective_expiry(entry) <= now
 
 
 def apply_expiry(entry: Entry, now: int) -> Entry:
-    """Returns the entry itself, or its tombstone if it has expired."""
-    if entry.attributes and entry.value is not None and _has_expired(entry, now):
+    """Returns the entry's tombstone if its value has expired at the time `now`; otherwise the entry itself."""
+    if entry.value is not None and 0 < effective_expiry(entry) <= now:
         return entry._replace(value=None)
     return entry
 
 
-def _has_expired(entry: Entry, now: int) -> bool:
-    return 0 < effective_expiry(entry) <= now
-
-
 def effective_expiry(entry: Entry) -> int:
-    """When the entry expires; 0 for never."""
-    if len(entry.attributes) < EXPIRY_BYTES:  # the common cases
-        return 0
+    """Returns when the entry expires, capped at `MAX_TTL_SECONDS` after its timestamp; 0 if it never expires."""
     expiry = expiry_of(entry.attributes)
-    return min(expiry, entry.stamp + MAX_TTL_SECONDS * MICROS) if expiry else 0
+    if expiry and expiry - entry.stamp > _MAX_TTL_MICROS:
+        return entry.stamp + _MAX_TTL_MICROS
+    return expiry
 
 
-def hides_too_early(tombstone: Entry, old: Entry | None, now: int) -> bool:
-    """Whether a peer whose clock is ahead made this tombstone of a value that has not expired yet.
+def is_premature_tombstone(tombstone: Entry, old: Entry | None, now: int) -> bool:
+    """Returns whether a peer whose clock is ahead made this tombstone from a value that has not expired here yet.
 
-    It must not replace an earlier version of the value, because that one expires by itself, and readers need it until
-    the new version arrives.
+    Such a tombstone must not replace the older value `old`. That value expires by itself, and readers need it until the
+    newer value arrives.
     """
     if old is None or old.value is None or not tombstone.attributes:
         return False
@@ -397,62 +456,68 @@ def hides_too_early(tombstone: Entry, old: Entry | None, now: int) -> bool:
 
 
 def last_expiry(entry: Entry) -> int:
-    """When the last value of the key expires: the entry's own, or one that it replaced. NEVER if that is unknown."""
+    """Returns the later of the entry's own expiry and its shadowed expiry; NEVER if a value of the key may live
+    forever."""
     if not entry.attributes:
         return NEVER
     expiry = expiry_of(entry.attributes)
     if not expiry and entry.value is not None:
         return NEVER
-    return max(expiry, _decode_time(entry.attributes, _OLDER_HEAD)) or NEVER
+    return max(expiry, _decode_time(entry.attributes, _SHADOWED_HEAD)) or NEVER
 
 
 def _decode_time(attributes: bytes, head: bytes) -> int:
-    """Returns the time in the first attribute that begins with this; 0 if there is none."""
+    """Returns the time in the first attribute that has the header `head`; 0 if there is no such attribute."""
     return int.from_bytes(_find(attributes, head[0], _MICROS.size), "big") if head in attributes else 0
 
 
 def encode_older_expiry(expiry: int) -> bytes:
-    """Encodes when the last of the values that an entry has replaced expires."""
-    return b"" if expiry == NEVER else _OLDER_HEAD + _MICROS.pack(expiry)
+    """Returns the shadowed-expiry attribute, which says when the last replaced value expires; empty for NEVER."""
+    return b"" if expiry == NEVER else _SHADOWED_HEAD + _MICROS.pack(expiry)
 
 
 def encode_deleted(old: Entry | None, expiry: int) -> bytes:
-    """Encodes the attributes of a delete. `expiry` is when the last of the deleted values would have expired."""
+    """Returns the attributes for the tombstone that deletes `old`. `expiry` is when the key's last value would
+    expire."""
     encoded = encode_older_expiry(expiry)
     return encoded + encode_attributes(flags=0) if old and _is_only_cache(old) else encoded
 
 
 def add_older_expiry(attributes: bytes, expiry: int, even_if_permanent: bool = False) -> bytes:
-    """Returns the attributes for an entry that has replaced a value with this expiry.
+    """Returns the attributes with `expiry`, the expiry of a replaced value, recorded as their shadowed expiry.
 
-    They stay as they are if the entry never expires, or not before that. Otherwise they become greater, so the entry
-    with them replaces the one without them everywhere.
+    The attributes stay as they are if they already last until `expiry`, or if they never expire and `even_if_permanent`
+    is False. Changed attributes compare greater, so they win a merge on every node.
     """
-    latest = max(expiry_of(attributes), _decode_time(attributes, _OLDER_HEAD))
+    latest = max(expiry_of(attributes), _decode_time(attributes, _SHADOWED_HEAD))
     if not (latest or even_if_permanent) or expiry <= latest:
         return attributes
-    others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag != _OLDER_EXPIRY]
-    others.append((_OLDER_EXPIRY, _MICROS.pack(expiry)))
+    others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag != _SHADOWED_EXPIRY]
+    others.append((_SHADOWED_EXPIRY, _MICROS.pack(expiry)))
     added = _join(others)
-    # Attributes that no version of this program writes could become smaller, or too long to send.
+    # Malformed attributes from a peer could compare smaller after re-encoding, or get too long to send. Keep those.
     return added if attributes < added and len(added) <= MAX_ATTRIBUTES_BYTES else attributes
 
 
-def keeps_past(attributes: bytes, old: bytes) -> bool:
-    """Whether it is obvious that `add_past` adds nothing, for example because the value expires later than the old."""
-    if attributes == NO_EVICT:  # it never expires
+def inherits_nothing(attributes: bytes, old: bytes) -> bool:
+    """Returns True if a value with `attributes` clearly outlives the one with `old`, and so needs no shadowed expiry.
+
+    This is a fast check that decodes nothing. False means that `inherit_expiry` must decide.
+    """
+    if attributes == NO_EVICT:  # a value that never expires outlives any replaced value
         return True
     if len(attributes) != len(old) or old > attributes:
         return False
-    head = slice(-_FLAGS_BYTES, -_FLAGS.size)
-    return len(attributes) == EXPIRY_BYTES or attributes[head] == old[head] == _CACHE_HEADS[0]
+    # The expiry is encoded first, so with the same layout, greater bytes mean a later expiry.
+    return len(attributes) == EXPIRY_BYTES or attributes[_FLAGS_HEAD_AT_END] == old[_FLAGS_HEAD_AT_END] == _FLAGS_HEAD
 
 
-def add_past(attributes: bytes, old: Entry | None, expiry: int) -> bytes:
-    """Like `add_older_expiry`, for an entry that may be evicted. `old` is the entry that it has replaced.
+def inherit_expiry(attributes: bytes, old: Entry | None, expiry: int) -> bytes:
+    """Returns the attributes with the shadowed expiry for replacing `old`, whose key had values lasting until `expiry`.
 
-    An evicted entry leaves a tombstone only if its older expiry is NEVER. So that says whether the key had a value that
-    was no cache entry. Those in use at a disconnected node can't return: the horizon includes them.
+    For a cache entry, a shadowed expiry of NEVER records that the key once had a value that was not a cache entry. Only
+    then does eviction leave a tombstone. Older cache entries can't return from a partitioned node, because the eviction
+    watermark covers them.
     """
     if flags_of(attributes) is None:
         return add_older_expiry(attributes, expiry)
@@ -462,14 +527,14 @@ def add_past(attributes: bytes, old: Entry | None, expiry: int) -> bytes:
 
 
 def absent_since(tombstone: Entry) -> int:
-    """The time of the delete, or of the expiry."""
+    """Returns the time since which a tombstone's key has had no value: the time of the delete, or of the expiry."""
     return max(tombstone.stamp, effective_expiry(tombstone))
 
 
 def needed_until(tombstone: Entry) -> int:
-    """When no older value is left that could return; 0 for never."""
+    """Returns the time from which a tombstone is useless, as all values that it hides have expired; 0 for never."""
     last = last_expiry(tombstone)
     if last == NEVER:
         return 0
-    has_ended_early = _decode_time(tombstone.attributes, _OLDER_HEAD) > 0
-    return max(last, tombstone.stamp + (RENEWAL_MICROS if has_ended_early else SPREAD_MICROS))
+    has_ended_early = _decode_time(tombstone.attributes, _SHADOWED_HEAD) > 0
+    return max(last, tombstone.stamp + (RENEWAL_GRACE_MICROS if has_ended_early else PROPAGATION_MICROS))

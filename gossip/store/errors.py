@@ -1,29 +1,29 @@
-"""The reasons for which the store refuses a write."""
+"""The exceptions with which the store refuses a client's write."""
 
 
 class WriteRefused(Exception):
-    """A write was not made, and nothing has changed."""
+    """The store has refused a write, and is unchanged."""
 
 
 class StoreFull(WriteRefused):
-    """There is no room for it."""
+    """The write would exceed the store's byte or entry limit, even after evicting all cache entries."""
 
 
 class StoreDraining(WriteRefused):
-    """The node is stopping."""
+    """The node is shutting down, and accepts no more writes from clients."""
 
 
 class NotANumber(WriteRefused):
-    """The key has a value that is no number, or a number of another type."""
+    """An increment was refused, because the key's value is not an integer or is a counter of another type."""
 
 
 class OutOfRange(WriteRefused):
-    """The total of a number would be one that the client does not accept."""
+    """An increment was refused, because the counter's new total would be outside the range that the client accepts."""
 
 
 class IsCounter(WriteRefused):
-    """The key is that of a number with parts, such as a counter. Each part has an expiry of its own."""
+    """Changing only the expiry was refused, because the key is a counter, whose shards each have their own expiry."""
 
 
 class ConditionFailed(WriteRefused):
-    """The condition does not hold for the current value."""
+    """A conditional write was refused, because its condition does not hold for the key's current value."""

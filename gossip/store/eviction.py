@@ -1,450 +1,420 @@
 """LRU eviction of cache entries when values fill the store, and flushing the cache.
 
-Nodes that evict different entries would send them to each other in each round. So all nodes evict the same ones:
+Nodes that evicted different entries would send them to each other in every gossip round. So all nodes evict the same
+entries.
 
-Rule 1: nodes share a watermark, the *horizon*. Cache entries last used at this time or earlier are gone. They leave no
-        tombstone, and are ignored if a peer sends them.
-Rule 2: a node without room raises the horizon, entry by entry. Nodes tell each other, and all adopt the latest one.
-        Only live values take room: expired values go first, and tombstones are shed (see `gossip.store.tombstones`).
-Rule 3: the last use of an entry is its write, or another time in its attributes. Only the node that reads an entry
-        knows of the read (see `gossip.store.recency`). It *renews* the entry when the entry nears eviction: it sets the
-        last use to the time of the read, and replicates that. So a key in use costs about two messages each time the
-        cache turns over, not one per read. The entry keeps its timestamp.
-Rule 4: a node also renews an entry instead of evicting it, and before it adopts a horizon that has passed it. A peer
-        that has evicted the entry then gets it back. So no read depends on the timing of Rule 3 to count.
-Rule 5: a node that is cut off from its peers renews only entries that it would evict itself. It may have values that
-        others have overwritten since. Renewed, these return if the newer values were evicted.
-Rule 6: a client may flush the cache, which sets the horizon to the present. Nobody reads the entries from then on. They
-        are removed later, in slices, as this takes some seconds for a million. A node that has renewed an entry
-        before it learns of the flush deletes the entry.
-Rule 7: earlier releases don't know the horizon, and would bring evicted entries back. So nobody evicts for some time
-        after contact with such a node.
+Invariants:
+
+- Eviction watermark: cache entries whose last use is at or before the watermark are gone. They leave no tombstone, and
+  are ignored if a peer sends them.
+- Shared watermark: a full node raises the watermark entry by entry. Nodes exchange their watermarks, and all adopt the
+  highest. Expired values are removed before any entry is evicted, and tombstones are shed instead of displacing values.
+- Promotion: an entry's last use is its write, or a later time in its attributes. Only the node that served a read knows
+  of the read (see `gossip.store.lru_index`). When the entry nears eviction, that node *promotes* it: it sets the last
+  use to the time of the read, keeps the timestamp, and replicates the entry. So a hot key costs about two messages each
+  time the cache turns over, not one per read.
+- No lost reads: a node also promotes a read entry instead of evicting it, and before it adopts a watermark that has
+  passed the entry. A peer that has already evicted the entry then gets it back.
+- Partitioned nodes hold back: a node without contact to its peers promotes only entries that it would evict itself.
+  Peers may have overwritten its values, and a promoted old value would return if the newer value was evicted.
+- Flush: flushing the cache sets the watermark to the present. Readers miss the flushed entries at once, but removing
+  them takes seconds per million, in batches. A node that has promoted an entry before it learns of the flush deletes
+  the entry.
+- Legacy peers: nodes of releases without the watermark would bring evicted entries back. So no node evicts for some
+  time after contact with such a node.
 """
 
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
 
 from gossip.clock import MICROS
+from gossip.store.capacity import Capacity
 from gossip.store.entry import (
+    INTERNAL,
     NEVER,
-    SPREAD_MICROS,
+    PROPAGATION_MICROS,
     Entry,
     encode_attributes,
     encode_deleted,
-    entry_size,
+    eviction_tombstone,
     last_expiry,
-    last_use,
-    remains_of,
     renew_use,
 )
-from gossip.store.pn_counter import INTERNAL, client_key, decode_part, is_orphan
-from gossip.store.recency import Recency
+from gossip.store.expiry import Expiry
+from gossip.store.lru_index import LruIndex, lru_time
+from gossip.store.pn_counter import CounterShards, client_key, decode_part, is_orphan
 from gossip.store.table import SLICE, Table
 
 LEGACY_MICROS = 120 * MICROS
-"""How long Rule 7 holds after contact with a node of an earlier release. Each node calls a peer every second."""
+"""Microseconds for which eviction stays off after contact with a node of a release that has no eviction watermark."""
 
-RENEWAL_MARGIN = 1 / 2
-"""Entries near eviction are those that new values would displace by filling this share of the store. A smaller share
-costs fewer messages, but these might arrive too late when a cache turns over within seconds."""
+PROMOTION_MARGIN = 1 / 2
+"""An entry is near eviction if new values that fill this fraction of the store would displace it. A smaller fraction
+costs fewer messages, but promotions might reach peers too late when a cache turns over within seconds."""
 
-RENEWAL_STEPS = 16
-"""How often a node looks for entries to renew while the cache turns over once."""
+PROMOTION_PASSES = 16
+"""Number of times that a node looks for entries to promote while the whole cache is replaced once."""
 
 MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.05, 1.0
-"""Bounds for the pause between two calls of `renew_used`."""
+"""Bounds on the interval between two background passes that promote recently read cache entries."""
 
-EVICTED_AT_ONCE = 10
-"""Entries that a write evicts to make room, so that the next ones need not: a hundredth of them, up to this number."""
+MAX_EVICTED_AT_ONCE = 10
+"""A write to a full cache evicts 1 % of the entries, up to this number, so that the next writes need not evict."""
 
 FLUSH_MICROS = 100
-"""A horizon this close to its node's latest timestamp comes from a flush, as no cache turns over that fast. An earlier
-one may come from a flush too: the entry `_FLUSHED` tells."""
+"""A peer's watermark within this many microseconds of its latest timestamp is taken for a flush, because no cache turns
+over that fast. An older flush is recognized by the entry under `_FLUSH_KEY`."""
 
-REMEMBERED_RENEWALS = 30_000
-"""A node remembers this many of its latest renewals, to undo those that a peer's flush has preceded: 4 MiB."""
+REMEMBERED_PROMOTIONS = 30_000
+"""Number of recent promotions that a node remembers, to undo those that raced with a peer's flush. They take 4 MiB."""
 
-_FLUSHED = b"\0!"
-"""An internal key without a value, written when the cache is flushed."""
-_BRIEF = encode_attributes(1)
-"""Attributes of a tombstone that nodes keep for as short as possible, as if its value had expired long ago."""
+_FLUSH_KEY = b"\0!"
+"""The internal key under which a node writes a tombstone to announce that it has flushed the cache."""
 
-Find = Callable[[bytes], Entry | None]
-FindAll = Callable[[Iterable[bytes]], list[tuple[bytes, Entry]]]
+_EXPIRED_LONG_AGO = encode_attributes(expiry=1)
+"""Attributes that make nodes keep a tombstone as briefly as possible."""
 
+_Cursor = tuple[int, bytes]
+"""A position in the LRU order: (last use, key)."""
 
-def _order(entry: Entry) -> int:
-    """The time that decides which entry is evicted first: the earliest one is. 0 if it is no cache entry."""
-    return last_use(entry) if entry.value is not None else 0
+_START: _Cursor = (0, b"")
 
 
 class LruEvictor:
-    """The cache entries of a store. Methods are called with the store's lock held, unless they say otherwise."""
+    """Evicts, promotes and flushes cache entries. Methods need the store's lock held, unless they say otherwise."""
 
-    def __init__(self, table: Table, read_with: Callable[[Find, FindAll], None]) -> None:
-        """`read_with` sets the functions that readers use. They hide flushed entries only while there are any, because
-        reading would always take longer otherwise."""
+    def __init__(self, table: Table, lru: LruIndex, capacity: Capacity, expiry: Expiry, shards: CounterShards) -> None:
         self._table = table
-        self._read_with = read_with
-        self.max_memory = table.limits.memory_bytes
-        """Entries are evicted if values take more memory, in bytes."""
-        self.count = 0
-        self.size = 0
-        """Bytes of their keys, values and attributes."""
+        self._lru = lru
+        self._capacity = capacity
+        self._expiry = expiry
+        self._shards = shards
+        self.reads = lru.reads
+        """Keys that clients have read recently. Adding a key needs no lock, and delays the eviction of its entry."""
         self.evictions = 0
-        """How many entries were evicted."""
+        """Number of entries evicted since the start, not counting flushed entries."""
         self.watermark = 0
-        """Entries last used up to this time are gone."""
+        """The eviction watermark: cache entries last used at or before this timestamp are gone."""
         self.flushed_until = 0
-        """Entries last used up to this time were flushed, here or at a peer. They are neither read nor renewed."""
+        """Cache entries last used at or before this timestamp were flushed. They are neither read nor promoted."""
         self.is_flushing = False
-        """Whether flushed entries may still be stored. Readers must not see them."""
-        self.legacy_until = 0
-        """Until this time, the horizon doesn't count (Rule 7)."""
+        """Whether flushed entries may still be stored, so that reads must filter them out."""
         self.compared_at = 0
-        """When a peer last told its horizon, on the steady clock; 0 if there are no peers."""
-        self._recency = Recency(table.clock, self._last_use_of)
-        self._by_use = self._recency.by_use
-        self.reads = self._recency.reads
-        """Keys that were read lately, of any kind. Adding one needs no lock. `renew_used` empties the set."""
-        self._new_flush: Entry | None = None
-        """The entry that announces a peer's flush, until this node has undone its renewals past the flush."""
-        self._renewals: deque[tuple[bytes, int, int]] = deque(maxlen=min(REMEMBERED_RENEWALS, table.max_entries))
-        """This node's latest renewals: the key, and its last use before and after."""
+        """Monotonic time at which a peer last reported its eviction watermark; 0 if this node has no peers."""
+        self._peer_flush: Entry | None = None
+        """The entry that announced a peer's flush, until this node has undone the promotions that raced with it."""
+        self._promotions: deque[tuple[bytes, int, int]] = deque(maxlen=min(REMEMBERED_PROMOTIONS, table.max_entries))
+        """This node's latest promotions, as (key, last use before, last use after)."""
         self._near_eviction_until = 0
-        """Entries last used up to this time are near eviction."""
+        """Cache entries last used at or before this timestamp are near eviction, and are promoted if they were read."""
         self._measured_fill = 0.0
-        """How full the store was when `_near_eviction_until` was set."""
-        self._turnover = 0
-        """Entries added and evicted since `_near_eviction_until` was set."""
-        self._renewal_cursor: tuple[int, bytes] | None = None
-        """The last use and key up to which the running pass has renewed entries; None if no pass is running."""
+        """The fraction of the store that was in use when `_near_eviction_until` was last computed."""
+        self._promotion_cursor: _Cursor | None = None
+        """The LRU position that the running promotion pass has reached; None if no pass is running."""
 
-    def _last_use_of(self, key: bytes) -> int:
-        entry = self._table.find(key)
-        return _order(entry) if entry else 0
+    @property
+    def count(self) -> int:
+        """Number of cache entries."""
+        return self._lru.count
 
-    def on_change(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
-        """The store has another entry under this key, or none any more. It has grown by this many bytes."""
-        if key[0] == INTERNAL:  # parts don't count, as they go with their plain value
-            if key == _FLUSHED and new and new.origin != self._table.node_id:
-                self._new_flush = new
-            return
-        old_time = _order(old) if old else 0
-        new_time = _order(new) if new else 0
-        if old_time and new_time:
-            self.size += growth
-        elif old and old_time:
-            self.count -= 1
-            self.size -= entry_size(key, old)
-        elif new and new_time:
-            self.count += 1
-            self._turnover += 1
-            self.size += entry_size(key, new)
-        if old_time == new_time:
-            return
-        if old and new and old_time and new_time and old.stamp == new.stamp:
-            self._recency.on_renewed(key, old_time, new_time)
-        else:
-            self._recency.on_written(key, old_time, new_time)
+    @property
+    def size(self) -> int:
+        """Bytes of the keys, values and attributes of all cache entries."""
+        return self._lru.size
+
+    @property
+    def legacy_until(self) -> int:
+        """Wall-clock time until which eviction is off, because a node of a release without eviction was seen."""
+        return self._lru.legacy_until
 
     # Evicting
 
-    @property
-    def may_evict(self) -> bool:
-        return self._table.clock.wall() >= self.legacy_until
+    def enforce_limits(self) -> None:
+        """Evicts entries and sheds tombstones until one more entry fits. Call this after each change.
 
-    def make_room(self) -> None:
-        """Evicts entries and sheds tombstones until there is room for one more entry. Call this after each change.
-
-        Takes the lock itself, in slices.
+        Takes the lock itself, for one batch at a time.
         """
         table = self._table
-        if self._new_flush:
-            self._undo_renewals()
+        if self._peer_flush:
+            self._undo_promotions()
         if table.entries <= table.max_entries // 2 and table.total_bytes <= table.max_bytes // 2:
-            return  # the usual case: so few can't take too much memory
-        if self.count:
-            fill = self._fill()
-            if self._renewal_cursor or self._has_turned_over(fill):
+            return  # a store that is at most half full can't have reached its memory limit either
+        if self._lru.count:
+            fill = self._capacity.fill()
+            if self._promotion_cursor or self._has_turned_over(fill):
                 with table.lock:
-                    self._renew_some(fill)
+                    self._continue_promotion_pass(fill)
             while fill >= 1 and self._must_evict():
                 with table.lock:
-                    if not table.expiry.expire_early():
-                        self._evict_some()
-        table.expiry.shed_tombstones()
-
-    def _fill(self) -> float:
-        """The share of the store that values take, by the limit that is nearest."""
-        table = self._table
-        size, entries = table.live
-        return max(size / table.max_bytes, entries / table.max_entries, table.live_memory / self.max_memory)
+                    if not self._expiry.expire_early():
+                        self._evict_oldest()
+        self._expiry.shed_tombstones()
 
     def _must_evict(self) -> bool:
-        if not self.count or not self.may_evict:
+        if not self._lru.count or not self._lru.may_evict:
             return False
-        if self.count > 1:
-            return self._fill() >= 1
-        size, entries = self._table.live  # the last entry may be the write that was just accepted
+        if self._lru.count > 1:
+            return self._capacity.fill() >= 1
+        # The only cache entry may be the write that was just accepted, so it stays unless it exceeds a limit.
+        size, entries = self._capacity.live_usage()
         return size > self._table.max_bytes or entries > self._table.max_entries
 
-    def _evict_some(self) -> None:
-        """Evicts the least recently used entries, but renews those of them that were read since their last use."""
+    def _evict_oldest(self) -> None:
+        """Evicts a few least recently used entries. An entry that was read since its last use is promoted instead."""
         self._date_reads()
-        oldest = self._table.find_all(self._by_use.until(NEVER, min(EVICTED_AT_ONCE, 1 + self.count // 100)))
-        unused = [entry for key, entry in oldest if not self._renew(key, entry)]
-        if unused:
-            self.watermark = max(self.watermark, _order(unused[-1]))
-            self.remove_due(len(unused))
+        limit = min(MAX_EVICTED_AT_ONCE, 1 + self._lru.count // 100)
+        oldest = self._table.find_all(self._lru.by_use.until(NEVER, limit))
+        unread = [entry for key, entry in oldest if not self._promote(key, entry)]
+        if unread:
+            self.watermark = max(self.watermark, lru_time(unread[-1]))
+            self.remove_due(len(unread))
 
     @property
-    def _gone_until(self) -> int:
-        """Entries last used up to this time are to be removed; 0 if there are none.
+    def _remove_until(self) -> int:
+        """The last use up to which cache entries must be removed now; 0 if no entries must be removed.
 
-        Under Rule 7, a flush still ends. After that, nodes of earlier releases may bring flushed entries back.
+        While eviction is off for a legacy peer, a running flush still completes. That peer may bring entries back.
         """
-        if self.may_evict:
+        if self._lru.may_evict:
             return self.watermark
         return self.flushed_until if self.is_flushing else 0
 
     def is_due(self) -> bool:
-        """Whether `remove_due` may find something, or end a flush. Needs no lock."""
-        return self.is_flushing or self._by_use.has_until(self._gone_until)
+        """Returns whether `remove_due` may have entries to remove or a flush to complete. Needs no lock."""
+        return self.is_flushing or self._lru.by_use.has_until(self._remove_until)
 
     def remove_due(self, limit: int) -> None:
-        """Removes up to `limit` entries up to the horizon, unless they were read since."""
+        """Removes up to `limit` entries that the watermark has passed. Those read since are promoted instead."""
         self._date_reads()
-        for key, entry in self._table.find_all(self._by_use.until(self._gone_until, limit)):
-            if not self._renew(key, entry):
-                self.evictions += _order(entry) > self.flushed_until
-                self._turnover += 1
+        for key, entry in self._table.find_all(self._lru.by_use.until(self._remove_until, limit)):
+            if not self._promote(key, entry):
+                if lru_time(entry) > self.flushed_until:
+                    self.evictions += 1
+                self._lru.turnover += 1
                 self._remove(key, entry)
-        self._hide_flushed()
+        self._update_is_flushing()
 
     def _remove(self, key: bytes, entry: Entry) -> None:
-        """Removes an entry, with what was added to it if it is a counter."""
+        """Removes an evicted or flushed entry, and the counter shards that add to it."""
         table = self._table
-        if key in table.numbers:
-            for part_key, part in [*table.counts.parts.of(key).items()]:
-                if part.is_cached and part.base[:2] == entry[:2] and table.find(part_key):
-                    table.set(part_key, None)
-        remains = remains_of(entry)
-        # Until the next sweep, a forgotten tombstone would supersede a counter that a peer has started without it.
-        if remains and not table.expiry.tombstones.is_forgotten(remains, table.clock.wall()):
-            table.set(key, remains)
+        if key in self._shards.counter_keys:
+            for shard_key, shard in [*self._shards.shards_of(key).items()]:
+                if shard.is_cached and shard.base.write_id == entry.write_id and table.find(shard_key):
+                    table.set(shard_key, None)
+        tombstone = eviction_tombstone(entry)
+        # A tombstone that peers have already collected would supersede a counter that a peer has started since.
+        if tombstone and not self._expiry.tombstones.is_collectable(tombstone, table.clock.wall()):
+            table.set(key, tombstone)
         else:
             table.drop(key, entry)
 
     # Flushing
 
-    def flush(self, time: int) -> bool:
-        """Flushes all entries last used up to this time (Rule 6). Returns False if Rule 7 forbids it."""
-        if not self.may_evict:
+    def flush(self, until: int) -> bool:
+        """Flushes all cache entries last used up to a timestamp. Returns False if a legacy peer has eviction off."""
+        if not self._lru.may_evict:
             return False
-        self.watermark = self.flushed_until = time
-        self._hide_flushed()
-        self._table.write(_FLUSHED, None, _BRIEF)  # pushes need an entry, and this one makes peers learn the horizon
+        self.watermark = self.flushed_until = until
+        self._update_is_flushing()
+        # The watermark travels with a push, and a push needs an entry.
+        self._table.write(_FLUSH_KEY, value=None, attributes=_EXPIRED_LONG_AGO)
         return True
 
-    def _undo_renewals(self) -> None:
-        """Deletes the entries that this node has renewed past a peer's flush. Takes the lock itself, in slices.
+    def on_internal_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
+        """Notes a peer's flush when the internal entry that announces the flush is stored."""
+        if key == _FLUSH_KEY and new and new.origin != self._table.node_id:
+            self._peer_flush = new
 
-        That takes tombstones, because peers may have the renewed entries already.
+    def _undo_promotions(self) -> None:
+        """Deletes the entries that this node has promoted past a peer's flush. Takes the lock itself, in batches.
+
+        The entries get tombstones, because peers may have received the promoted entries already.
         """
         table = self._table
         with table.lock:
-            flush, self._new_flush = self._new_flush, None
-            if flush is None or not self.may_evict:
+            flush, self._peer_flush = self._peer_flush, None
+            if flush is None or not self._lru.may_evict:
                 return
             flushed_at = min(flush.stamp - 1, self.watermark)
             self.flushed_until = max(self.flushed_until, flushed_at)
-            self._hide_flushed()
-            renewals = [*self._renewals]
+            self._update_is_flushing()
+            promotions = [*self._promotions]
 
         def delete(keys: list[bytes]) -> None:
             for key, entry in table.find_all(keys):
-                if entry.stamp <= flushed_at < _order(entry):
-                    table.send(key, flush._replace(attributes=encode_deleted(entry, last_expiry(entry))))
+                if entry.stamp <= flushed_at < lru_time(entry):
+                    table.set_and_replicate(key, flush._replace(attributes=encode_deleted(entry, last_expiry(entry))))
 
-        table.in_slices({key for key, before, after in renewals if before <= flushed_at < after}, delete)
+        table.in_batches({key for key, before, after in promotions if before <= flushed_at < after}, delete)
 
     def is_flushed(self, entry: Entry) -> bool:
-        """Whether this entry must not be read, although it may still be stored."""
-        return 0 < _order(entry) <= self.flushed_until
+        """Returns whether the entry was flushed, so that it must not be read although it may still be stored."""
+        return 0 < lru_time(entry) <= self.flushed_until
 
-    def settle(self, key: bytes) -> None:
-        """Removes a flushed entry, because its key is about to change."""
+    def remove_if_flushed(self, key: bytes) -> None:
+        """Removes the key's entry now if it was flushed, ahead of the background pass that removes flushed entries."""
         entry = self._table.find(key)
         if entry and self.is_flushed(entry):
             self._remove(key, entry)
 
-    def oldest(self, limit: int, until: int) -> list[bytes]:
-        """Returns up to `limit` keys of entries last used up to a time, the least recently used first."""
-        return self._by_use.until(until, limit)
+    def _update_is_flushing(self) -> None:
+        """Sets `is_flushing` while flushed entries are stored, and clears it once all of them are removed."""
+        self.is_flushing = self._lru.by_use.has_until(self.flushed_until)
+        if self.is_flushing:
+            self._table.running_passes.add(self)
+        else:
+            self._table.running_passes.discard(self)
 
-    def _hide_flushed(self) -> None:
-        """Hides flushed entries from readers until all are removed."""
-        is_flushing = self._by_use.has_until(self.flushed_until)
-        if is_flushing != self.is_flushing:
-            table, self.is_flushing = self._table, is_flushing
-            if is_flushing:
-                table.unsettled.add(self)
-                self._read_with(self._find_unflushed, self._find_all_unflushed)
-            else:
-                table.unsettled.discard(self)
-                self._read_with(table.find, table.find_all)
+    # Input from peers
 
-    def _find_unflushed(self, key: bytes) -> Entry | None:
-        entry = self._table.find(key)
-        return None if entry is None or self.is_flushed(entry) else entry
-
-    def _find_all_unflushed(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
-        return [item for item in self._table.find_all(keys) if not self.is_flushed(item[1])]
-
-    # What peers say
-
-    def adopt_watermark(self, horizon: int, legacy_until: int, latest_time: int) -> None:
-        """Evicts the entries that a peer has evicted, or flushed. Takes the lock itself.
+    def adopt_watermark(self, watermark: int, legacy_until: int, latest_time: int) -> None:
+        """Adopts a peer's eviction watermark, so that this node drops what the peer has evicted or flushed.
 
         `latest_time` is the greatest timestamp that the peer knows. If it is too far in the future, the peer's clock is
-        wrong, and with it the horizon.
+        wrong and its watermark is ignored. Takes the lock itself.
         """
-        table, clock = self._table, self._table.clock
-        was_cut_off, self.compared_at = self._is_cut_off, clock.monotonic()
-        if horizon <= self.watermark and legacy_until <= self.legacy_until:
+        table, clock, lru = self._table, self._table.clock, self._lru
+        was_partitioned, self.compared_at = self._is_partitioned, clock.monotonic()
+        if watermark <= self.watermark and legacy_until <= lru.legacy_until:
             return
         with table.lock:
-            self.legacy_until = max(self.legacy_until, min(legacy_until, clock.wall() + LEGACY_MICROS))
+            lru.legacy_until = max(lru.legacy_until, min(legacy_until, clock.wall() + LEGACY_MICROS))
             if latest_time > table.max_time:
                 return
-            clock.observe(latest_time)  # so that the next entry is not evicted at once
-            time = min(horizon, latest_time)
-            if time <= self.watermark:
+            clock.observe(latest_time)  # the next local write must be stamped above the watermark, or it is evicted
+            watermark = min(watermark, latest_time)
+            if watermark <= self.watermark:
                 return
-            # A flush has a time of its own. Whoever evicts raises the horizon to the last use of an entry.
-            may_be_flush = clock.latest >= self.legacy_until and not self._by_use.has(time)
-        is_flush = may_be_flush and latest_time - time < FLUSH_MICROS
-        if not was_cut_off and not is_flush:
-            self._renew_until(time)
+            # Eviction sets the watermark to the last use of an entry. A watermark that matches no entry may be a flush.
+            may_be_flush = clock.latest >= lru.legacy_until and not lru.by_use.has(watermark)
+        is_flush = may_be_flush and latest_time - watermark < FLUSH_MICROS
+        if not was_partitioned and not is_flush:
+            self._promote_until(watermark)
         with table.lock:
-            self.watermark = max(self.watermark, time)
-            if may_be_flush or (was_cut_off and self.may_evict):
-                self.flushed_until = max(self.flushed_until, time)
-                self._hide_flushed()
+            self.watermark = max(self.watermark, watermark)
+            if may_be_flush or (was_partitioned and lru.may_evict):
+                self.flushed_until = max(self.flushed_until, watermark)
+                self._update_is_flushing()
 
-    def admit(self, key: bytes, entry: Entry, old: Entry | None) -> Entry | None:
-        """Returns what a peer's cache entry becomes here: if it is evicted, nothing, or maybe a tombstone."""
+    def admit(self, key: bytes, entry: Entry, used: int, old: Entry | None) -> Entry | None:
+        """Returns the entry to store for a peer's cache entry, whose last use is `used`; None to store nothing.
+
+        An entry that the watermark has passed is evicted on arrival: it replaces `old` by a tombstone or by nothing.
+        """
         if entry.value is None:
             return entry
-        if key[0] == INTERNAL:  # a part needs the plain value that it adds to
-            part = decode_part(key, entry)
-            return None if part and is_orphan(part, self._table.find(client_key(key))) else entry
-        if _order(entry) > self.watermark or not self.may_evict:
+        if key[0] == INTERNAL:  # a counter shard is useless without the cache entry that it adds to
+            shard = decode_part(key, entry)
+            return None if shard and is_orphan(shard, self._table.find(client_key(key))) else entry
+        if used > self.watermark or not self._lru.may_evict:
             return entry
-        remains = remains_of(entry)
-        if remains is None and old is not None:
+        tombstone = eviction_tombstone(entry)
+        if tombstone is None and old is not None:
             self._remove(key, old)
-        return remains
+        return tombstone
 
-    # Renewing
+    # Promoting
 
     def was_used(self, key: bytes) -> bool:
-        """Whether a client has read an entry since its last use was noted. Takes the lock itself."""
+        """Returns whether a client of this node has read the key's cache entry since its last use. Takes the lock."""
         with self._table.lock:
-            return key in self.reads or self._recency.read_at(key, self._last_use_of(key)) > 0
+            return key in self.reads or self._lru.read_at(key, self._lru.last_use_of(key)) > 0
 
     def renew_used(self) -> float:
-        """Renews the entries near eviction that clients have read, so that peers don't evict them (Rule 3).
+        """Promotes the entries near eviction that clients have read, so that peers don't evict them.
 
-        Returns the number of seconds until this is due again. Takes the lock itself, in slices.
+        Returns the seconds until the next call is due. Takes the lock itself, in batches.
         """
         table = self._table
         with table.lock:
-            if self._has_turned_over(fill := self._fill()):
-                self._measure(fill)
-            until = 0 if self._is_cut_off else self._near_eviction_until
-        self._renew_until(until)
+            if self._has_turned_over(fill := self._capacity.fill()):
+                self._find_near_eviction(fill)
+            until = 0 if self._is_partitioned else self._near_eviction_until
+        self._promote_until(until)
         table.after_change()
         if not until:
             return MAX_PAUSE_SECONDS
         with table.lock:
-            turnover_seconds = (table.clock.wall() - self._by_use.first) / MICROS
-        return min(max(turnover_seconds / RENEWAL_STEPS, MIN_PAUSE_SECONDS), MAX_PAUSE_SECONDS)
+            turnover_seconds = (table.clock.wall() - self._lru.by_use.first) / MICROS
+        return min(max(turnover_seconds / PROMOTION_PASSES, MIN_PAUSE_SECONDS), MAX_PAUSE_SECONDS)
 
     @property
-    def _is_cut_off(self) -> bool:
-        return 0 < self.compared_at < self._table.clock.monotonic() - SPREAD_MICROS
+    def _is_partitioned(self) -> bool:
+        """Whether this node has peers, but has not heard an eviction watermark from any of them for a while."""
+        return 0 < self.compared_at < self._table.clock.monotonic() - PROPAGATION_MICROS
 
     def _has_turned_over(self, fill: float) -> bool:
-        """Whether other entries are near eviction by now. Reads don't change that, or each would be replicated."""
-        if self._near_eviction_until > self._table.clock.latest:  # the clock was ahead, and has been repaired
+        """Returns whether the cache has changed so much that `_near_eviction_until` must be computed again.
+
+        Reads don't count as a change, because every read would then be replicated.
+        """
+        if self._near_eviction_until > self._table.clock.latest:  # the threshold dates from before a clock repair
             return True
-        return self._turnover * RENEWAL_STEPS > self.count or abs(fill - self._measured_fill) * RENEWAL_STEPS > 1
+        if self._lru.turnover * PROMOTION_PASSES > self._lru.count:
+            return True
+        return abs(fill - self._measured_fill) * PROMOTION_PASSES > 1
 
-    def _measure(self, fill: float) -> None:
-        """Determines which entries are near eviction."""
-        table = self._table
-        # Values that can't be evicted leave the cache only a part of the store.
-        used = max(self.size / table.max_bytes, self.count / table.max_entries)
-        room = used + max(0.0, 1 - fill)
-        share = 1 - (1 - RENEWAL_MARGIN) * room / used if used else 0
-        self._near_eviction_until = self._by_use.time_at(int(self.count * share))
-        self._measured_fill, self._turnover = fill, 0
+    def _find_near_eviction(self, fill: float) -> None:
+        """Computes `_near_eviction_until`, the last use up to which entries are near eviction."""
+        table, lru = self._table, self._lru
+        cache_fill = max(lru.size / table.max_bytes, lru.count / table.max_entries)
+        available = cache_fill + max(0.0, 1 - fill)  # the cache can't use the space of values that are never evicted
+        near_fraction = 1 - (1 - PROMOTION_MARGIN) * available / cache_fill if cache_fill else 0
+        self._near_eviction_until = lru.by_use.time_at(int(lru.count * near_fraction))
+        self._measured_fill, lru.turnover = fill, 0
 
-    def _renew_some(self, fill: float) -> None:
-        """Continues a pass over the entries near eviction by one slice, or starts a pass.
+    def _continue_promotion_pass(self, fill: float) -> None:
+        """Promotes the next batch of read entries near eviction, and starts a new pass over them if one is due.
 
-        Writes call this, so renewals keep pace with them however fast the cache turns over.
+        Writes call this, so promotions keep pace with writes however fast the cache turns over.
         """
         if self._has_turned_over(fill):
-            self._measure(fill)
+            self._find_near_eviction(fill)
             self._date_reads()
-            self._renewal_cursor = self._renewal_cursor or (0, b"")
-        if self._is_cut_off:
-            self._renewal_cursor = None
-        elif self._renewal_cursor:
-            self._renewal_cursor = self._renew_slice(self._renewal_cursor, self._near_eviction_until)
+            self._promotion_cursor = self._promotion_cursor or _START
+        if self._is_partitioned:
+            self._promotion_cursor = None
+        elif self._promotion_cursor:
+            self._promotion_cursor = self._promote_batch(self._promotion_cursor, self._near_eviction_until)
 
-    def _renew_until(self, until: int) -> None:
-        """Renews all entries last used up to this time that clients have read. Takes the lock itself, in slices."""
-        cursor: tuple[int, bytes] | None = (0, b"")
+    def _promote_until(self, until: int) -> None:
+        """Promotes every read entry whose last use is at most `until`. Takes the lock itself, in batches."""
+        cursor: _Cursor | None = _START
         with self._table.lock:
             self._date_reads()
-            slices = len(self._recency.pending) // SLICE  # a fixed number, as clients go on reading
-        for _ in range(slices):
+            batches = len(self._lru.pending) // SLICE  # counted up front, because clients keep adding reads
+        for _ in range(batches):
             with self._table.lock:
-                self._recency.index_some(SLICE)
+                self._lru.index_reads(SLICE)
             time.sleep(0)
         while cursor:
             with self._table.lock:
-                cursor = self._renew_slice(cursor, until)
+                cursor = self._promote_batch(cursor, until)
             if cursor:
                 time.sleep(0)
 
-    def _renew_slice(self, after: tuple[int, bytes], until: int) -> tuple[int, bytes] | None:
-        """Renews a slice of the read entries after this last use and key. Returns the next cursor; None at the end."""
-        self._recency.index_some(SLICE)
-        marked = self._by_use.marked(after, until, SLICE)
-        for key, entry in self._table.find_all(key for _, key in marked):
-            self._renew(key, entry)
-        return marked[-1] if len(marked) == SLICE else None
+    def _promote_batch(self, after: _Cursor, until: int) -> _Cursor | None:
+        """Promotes one batch of read entries between a cursor and a last use. Returns the next cursor; None if done."""
+        self._lru.index_reads(SLICE)
+        read_items = self._lru.by_use.read_items(after, until, SLICE)
+        for key, entry in self._table.find_all(key for _, key in read_items):
+            self._promote(key, entry)
+        return read_items[-1] if len(read_items) == SLICE else None
 
     def _date_reads(self) -> None:
         if self.reads:
-            self._recency.date_reads(self._table.clock.issue())
+            self._lru.date_reads(before=self._table.clock.issue())
 
-    def _renew(self, key: bytes, entry: Entry) -> bool:
-        """Sets the last use of an entry to its last read at this node, if that is later. Returns whether it did."""
-        table, used = self._table, _order(entry)
-        read_at = self._recency.read_at(key, used)
+    def _promote(self, key: bytes, entry: Entry) -> bool:
+        """Sets the entry's last use to its last read on this node, if that is later. Returns whether it did so."""
+        table, used = self._table, lru_time(entry)
+        read_at = self._lru.read_at(key, used)
         if read_at <= max(used, self.watermark) or used <= self.flushed_until:
             return False
-        if read_at > table.clock.latest:  # the clock was ahead, and has been repaired
+        if read_at > table.clock.latest:  # the read time dates from before a clock repair
             read_at = table.clock.issue()
         table.set(key, entry._replace(attributes=renew_use(entry.attributes, read_at)))
-        self._renewals.append((key, used, read_at))
-        for needed in (key, *table.counts.parts.keys_of(key)):  # a peer may have evicted the parts
+        self._promotions.append((key, used, read_at))
+        for needed in (key, *self._shards.keys_of(key)):  # a peer may have evicted a counter's shards as well
             table.outbox.add(needed)
         return True

@@ -1,27 +1,30 @@
-"""Keeps the pauses of Python's garbage collector short."""
+"""Keeps the pauses of Python's cyclic garbage collector short while the store grows."""
 
 import gc
 
+from gossip.store.table import Table
 
-class GarbageCollection:
-    """Moves entries out of the cyclic garbage collector's reach.
+FREEZE_EVERY = 10_000
+"""Number of changed entries between two calls of `gc.freeze`. The collector scans this many objects in about 1 ms."""
 
-    Entries are never part of a cycle. Yet the collector scans all that were written since it last did: 80 ms for half a
-    million, during which nothing is served. So long-lived objects are frozen every so often.
+
+class GcFreezer:
+    """Calls `gc.freeze` periodically, so that the cyclic garbage collector stops scanning stored entries.
+
+    Entries are never part of a reference cycle. Scanning half a million of them would still stall the node for 80 ms.
     """
 
-    FREEZE_EVERY = 10_000
-    """New entries between two freezes. Scanning this many takes about 1 ms."""
+    def __init__(self, table: Table) -> None:
+        self._table = table
+        self._freeze_at = FREEZE_EVERY
 
-    def __init__(self) -> None:
-        self._freeze_at = self.FREEZE_EVERY
+    def freeze_if_due(self) -> None:
+        """Freezes all live objects if enough entries have changed since the last freeze. Call this without the lock.
 
-    def on_writes(self, count: int) -> None:
-        """`count` is the number of writes since the start. Call this without a lock.
-
-        Two threads may freeze at once; that is harmless.
+        Two threads may freeze at once, which is harmless.
         """
-        if count >= self._freeze_at:
-            self._freeze_at = count + self.FREEZE_EVERY
-            gc.collect()  # first, so that no garbage is frozen
+        changes = self._table.hashed_changes
+        if changes >= self._freeze_at:
+            self._freeze_at = changes + FREEZE_EVERY
+            gc.collect()  # frozen garbage would never be freed, so collect it first
             gc.freeze()

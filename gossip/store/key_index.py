@@ -1,27 +1,29 @@
-"""Sorted index of keys, for listings: sorted lists of bounded length, one after the other.
+"""A sorted index of keys, for listings. It is a sequence of sorted lists of bounded length.
 
-Adding, removing and finding a key cost two bisections and moving part of one short list, as in Grant Jenks'
-sortedcontainers. The index has no lock: the store's lock guards it.
+Adding, removing and finding a key cost two bisections and a move within one short list, as in Grant Jenks'
+sortedcontainers.
 
-A store has no index until a client lists keys, because it would make each new key a third slower. The first listing
-starts a thread that sorts all keys without the lock, in steps of about a millisecond. Meanwhile, a set notes which
-keys have changed.
+Invariants:
+
+- Built on demand: a store has no index until a client lists keys, because the index makes each new key a third slower.
+- Built without the lock: the first listing starts a thread that sorts all keys in steps of about a millisecond.
+  Meanwhile, a set collects the keys that change. Afterwards, the store's lock guards the index.
 """
 
 import gc
 import heapq
 import threading
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from itertools import chain
 from operator import itemgetter
 
-from gossip.store.entry import Entry
-from gossip.store.pn_counter import INTERNAL, client_key
+from gossip.store.entry import INTERNAL, Entry
+from gossip.store.pn_counter import client_key
 from gossip.store.table import Table
 
 MAX_LIST_LENGTH = 2_000
-"""A longer list is split in two."""
+"""Maximum number of keys in one sorted list of the index. A longer list is split in two."""
 
 _last = itemgetter(-1)
 
@@ -33,22 +35,23 @@ class KeyIndex:
         self._lists: list[list[bytes]] = []
 
     def fill(self, keys: Iterable[bytes], sample: list[bytes]) -> None:
-        """Adds many keys to an empty index, each of them once. `sample` has about one in 250 of them.
+        """Adds many distinct keys to an empty index. `sample` holds about one in 250 of the keys.
 
-        Python can't run another thread while it sorts a list. So keys first go to short lists, by the ranges that the
-        sample gives.
+        A sort holds the GIL throughout. So the keys are first distributed over short lists, by ranges taken from the
+        sample.
         """
         ends = sorted(sample)[::4]
         lists: list[list[bytes]] = [[] for _ in range(len(ends) + 1)]
         gc.collect()
-        gc.freeze()  # the lists: the garbage collector would scan millions of keys in one go
+        gc.freeze()  # otherwise the garbage collector would scan the millions of keys in these lists in one pause
         for key in keys:
             lists[bisect_left(ends, key)].append(key)
-        for part in lists:
-            part.sort()
-        self._lists = [part for part in lists if part]
+        for chunk in lists:
+            chunk.sort()
+        self._lists = [chunk for chunk in lists if chunk]
 
     def add(self, key: bytes) -> None:
+        """Adds the key, unless the index has it already."""
         if not self._lists:
             self._lists = [[key]]
             return
@@ -87,36 +90,38 @@ class KeyIndex:
 
 
 class KeyListing:
-    """Lists the keys of a store: those of entries, also of tombstones, and those of numbers."""
+    """Lists a store's keys as clients name them: keys with a value or a tombstone, and the keys of counters."""
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: Table, counter_keys: Collection[bytes]) -> None:
         self._table = table
-        self.index: KeyIndex | set[bytes] | None = None
-        """Learns of each key that comes or goes. None until somebody lists keys. While all keys are sorted, it is a set
-        of those that have changed."""
+        self._counter_keys = counter_keys
+        self._index: KeyIndex | set[bytes] | None = None
+        """The sorted index; None until the first listing. While the index is being built, the set of changed keys."""
         self._full_index: KeyIndex | None = None
-        """The index, once it has all keys."""
+        """The sorted index once it is complete and may answer listings; None before."""
 
     def keys_from(self, first: bytes, limit: int, exclusive: bool = False) -> list[bytes]:
-        """Returns up to `limit` keys in order, from `first` on or after it. Keys of tombstones are among them.
+        """Returns up to `limit` sorted keys from `first` on, or after it if `exclusive`. Keys of tombstones are
+        included.
 
-        The first call starts a thread that sorts all keys, about a million per second. Then they are kept sorted. Until
-        that is done, each call looks at all keys, which takes 0.2 s per million.
+        The first call starts a thread that builds the sorted index, at about a million keys per second. Until the index
+        is complete, each call scans all keys, which takes about 0.2 s per million.
         """
         if self._full_index:
             with self._table.lock:
                 return self._full_index.keys_from(first, limit, exclusive)
-        keys = chain(self._table.keys(), [*self._table.numbers])
-        following = filter(first.__lt__ if exclusive else first.__le__, keys)
-        found = sorted({*heapq.nsmallest(2 * limit, following)})  # a number may have a plain entry as well
+        keys = chain(self._table.keys(), [*self._counter_keys])
+        following = (key for key in keys if key > first or (key == first and not exclusive))
+        # A counter that also has a plain entry occurs twice, so take twice the limit and remove duplicates.
+        found = sorted({*heapq.nsmallest(2 * limit, following)})
         self._start()
         return found[:limit]
 
     def scan(self, first_leaf: int, limit: int) -> tuple[list[bytes], int]:
-        """Returns some keys, about `limit`, in no order, and where to go on; 0 at the end. Needs no lock.
+        """Returns about `limit` unordered keys from the leaf `first_leaf` on, and the next leaf to scan; 0 at the end.
 
-        Keys without a value may be among them, and counters come more than once. All others that are there from the
-        first call to the last come exactly once.
+        Keys without a value may be included, and a counter's key may be returned more than once. Any other key that
+        exists throughout a whole scan is returned exactly once. Needs no lock.
         """
         leaves, found = self._table.leaves, list[bytes]()
         for number in range(first_leaf, len(leaves)):
@@ -127,47 +132,50 @@ class KeyListing:
         return [*filter(None, found)], 0
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """The store has another entry for a key that clients see, or none any more."""
-        if isinstance(self.index, set):
-            self.index.add(key)
-        elif self.index is None:
+        """Updates the sorted index, if there is one, after a key's entry was stored or removed."""
+        if self._index is None or not (name := client_key(key)):
             return
+        if isinstance(self._index, set):
+            self._index.add(name)
         elif new is None:
-            if not self._is_listed(key):
-                self.index.discard(key)
+            if not self._is_listed(name):
+                self._index.discard(name)
         elif old is None or old.value is None:
-            self.index.add(key)
+            self._index.add(name)
 
     def _is_listed(self, key: bytes) -> bool:
-        return key in self._table.numbers or self._table.find(key) is not None
+        return key in self._counter_keys or self._table.find(key) is not None
 
     def _start(self) -> None:
-        """Starts the thread that sorts all keys, unless that was done before."""
+        """Starts the thread that builds the sorted index, unless it was started before."""
         with self._table.lock:
-            if self.index is not None:
+            if self._index is not None:
                 return
             changed: set[bytes] = set()
-            self.index = changed
+            self._index = changed
         try:
             threading.Thread(target=self._build, args=(changed,), name="index", daemon=True).start()
-        except RuntimeError:  # the system allows no more threads now
-            self.index = None
+        except RuntimeError:  # the process is at its thread limit, so the next listing tries again
+            self._index = None
 
     def _build(self, changed: set[bytes]) -> None:
-        """Sorts all keys without the lock. Then takes it, in slices, for those that were added or removed meanwhile."""
+        """Builds the sorted index without the lock, then applies the keys that `changed` meanwhile under the lock."""
         table, index = self._table, KeyIndex()
 
         def update(keys: list[bytes]) -> None:
             for key in keys:
-                (index.add if self._is_listed(key) else index.discard)(key)
+                if self._is_listed(key):
+                    index.add(key)
+                else:
+                    index.discard(key)
 
         try:
-            sample = [*table.keys(251)]  # a prime, because leaves with common bits have like keys
+            sample = [*table.keys(251)]  # a prime step, because leaves whose indexes share bits hold similar keys
             index.fill(table.keys(), sample)
             with table.lock:
-                self.index = index
-            table.in_slices([*changed, *table.numbers], update)
+                self._index = index
+            table.in_batches([*changed, *self._counter_keys], update)
         except BaseException:
-            self.index = None  # an incomplete index must not be used
+            self._index = None  # an incomplete index must not be used
             raise
         self._full_index = index

@@ -1,10 +1,12 @@
-"""Merges what peers have written: of two entries for a key, the newest one stays (see `gossip.store.entry`).
+"""Merges the entries of peers into the store, by last write wins (see `gossip.store.entry`).
 
-Rule 1: all nodes come to the same entry, in whichever order the entries arrive, and however often.
-Rule 2: what a node can't accept is refused, and counted by reason: entries from the future, large ones, and any if it
-        is full. Everything else is merged.
-Rule 3: if this node knows more about the past of a key than the peer, its entry says so afterwards, and the peer needs
-        it.
+Invariants:
+
+- Convergence: all nodes end up with the same entry for a key, in whichever order and however often entries arrive.
+- Counted refusals: an entry is refused only if its timestamp is too far in the future, its value is too large, or the
+  store is full. Refusals are counted by reason.
+- Shadowed expiry flows back: if this node knows of a longer-lived older value than the peer does, the merged entry
+  records that value's expiry, and the peer is sent the merged entry.
 """
 
 from collections.abc import Iterable, Iterator
@@ -12,59 +14,63 @@ from dataclasses import dataclass, field
 
 from gossip.clock import MICROS
 from gossip.metrics import ReplicationLag
+from gossip.store.counter_buffer import CounterBuffer
 from gossip.store.entry import (
-    MAX_ATTRIBUTES_BYTES,
-    MAX_KEY_BYTES,
+    INTERNAL,
     REVISED_SEED_TIME,
     SEED_TIME,
     Entry,
     absent_since,
-    add_past,
-    apply_expiry,
+    expiry_and_last_use,
     has_revision,
-    hides_too_early,
+    inherit_expiry,
+    inherits_nothing,
+    is_premature_tombstone,
     last_expiry,
     last_use,
     newest,
     revision_of,
 )
-from gossip.store.pn_counter import INTERNAL, client_key
+from gossip.store.eviction import LruEvictor
+from gossip.store.expiry import Expiry
+from gossip.store.pn_counter import client_key
 from gossip.store.table import Table
 
 PEER_ALLOWANCE = 2
-"""Entries of peers are accepted up to this multiple of the store's limits; writes of clients stop at the limits. Nodes
-that filled up during a network partition could not get in sync otherwise."""
+"""Multiple of the store's limits up to which entries of peers are accepted, while writes of clients stop at the limits.
+Without this slack, nodes that filled up during a network partition could not converge."""
 
 REFUSAL_REASONS = ("future", "large", "full")
-"""Why an entry of a peer is refused: its time is too far ahead, its value is too large, or there is no room."""
+"""Why a peer's entry is refused: its timestamp is too far ahead, its value is too large, or the store is full."""
 
 
 def refusal_kind(reason: str) -> str:
-    """The kind of fault that a refused entry counts as."""
+    """Returns the fault kind under which entries that were refused for this reason are logged and counted."""
     return f"entry refused, {reason}"
 
 
-@dataclass
+@dataclass(slots=True)
 class MergeResult:
-    """What became of a batch of entries from a peer."""
+    """The outcome of merging a batch of entries from a peer."""
 
     applied: int = 0
-    """Entries that were newer than the stored ones, and replaced them."""
+    """Number of entries that were newer than the stored entries, and replaced them."""
     stale: int = 0
-    """Entries that were stored already, or older than the stored ones."""
+    """Number of entries that were already stored, or were older than the stored entries."""
     refused: dict[str, int] = field(default_factory=dict)
-    """Refused entries, counted by reason (see `REFUSAL_REASONS`)."""
+    """Number of refused entries by reason (see `REFUSAL_REASONS`)."""
     details: dict[str, str] = field(default_factory=dict)
-    """For each reason, a sentence about the first entry refused for it."""
+    """For each refusal reason, a log message about the first entry that was refused for it."""
     changed: list[bytes] = field(default_factory=list, compare=False)
-    """Keys that got another entry than the peer sent, because this node knew more. The peer needs these entries."""
+    """Keys whose merged entry differs from the entry that the peer sent. The peer needs the merged entries."""
 
     def refuse(self, reason: str, detail: str, count: int = 1) -> None:
+        """Counts refused entries, and keeps the log message `detail` if it is the first for this reason."""
         self.refused[reason] = self.refused.get(reason, 0) + count
         self.details.setdefault(reason, detail)
 
     def faults(self) -> Iterator[tuple[str, str, int]]:
-        """Yields what to report for each reason: the kind of fault, a sentence, and the number of entries."""
+        """Yields (fault kind, log message, number of entries) for each reason for which entries were refused."""
         for reason, count in self.refused.items():
             yield refusal_kind(reason), self.details[reason], count
 
@@ -77,147 +83,153 @@ class MergeResult:
         return self
 
 
-def _needs_past(key: bytes, entry: Entry) -> bool:
-    """Whether an entry notes the older expiry of its key. The plain entry of a number does so for its bound parts."""
-    return key[0] != INTERNAL or not has_revision(entry.attributes)
-
-
-def _is_ttl_change(key: bytes, entry: Entry, old: Entry | None) -> bool:
-    """Whether an entry is a revision or a rebased part. Its stamp then doesn't say when it was sent."""
-    revision = revision_of(entry.attributes)
-    return revision > 0 and (key[0] != INTERNAL or old is None or revision != revision_of(old.attributes))
-
-
 class Merger:
-    def __init__(self, table: Table) -> None:
+    """Merges entries of peers into a table. Private methods need the store's lock held."""
+
+    def __init__(self, table: Table, counters: CounterBuffer, expiry: Expiry, evictor: LruEvictor) -> None:
         self._table = table
+        self._counters = counters
+        self._expiry = expiry
+        self._evictor = evictor
+        self._tombstones = expiry.tombstones
         self.replication_lag = ReplicationLag()
 
     def merge(self, items: Iterable[tuple[bytes, Entry]]) -> MergeResult:
-        """Merges entries of other nodes. Takes the lock itself, in slices."""
-        result = MergeResult()
-        # The watermark says which tombstones are shed. A part of a counter may need the plain value that it adds to.
-        watermark_key = self._table.expiry.tombstones.leftovers.watermark_key
-        ordered = sorted(items, key=lambda item: item[0][0] == INTERNAL and (-1 if item[0] == watermark_key else 1))
-        self._table.in_slices(ordered, lambda some: self._merge(some, result))
+        """Merges (key, entry) pairs of other nodes, and returns the outcome. Takes the lock itself, in batches."""
+        result, ordered = MergeResult(), list(items)
+        if len(ordered) > 1:
+            ordered.sort(key=self._merge_order)
+        self._table.in_batches(ordered, lambda batch: self._merge_batch(batch, result))
         return result
 
-    def _merge(self, items: list[tuple[bytes, Entry]], result: MergeResult) -> None:
+    def _merge_order(self, item: tuple[bytes, Entry]) -> int:
+        """Returns a sort key that puts the watermark of leftover tombstones first, and other internal entries last.
+
+        The watermark decides which tombstones are shed, and a counter shard may need the plain entry that it adds to.
+        """
+        key, _ = item
+        if key[0] != INTERNAL:
+            return 0
+        return -1 if key == self._tombstones.leftovers.watermark_key else 1
+
+    def _merge_batch(self, items: list[tuple[bytes, Entry]], result: MergeResult) -> None:
         table = self._table
-        table.counts.write()  # as the entries of peers may begin another window
+        self._counters.flush()  # a peer's entry may begin a new rate-limit window, which needs the buffered hits stored
         now = table.clock.wall()
-        latest_accepted, safe_length = now + table.limits.skew_micros, self._safe_length(len(items))
         for key, entry in items:
-            if table.unsettled:
-                table.settle([client_key(key)])
-            if entry[2] is not None and (key[0] == INTERNAL or entry[0] == REVISED_SEED_TIME):
-                self._drop_shed(client_key(key))
-            old, latest = table.find(key), entry[0]
-            if key[0] == INTERNAL:
-                followed = table.counts.admit(key, entry, now)
-                if followed is None:
-                    result.stale += 1
-                    continue
-                if followed[:2] != entry[:2]:
-                    result.changed.append(key)
-                entry = followed
-            if entry[2] is None or entry[3] or (old and old[0] >= latest):  # others are plain and newer
-                admitted = self._admit(key, entry, old, now, result)
+            if table.running_passes:
+                table.catch_up([client_key(key)])
+            is_internal = key[0] == INTERNAL
+            if (is_internal or entry.stamp == REVISED_SEED_TIME) and entry.value is not None:
+                self._drop_shed_leftover(client_key(key))  # the entry may be the shard or the anchor of a counter
+            if is_internal:
+                admitted = self._counters.admit(key, entry, now)
                 if admitted is None:
                     result.stale += 1
                     continue
-                entry, latest = admitted
-            if (latest > latest_accepted or len(entry[2] or b"") > safe_length) and self._is_refused(
-                key, entry, latest - now, result
-            ):
-                continue
-            table.clock.observe(latest)
-            table.set(key, entry)
-            stamp = entry[0]
-            is_new = stamp == latest and stamp != (old[0] if old else SEED_TIME)
-            if is_new and not (entry[3] and _is_ttl_change(key, entry, old)):
-                self.replication_lag.add(now - stamp)
-            result.applied += 1
+                if admitted.write_id != entry.write_id:
+                    result.changed.append(key)
+                entry = admitted
+            self._merge_entry(key, entry, now, result)
 
-    def _drop_shed(self, name: bytes) -> None:
-        """Drops a key's shed leftover ahead of the sweep, as it would supersede a counter that started without it."""
+    def _merge_entry(self, key: bytes, entry: Entry, now: int, result: MergeResult) -> None:
+        """Stores a peer's entry if it wins against the stored entry and is acceptable, and counts the outcome."""
         table = self._table
-        if table.expiry.tombstones.leftovers.has_shed:
-            plain = table.find(name)
-            if plain and plain.value is None and table.expiry.tombstones.is_shed_leftover(name, plain):
-                table.drop(name, plain)
+        old = table.find(key)
+        expiry, used = expiry_and_last_use(entry)
+        if 0 < expiry <= now:
+            entry = entry._replace(value=None)
+        winner = self._resolve(key, entry, old, now, result)
+        if winner and used:
+            winner = self._evictor.admit(key, winner, used, old)
+        if winner is None:
+            result.stale += 1
+            return
+        stamp = winner.stamp
+        latest = used if used > stamp else stamp
+        if refusal := self._refusal(key, winner, latest - now):
+            result.refuse(*refusal)
+            return
+        table.clock.observe(latest)
+        table.set(key, winner)
+        result.applied += 1
+        # Only a new write shows the replication lag: an LRU promotion or a TTL change keeps the old timestamp.
+        if stamp == latest and stamp != (old.stamp if old else SEED_TIME) and not _is_ttl_change(key, winner, old):
+            self.replication_lag.add(now - stamp)
 
-    def _is_restarted(self, key: bytes, tombstone: Entry, old: Entry | None) -> bool:
-        """Whether the old entry is the anchor of a counter that was in use after this shed leftover came about."""
+    def _resolve(self, key: bytes, entry: Entry, old: Entry | None, now: int, result: MergeResult) -> Entry | None:
+        """Applies last write wins. Returns the peer's entry if it beats the stored entry `old`; otherwise None.
+
+        The winner, whichever it is, inherits the expiry of the loser if the loser would have lived longer.
+        """
+        if entry.value is None and self._is_ignored_tombstone(key, entry, old, now):
+            return None
+        if old is None:
+            return entry
+        if newest(old, entry) is old:
+            if entry.attributes != old.attributes and _records_shadowed_expiry(key, old):
+                attributes = inherit_expiry(old.attributes, entry, last_expiry(entry))
+                if attributes != old.attributes:
+                    self._table.set(key, old._replace(attributes=attributes))
+                    result.changed.append(key)
+            return None
+        is_counter = key in self._counters.shards.counter_keys
+        if not entry.attributes or (not is_counter and inherits_nothing(entry.attributes, old.attributes)):
+            return entry
+        if _records_shadowed_expiry(key, entry):
+            attributes = inherit_expiry(entry.attributes, old, self._expiry.last_expiry(key, old))
+            if attributes != entry.attributes:
+                result.changed.append(key)
+                return entry._replace(attributes=attributes)
+        return entry
+
+    def _is_ignored_tombstone(self, key: bytes, tombstone: Entry, old: Entry | None, now: int) -> bool:
+        """Returns whether a peer's tombstone must not replace the stored entry `old`, even if it is newer."""
+        if is_premature_tombstone(tombstone, old, now) or self._tombstones.is_collectable(tombstone, now):
+            return True
+        # A counter that began after the tombstone was shed has an anchor with an older timestamp, but must survive.
         if old is None or old.value is None or old.stamp != REVISED_SEED_TIME:
             return False
-        tombstones = self._table.expiry.tombstones
-        return tombstones.is_shed_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
+        return self._tombstones.is_shed_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
 
-    def _safe_length(self, count: int) -> int:
-        """Up to this length, the values of so many entries can't be refused. So most entries need no closer look."""
-        table = self._table
-        if table.entries + count > PEER_ALLOWANCE * table.max_entries:
-            return -1
-        free = PEER_ALLOWANCE * table.max_bytes - table.total_bytes
-        return min(table.limits.value_bytes, free // count - MAX_KEY_BYTES - MAX_ATTRIBUTES_BYTES)
+    def _drop_shed_leftover(self, name: bytes) -> None:
+        """Drops the key's tombstone now if it is shed, because it would supersede a counter that began without it."""
+        if self._tombstones.leftovers.has_shed:
+            plain = self._table.find(name)
+            if plain and plain.value is None and self._tombstones.is_shed_leftover(name, plain):
+                self._table.drop(name, plain)
 
-    def _admit(
-        self, key: bytes, entry: Entry, old: Entry | None, now: int, result: MergeResult
-    ) -> tuple[Entry, int] | None:
-        """Returns what a peer's entry becomes here, and the latest time in it; None if it doesn't replace the old one.
+    def _refusal(self, key: bytes, entry: Entry, lead: int) -> tuple[str, str] | None:
+        """Returns (reason, log message) if a peer's entry must be refused; None if it is acceptable.
 
-        The old one may then get the older expiry of the peer's entry.
+        `lead` is the number of microseconds by which the entry is ahead of this node's wall clock.
         """
-        table = self._table
-        if entry.attributes or entry.value is None:
-            entry = apply_expiry(entry, now)
-            if entry.value is None and (
-                hides_too_early(entry, old, now)
-                or table.expiry.tombstones.is_forgotten(entry, now)
-                or self._is_restarted(key, entry, old)
-            ):
-                return None
-        if old is not None:
-            if newest(entry, old) == old:
-                if entry.attributes != old.attributes and _needs_past(key, old):
-                    attributes = add_past(old.attributes, entry, last_expiry(entry))
-                    if attributes != old.attributes:
-                        table.set(key, old._replace(attributes=attributes))
-                        result.changed.append(key)
-                return None
-            if entry.attributes and _needs_past(key, entry):
-                attributes = add_past(entry.attributes, old, table.expiry.last(key, old))
-                if attributes != entry.attributes:
-                    result.changed.append(key)
-                    entry = entry._replace(attributes=attributes)
-        used = last_use(entry)
-        admitted = table.cache.admit(key, entry, old) if used else entry
-        return (admitted, max(entry.stamp, used)) if admitted else None
-
-    def _is_refused(self, key: bytes, entry: Entry, lead: int, result: MergeResult) -> bool:
-        """Whether an entry whose time is so many microseconds ahead can't be accepted. Then notes the reason."""
         table, length = self._table, len(entry.value or b"")
         if lead > table.limits.skew_micros:
-            result.refuse(
+            return (
                 "future",
                 f"its timestamp is {lead / MICROS:.0f} s ahead of this node's clock; check the clock of the node "
                 f"{entry.origin:016x}",
             )
-        elif length > table.limits.value_bytes:
-            result.refuse(
+        if length > table.limits.value_bytes:
+            return (
                 "large",
                 f"its value is too long: {length} bytes (limit {table.limits.value_bytes}); set the same "
                 "MAX_VALUE_BYTES on all nodes",
             )
-        elif not (
-            table.has_room(len(key) + length + len(entry.attributes), 1, PEER_ALLOWANCE)  # the quick look
-            or table.has_room(*table.growth(key, entry.value, entry.attributes), PEER_ALLOWANCE)
-        ):
-            stored = f"{table.entries} entries of {table.total_bytes} bytes"
-            result.refuse(
-                "full", f"the store is full, with {stored}; delete keys, or raise MAX_STORE_BYTES on all nodes"
-            )
-        else:
-            return False
-        return True
+        fits_as_new_key = table.fits(len(key) + length + len(entry.attributes), 1, PEER_ALLOWANCE)
+        if fits_as_new_key or table.fits(*table.growth(key, entry.value, entry.attributes), PEER_ALLOWANCE):
+            return None
+        stored = f"{table.entries} entries of {table.total_bytes} bytes"
+        return "full", f"the store is full, with {stored}; delete keys, or raise MAX_STORE_BYTES on all nodes"
+
+
+def _records_shadowed_expiry(key: bytes, entry: Entry) -> bool:
+    """Returns whether the entry records a shadowed expiry. A bound counter shard leaves that to its plain entry."""
+    return key[0] != INTERNAL or not has_revision(entry.attributes)
+
+
+def _is_ttl_change(key: bytes, entry: Entry, old: Entry | None) -> bool:
+    """Returns whether the entry is a revision or a rebased shard, whose timestamp doesn't say when it was sent."""
+    revision = revision_of(entry.attributes)
+    return revision > 0 and (key[0] != INTERNAL or old is None or revision != revision_of(old.attributes))

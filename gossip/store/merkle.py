@@ -1,10 +1,12 @@
-"""Hash tree over the key space (Merkle 1987), as anti-entropy uses it (DeCandia et al. 2007, section 4.7).
+"""A Merkle tree over the key space (Merkle 1987), as anti-entropy uses it (DeCandia et al. 2007, section 4.7).
 
 Two nodes find out where they differ by comparing hashes from the root down, instead of comparing all keys.
+`docs/protocol.md` says how subtrees are numbered, and what their fingerprints cover.
 
-`docs/protocol.md` says how subtrees are numbered, and what their fingerprints cover. A subtree's fingerprint is the
-exclusive-or of its entries' fingerprints, not the usual hash of hashes. So a write updates only five numbers, also in a
-large store.
+Invariants:
+
+- XOR of entries: a subtree's fingerprint is the XOR of its entries' fingerprints, not the usual hash of hashes. So a
+  write updates only five integers, however large the store is.
 """
 
 import struct
@@ -19,32 +21,41 @@ ROOT = 0
 FANOUT = 16
 LEAVES = 65_536
 FIRST_LEAF = 4_369
+"""The subtree number of the first leaf. Subtrees are numbered level by level, and the root is 0."""
 SUBTREES = FIRST_LEAF + LEAVES
-"""How many subtrees there are, root and leaves included."""
+"""Number of subtrees in the Merkle tree, including the root and the leaves."""
 
 _FEW_CHANGES = 50
-"""For more than these, it takes less time to add them up at each level of the tree."""
+"""Above this number of changed subtrees, combining their deltas level by level beats walking each up to the root."""
 
 _TOMBSTONE = 0xFFFF_FFFF
+"""The value length that stands for a tombstone in the hashed form of an entry."""
 _ENTRY_HEAD = struct.Struct(">QQII")
 _EMPTY_HASH = blake2b(digest_size=8)
 
 
+def leaf_index(key: bytes) -> int:
+    """Returns the index of the leaf that holds the key, from 0 to 65,535."""
+    return crc32(key) >> 16
+
+
 def leaf_of(key: bytes) -> int:
-    return FIRST_LEAF + (crc32(key) >> 16)
+    """Returns the subtree number of the leaf that holds the key."""
+    return FIRST_LEAF + leaf_index(key)
 
 
 def is_leaf(subtree: int) -> bool:
+    """Returns whether the subtree with this number is a leaf."""
     return subtree >= FIRST_LEAF
 
 
 def children(subtree: int) -> range:
-    """The numbers of the 16 children of a subtree that is not a leaf."""
+    """Returns the subtree numbers of the 16 children of a subtree that is not a leaf."""
     return range(FANOUT * subtree + 1, FANOUT * subtree + FANOUT + 1)
 
 
-def places_below(subtree: int) -> range:
-    """The places of a subtree's leaves among all leaves, which lie next to each other."""
+def leaf_indexes(subtree: int) -> range:
+    """Returns the indexes, from 0 to 65,535, of all leaves below a subtree."""
     first = last = subtree
     while first < FIRST_LEAF:
         first, last = FANOUT * first + 1, FANOUT * last + FANOUT
@@ -52,50 +63,51 @@ def places_below(subtree: int) -> range:
 
 
 def fingerprint(key: bytes, entry: Entry) -> int:
-    time, node_id, value, attributes = entry
-    head = _ENTRY_HEAD.pack(time, node_id, len(key), _TOMBSTONE if value is None else len(value))
-    hashed = _EMPTY_HASH.copy()  # a new object would take a quarter longer
+    """Returns the 64-bit hash of a key together with all fields of its entry."""
+    stamp, origin, value, attributes = entry
+    head = _ENTRY_HEAD.pack(stamp, origin, len(key), _TOMBSTONE if value is None else len(value))
+    hashed = _EMPTY_HASH.copy()  # copying a hash object is a fifth faster than creating one
     hashed.update(b"".join((head, key, value or b"", attributes)))
     return int.from_bytes(hashed.digest(), "big")
 
 
 class MerkleTree:
-    """The fingerprints of all subtrees. Takes half a megabyte when full, and next to nothing when empty.
+    """The fingerprints of all subtrees. Takes half a megabyte when full, and almost nothing when empty.
 
-    Has no lock: the store's lock guards changes. Reading one fingerprint is atomic.
+    The tree has no lock of its own: the store's lock guards changes, and reading one fingerprint is atomic.
     """
 
     def __init__(self) -> None:
-        # Pages of anonymous memory cost nothing until they are written; a dict would take ten times as much.
+        # An anonymous mmap takes no memory until its pages are written. A dict would take ten times as much when full.
         self._fingerprints = memoryview(mmap(-1, 8 * SUBTREES)).cast("Q")
-        self.unsettled: dict[int, int] = {}
-        """What `settle` adds to subtrees above changed leaves. There are 4,096 of these at most: 1 ms of work."""
+        self.pending: dict[int, int] = {}
+        """XOR deltas by parent subtree that `propagate` has yet to apply. There are at most 4,096, or 1 ms of work."""
 
     def fingerprint(self, subtree: int) -> int:
-        """The fingerprint of a subtree; 0 if it is empty."""
+        """Returns the fingerprint of a subtree; 0 if the subtree is empty."""
         return self._fingerprints[subtree]
 
-    def summary(self, subtree: int) -> tuple[int, ...]:
-        """The fingerprints of the subtree's 16 children, in order."""
+    def child_hashes(self, subtree: int) -> tuple[int, ...]:
+        """Returns the fingerprints of the subtree's 16 children, in order."""
         first = FANOUT * subtree + 1
         return tuple(self._fingerprints[first : first + FANOUT])
 
     def toggle(self, changes: Mapping[int, int]) -> None:
-        """Adds fingerprints to subtrees, or removes them: it is the same operation.
+        """XORs a delta into each of the given subtrees, which adds or removes the fingerprints of entries.
 
-        The subtrees above learn of it when somebody calls `settle`, because many leaves share them.
+        Their ancestors are updated later by `propagate`, because many leaves share the same ancestors.
         """
-        fingerprints, unsettled = self._fingerprints, self.unsettled
+        fingerprints, pending = self._fingerprints, self.pending
         for subtree, change in changes.items():
             fingerprints[subtree] ^= change
             if subtree:
                 parent = (subtree - 1) // FANOUT
-                unsettled[parent] = unsettled.get(parent, 0) ^ change
+                pending[parent] = pending.get(parent, 0) ^ change
 
-    def settle(self) -> None:
-        """Brings the subtrees above changed leaves up to date."""
-        while len(changes := self.unsettled) > _FEW_CHANGES:
-            self.unsettled = {}
+    def propagate(self) -> None:
+        """Applies the pending deltas to all ancestors of the changed leaves, up to the root."""
+        while len(changes := self.pending) > _FEW_CHANGES:
+            self.pending = {}
             self.toggle(changes)
         fingerprints = self._fingerprints
         for subtree, change in changes.items():

@@ -1,34 +1,32 @@
-"""Numbers that all nodes can change at the same time, such as counters.
+"""Counters that all nodes can change concurrently: a PN-counter CRDT (Shapiro et al. 2011, section 3.1.3).
 
-Each node has an entry of its own for such a number, its *part*. Readers see all parts combined: a counter is the sum of
-its parts (a PN-counter, Shapiro et al. 2011, section 3.1.3). A part is an ordinary entry under an internal key, which
-names the number and the node. Only that node writes it, so last write wins is enough, and simultaneous additions at
-several nodes all count.
+Each node has its own *shard* of a counter, and readers see the sum of all shards. A shard is an ordinary entry under an
+internal key that names the counter and the node. Only that node increments the shard, so last write wins is enough, and
+concurrent increments on several nodes all count.
 
-A client may also write a plain value under the number's key, or delete it. This starts the number again from there:
+A client may also write or delete the entry under the counter's own key, its *plain entry*. That restarts the counter.
 
-Rule 1: a part names the plain entry that it adds to, by its stamp and origin; its *base*.
-Rule 2: only parts with the greatest base count. So a plain write or a delete, whose stamp is greater than what its node
-        had seen, supersedes them all.
-Rule 3: a node that stores a plain entry above a part's base replaces the part by a tombstone. All nodes make the same
-        tombstone, above the part and below what its node adds once it has seen the plain entry. So the old part cannot
-        come back after the plain entry is forgotten.
+Invariants:
 
-Rule 4: a node changes its parts in memory, and writes their entries later (see `gossip.store.counter_buffer`).
-Rule 5: most numbers are not busy, and there may be a million. So only the parts of those that changed lately are kept
-        decoded. For the others, there is only a list of nodes, which all numbers with the same nodes share.
+- Base: a shard names the plain entry that it adds to, by timestamp and origin. That entry is the shard's *base*.
+- Greatest base counts: only the shards with the greatest base count. A write or a delete has a greater timestamp than
+  anything its node has seen, so it supersedes all shards.
+- Superseded shards become tombstones: a node that stores a plain entry above a shard's base replaces the shard by a
+  tombstone. All nodes make the same tombstone, above the shard and below the next increment of the shard's node. So the
+  old shard can't return after tombstone GC has dropped the plain entry.
+- Write-back: a node changes its shards in memory, and writes their entries later (see `gossip.store.counter_buffer`).
+- Compact when cold: there may be a million counters, so only recently changed ones are kept decoded. A cold counter has
+  only a list of its nodes, which all counters with the same nodes share.
+- Bound shards: the plain entry owns a counter's TTL (see `gossip.store.ttl`). A shard that was added to a live plain
+  entry is *bound* to it, unless an HTTP client gave the shard its own TTL. A bound shard counts exactly as long as the
+  plain entry lives. Its stored expiry follows the plain entry's, for the sweep and for nodes of earlier releases.
+- Rebasing: a revision of the plain entry supersedes no shard. Instead, each node *rebases* the shard: the shard gets
+  the revision as its base, is bound to it, and its timestamp grows by one per revision. So all nodes make the same
+  entry, the shards of a node keep their order, and the entry beats the tombstone that an earlier release makes for the
+  shard.
 
-The plain entry owns the TTL of a number (see `gossip.store.ttl`):
-
-Rule 6: a part that was added to a live plain entry is *bound* to it, unless an HTTP client gave the part a TTL of its
-        own. A bound part counts exactly as long as the plain entry lives. Its stored expiry follows that of the plain
-        entry, for the sweep and for nodes of earlier releases.
-Rule 7: a revision of the plain entry supersedes no part. Each node *rebases* the part instead: it gets the revision as
-        its base, is bound to it, and its stamp grows by one for each revision. So all nodes make the same entry, the
-        parts of a node keep their order, and the entry beats the tombstone that an earlier release makes by Rule 3.
-
-To add a type of number, add its mark, and a line to `COMBINE`. The function also combines what a node adds with what it
-had, so the order must not matter. A plain value that is no number counts as 0.
+To add a type of counter, add its type tag and a line to `COMBINE`. The function also combines a node's increment with
+that node's shard, so the order must not matter. A plain value that is not an integer counts as 0.
 """
 
 import re
@@ -37,6 +35,7 @@ from typing import NamedTuple
 
 from gossip.bounded import BoundedDict
 from gossip.clock import MICROS, HybridClock
+from gossip.store.entry import INTERNAL as INTERNAL
 from gossip.store.entry import (
     MAX_KEY_BYTES,
     MAX_ORIGIN,
@@ -48,147 +47,183 @@ from gossip.store.entry import (
     encode_revision,
     expiry_of,
     flags_of,
+    has_no_evict,
     has_rebases,
     has_revision,
     has_value,
     is_from_expiry,
-    is_kept_value,
     replace_expiry,
     revision_of,
     write_of,
 )
 from gossip.store.revisions import ANCHOR_VALUE, anchor_base, revisions_between
 
-INTERNAL = 0
-"""The first byte of internal keys. Keys of clients can't begin with it."""
-
 COUNTER, RATE_LIMIT = b"+", b"#"
-"""The *marks* that are taken. A mark is the second byte of an internal key, and says what the entry is a part of."""
+"""The type tags of counter shards and of rate-limit hits. A type tag is the second byte of an internal key."""
 
 COMBINE: dict[bytes, Callable[[Iterable[int]], int]] = {COUNTER: sum}
-"""The types of numbers, by mark: how readers see their parts combined. Clients don't read rate limits."""
+"""The function that combines the amounts of a counter's shards into its total, by the counter's type tag."""
 
 _PREFIX = re.compile(rb"\0(.)[0-9a-f]{16}:(?=.)", re.DOTALL)
+"""Matches what precedes the counter's key in a shard's internal key: a zero byte, the type tag and the node ID."""
 _PREFIX_BYTES = 19
 MAX_NAME_BYTES = MAX_KEY_BYTES - _PREFIX_BYTES
-"""The longest key of something that has parts."""
+"""Maximum length of the key of a counter or rate limit, so that the internal keys of its shards are still valid."""
 
 MAX_DECODED = 1_000
-"""So many numbers may have changed lately (Rule 5)."""
+"""Number of recently changed counters whose shards are cached in decoded form."""
 
 MAX_SHARED = 10_000
-"""So many lists of nodes are known, to share them."""
+"""Number of distinct lists of shard prefixes that are interned, so that counters with the same nodes share one list."""
 
-Base = tuple[int, int, bytes]
-"""The write of the plain entry that a part adds to, and the part's mark, so that parts of different types don't mix."""
 
-_PART = re.compile(rb"(-?[0-9]{1,100}) ([0-9]{1,20})-([0-9a-f]{16})")
-"""The value of a part's entry: the amount, and the stamp and origin of the base."""
-_NUMBER = re.compile(rb"[+-]?[0-9]{1,100}")
+_SHARD_VALUE = re.compile(rb"(-?[0-9]{1,100}) ([0-9]{1,20})-([0-9a-f]{16})")
+"""Matches the value of a shard's entry: the amount, then the timestamp and origin of the plain entry it adds to."""
+_INTEGER = re.compile(rb"[+-]?[0-9]{1,100}")
 _GOLDEN_RATIO = 0x9E37_79B9_7F4A_7C15
+"""The multiplier of Fibonacci hashing, which spreads a timestamp over 64 bits."""
+
+
+class Base(NamedTuple):
+    """Identifies the plain entry that a counter shard adds to. Only the shards with the greatest base count."""
+
+    stamp: int
+    origin: int
+    tag: bytes
+    """The counter's type tag, so that shards of different counter types are never combined."""
+
+    @property
+    def write_id(self) -> WriteId:
+        """The (timestamp, origin) of the plain entry that the shard adds to."""
+        return self.stamp, self.origin
+
+
+_NO_BASE = Base(stamp=0, origin=0, tag=b"")
+"""The base of a counter that has neither a plain entry nor shards."""
 
 
 class CounterShard(NamedTuple):
-    """What one node has added to a number."""
+    """One node's contribution to a counter: the sum of that node's increments."""
 
     amount: int
     base: Base
     expiry: int
-    """When it stops counting, in microseconds since the Unix epoch; 0 for never."""
+    """When the shard stops counting, in microseconds since the Unix epoch; 0 for never."""
     write: WriteId
+    """The (timestamp, origin) of the shard's own entry."""
     is_cached: bool = False
-    """Whether the plain entry is a cache entry. The part counts only together with it, and is evicted with it."""
-    is_kept: bool = False
-    """Whether a client of Redis began the number (see `NO_EVICT`)."""
+    """Whether the shard adds to a cache entry. It then counts only while that entry exists, and is evicted with it."""
+    no_evict: bool = False
+    """Whether a Redis client began the counter, so that `FLUSHDB` deletes it (see `NO_EVICT`)."""
     is_bound: bool = False
-    """Whether it has the TTL of the plain entry (Rule 6). Each part of a cache entry has."""
+    """Whether the shard has the TTL of the entry that it adds to, instead of its own. True for shards of cache
+    entries."""
     revision: int = 0
-    """The revision number of the base, if the part is bound."""
+    """The revision number of the entry that the shard adds to, if the shard is bound to that entry's TTL; else 0."""
     rebases: bool = False
-    """Whether the part's node follows Rule 7. Nodes of releases up to 0.5 follow Rule 3 instead."""
+    """Whether the shard's node keeps shards across TTL changes. Nodes of releases up to 0.5 drop them instead."""
+
+    @property
+    def original_write(self) -> WriteId:
+        """The (timestamp, node ID) of the shard's last increment, without the microseconds that rebasing has added."""
+        stamp, node_id = self.write
+        return stamp - self.revision, node_id
 
 
-def part_key(mark: bytes, node_id: int, name: bytes) -> bytes:
-    """The internal key of a node's part of the number, or of the rate limit, with this name."""
-    return b"\0%b%016x:%b" % (mark, node_id, name)
+def part_key(tag: bytes, node_id: int, name: bytes) -> bytes:
+    """Returns the internal key of a node's shard of the counter or rate limit `name`, whose type tag is `tag`."""
+    return b"\0%b%016x:%b" % (tag, node_id, name)
 
 
 def client_key(key: bytes) -> bytes:
-    """The key under which clients see an entry: for a part, that of the number. Empty if they don't see it."""
+    """Returns the key under which clients see an entry: the counter's key for a shard; empty for other internal
+    keys."""
     if key[0] != INTERNAL:
         return key
     match = _PREFIX.match(key)
     return key[_PREFIX_BYTES:] if match and match[1] in COMBINE else b""
 
 
-def encode_part(part: CounterShard) -> Entry:
-    """The entry of a part."""
-    time, node_id, _ = part.base
-    attributes = encode_attributes(part.expiry, flags=0 if part.is_cached else None) + NO_EVICT * part.is_kept
-    if part.revision or (part.is_bound and not part.is_cached):
-        attributes += encode_revision(part.revision)
-    return Entry(*part.write, b"%d %d-%016x" % (part.amount, time, node_id), attributes + REBASES * part.rebases)
+def encode_shard(shard: CounterShard) -> Entry:
+    """Returns the entry in which a counter shard is stored and replicated."""
+    attributes = encode_attributes(shard.expiry, flags=0 if shard.is_cached else None)
+    if shard.no_evict:
+        attributes += NO_EVICT
+    if shard.revision or (shard.is_bound and not shard.is_cached):
+        attributes += encode_revision(shard.revision)
+    if shard.rebases:
+        attributes += REBASES
+    value = b"%d %d-%016x" % (shard.amount, shard.base.stamp, shard.base.origin)
+    return Entry(*shard.write, value, attributes)
 
 
 def decode_part(key: bytes, entry: Entry) -> CounterShard | None:
-    """The part in an entry; None if it is malformed, or names a base that is later than itself."""
-    match = _PART.fullmatch(entry.value or b"")
+    """Returns the counter shard in an entry; None if the entry is malformed, or claims to add to a later write."""
+    match = _SHARD_VALUE.fullmatch(entry.value or b"")
     if not match or int(match[2]) > entry.stamp:
         return None
-    base = int(match[2]), int(match[3], 16), key[1:2]
     attributes = entry.attributes
-    is_cached, is_kept = flags_of(attributes) is not None, is_kept_value(attributes)
-    revision = revision_of(attributes)
-    is_bound = is_cached or revision > 0 or has_revision(attributes)
-    expiry, rebases = expiry_of(attributes), has_rebases(attributes)
-    return CounterShard(int(match[1]), base, expiry, entry[:2], is_cached, is_kept, is_bound, revision, rebases)
+    is_cached, revision = flags_of(attributes) is not None, revision_of(attributes)
+    return CounterShard(
+        amount=int(match[1]),
+        base=Base(stamp=int(match[2]), origin=int(match[3], 16), tag=key[1:2]),
+        expiry=expiry_of(attributes),
+        write=entry.write_id,
+        is_cached=is_cached,
+        no_evict=has_no_evict(attributes),
+        is_bound=is_cached or revision > 0 or has_revision(attributes),
+        revision=revision,
+        rebases=has_rebases(attributes),
+    )
 
 
-def superseded(part: Entry, plain: Entry) -> Entry:
-    """The tombstone that replaces a part whose base is below this plain entry (Rule 3)."""
-    return Entry(max(part.stamp, plain.stamp), MAX_ORIGIN, None)
+def superseded_shard(shard: Entry, plain: Entry) -> Entry:
+    """Returns the tombstone that replaces a shard's entry after the newer write `plain` has restarted the counter."""
+    return Entry(stamp=max(shard.stamp, plain.stamp), origin=MAX_ORIGIN, value=None)
 
 
-def follow(part: CounterShard, plain: Entry, now: int) -> CounterShard | None:
-    """Returns a counter's part updated for a TTL change of its key, or None if the part needs no update.
+def follow_ttl_change(shard: CounterShard, plain: Entry, now: int) -> CounterShard | None:
+    """Returns a counter shard updated for a TTL change of its counter; None if the shard needs no update.
 
-    `plain` is the key's unexpired entry after the change. See Rules 6 and 7 at the top of this module.
+    `plain` is the unexpired entry under the counter's own key after the change.
     """
-    if part.base[:2] != plain[:2]:
-        return _rebase(part, plain, now)
-    if not part.is_bound or not _expires_early(part.expiry, expiry_of(plain.attributes), now):
+    if shard.base.write_id != plain.write_id:
+        return _rebase(shard, plain, now)
+    if not shard.is_bound or not _expires_early(shard.expiry, expiry_of(plain.attributes), now):
         return None
-    return _bind(part, plain)
+    return _bind(shard, plain)
 
 
-def _rebase(part: CounterShard, plain: Entry, now: int) -> CounterShard | None:
-    """The part with a live plain entry as its base; None unless that is a revision of the part's base."""
+def _rebase(shard: CounterShard, plain: Entry, now: int) -> CounterShard | None:
+    """Returns the shard moved onto the entry `plain`; None unless `plain` is a revision of the entry the shard adds
+    to."""
     revision = revision_of(plain.attributes)
-    if not revision or (not part.is_bound and 0 < part.expiry <= now):
+    if not revision or (not shard.is_bound and 0 < shard.expiry <= now):
         return None
-    distance = revisions_between(part.base[:2], plain[:2], revision)
-    if not distance and not part.is_bound:  # bound parts have expired with the entry that an anchor replaces
-        distance = revisions_between(anchor_base(part.base[:2]), plain[:2], revision)
+    distance = revisions_between(shard.base.write_id, plain.write_id, revision)
+    if not distance and not shard.is_bound:  # a bound shard has expired with its base, so no anchor revives it
+        distance = revisions_between(anchor_base(shard.base.write_id), plain.write_id, revision)
     if not distance:
         return None
-    stamp, origin = part.write
+    stamp, origin = shard.write
     write = max(stamp + distance, plain.stamp), origin
-    return _bind(part._replace(base=(plain.stamp, plain.origin, part.base[2]), write=write), plain)
+    return _bind(shard._replace(base=Base(plain.stamp, plain.origin, shard.base.tag), write=write), plain)
 
 
-def _bind(part: CounterShard, plain: Entry) -> CounterShard:
+def _bind(shard: CounterShard, plain: Entry) -> CounterShard:
+    """Returns the shard with the expiry, revision number and evictability of `plain`, the entry that it adds to."""
     attributes = plain.attributes
     is_cached = flags_of(attributes) is not None
-    return part._replace(
+    return shard._replace(
         expiry=expiry_of(attributes), is_cached=is_cached, is_bound=True, revision=revision_of(attributes)
     )
 
 
 def _expires_early(stored: int, wanted: int, now: int) -> bool:
-    """Whether the stored expiry of a bound part must become that of the plain entry. 0 stands for never.
+    """Returns whether a shard's `stored` expiry must be extended to its counter's `wanted` expiry. 0 means never.
 
-    It may lag within the second in which the sweep removes both, by up to an eighth of the TTL. Otherwise a counter
-    whose TTL is renewed at each increment would cost a message for each node and increment.
+    The stored expiry may lag by up to an eighth of the TTL, within the second in which the sweep removes both entries.
+    Otherwise a counter whose TTL is extended at each increment would cost a message per node and increment.
     """
     if not stored or 0 < wanted <= stored:
         return False
@@ -196,222 +231,248 @@ def _expires_early(stored: int, wanted: int, now: int) -> bool:
 
 
 class CounterShards:
-    """The parts of all numbers. The store's lock guards changes; reading needs no lock.
+    """The shards of all counters. The store's lock guards changes; reading needs no lock.
 
-    `plain` is the stored entry under a number's own key, if there is one.
+    In all methods, `plain` is the stored entry under the counter's own key, if there is one.
     """
 
     def __init__(self, node_id: int, clock: HybridClock, find: Callable[[bytes], Entry | None]) -> None:
-        """`find` returns the stored entry of an internal key."""
-        self.prefixes: dict[bytes, tuple[bytes, ...]] = {}
-        """For the key of each number, what its parts' internal keys begin with. Public, as every read and write looks
-        here."""
-        self.unfinished: set[bytes] = set()
-        """The keys of numbers with more outdated parts than were replaced at once."""
+        """Creates an empty index of shards. `find` looks up the stored entry of an internal key."""
+        self.counter_keys: dict[bytes, tuple[bytes, ...]] = {}
+        """Maps each counter's key to the prefixes of its shards' internal keys. Every read and write checks this
+        dict."""
         self.own_id = node_id
-        """The node ID in the internal keys of this node."""
+        """The ID in the internal keys of this node's shards. It is the node ID, until the node drops stale entries."""
         self._node_id = node_id
         self._clock = clock
         self._find = find
         self._decoded: dict[bytes, dict[bytes, CounterShard]] = {}
-        """The parts of numbers that have changed lately, by the number's key and their internal keys."""
+        """Cache of decoded shards for recently changed counters: counter key -> shard's internal key -> shard."""
         self._shared: BoundedDict[tuple[bytes, ...], tuple[bytes, ...]] = BoundedDict(MAX_SHARED)
 
-    def own_key(self, mark: bytes, name: bytes) -> bytes:
-        """The internal key of this node's part."""
-        return part_key(mark, self.own_id, name)
+    def own_key(self, tag: bytes, name: bytes) -> bytes:
+        """Returns the internal key of this node's shard of the counter or rate limit `name`, whose type tag is
+        `tag`."""
+        return part_key(tag, self.own_id, name)
 
     def keys_of(self, name: bytes) -> list[bytes]:
-        """The internal keys of a number's parts."""
-        return [prefix + name for prefix in self.prefixes.get(name, ())]
+        """Returns the internal keys of all shards of the counter `name`; an empty list if `name` is not a counter."""
+        return [prefix + name for prefix in self.counter_keys.get(name, ())]
 
-    def of(self, name: bytes) -> dict[bytes, CounterShard]:
-        """The parts of a number by their internal keys. Don't change this dict."""
+    def shards_of(self, name: bytes) -> dict[bytes, CounterShard]:
+        """Returns the shards of the counter `name` by their internal keys. The caller must not change the dict."""
         decoded = self._decoded.get(name)
         if decoded is not None:
             return decoded
         found = {}
         for key in self.keys_of(name):
             entry = self._find(key)
-            part = decode_part(key, entry) if entry else None
-            if part:
-                found[key] = part
+            shard = decode_part(key, entry) if entry else None
+            if shard:
+                found[key] = shard
         return found
 
-    def change(self, name: bytes, key: bytes, part: CounterShard) -> None:
-        """Changes a part in memory only, until its entry is written."""
+    def change(self, name: bytes, key: bytes, shard: CounterShard) -> None:
+        """Sets a shard of the counter `name` in memory only. The counter buffer writes the shard's entry later."""
         if name not in self._decoded:
-            self._decoded[name] = self.of(name)
-        self._decoded[name][key] = part
+            self._decoded[name] = self.shards_of(name)
+        self._decoded[name][key] = shard
 
-    def on_written(self) -> None:
-        """All parts that have changed in memory were written."""
+    def trim_decoded(self) -> None:
+        """Empties the cache of decoded shards if it is too large. Call this only when no shard has unwritten
+        changes."""
         if len(self._decoded) > MAX_DECODED:
             self._decoded = {}
 
     def on_change(self, key: bytes, entry: Entry | None) -> bytes:
-        """The store has another entry for an internal key, or none any more. Returns the key that clients see."""
+        """Updates the index after an internal key's entry was stored or removed. Returns the counter's key, or
+        empty."""
         name = client_key(key)
-        part = decode_part(key, entry) if name and entry else None
-        prefix, prefixes = key[:_PREFIX_BYTES], self.prefixes.get(name, ())
-        if part:
+        shard = decode_part(key, entry) if name and entry else None
+        prefix, prefixes = key[:_PREFIX_BYTES], self.counter_keys.get(name, ())
+        if shard:
             if name in self._decoded:
-                self._decoded[name][key] = part
+                self._decoded[name][key] = shard
             elif len(self._decoded) <= MAX_DECODED:
-                self._decoded[name] = {**self.of(name), key: part}
+                self._decoded[name] = {**self.shards_of(name), key: shard}
             if prefix not in prefixes:
-                self.prefixes[name] = self._share((*prefixes, prefix))
+                self.counter_keys[name] = self._share((*prefixes, prefix))
         elif prefix in prefixes:
             if name in self._decoded:
                 self._decoded[name].pop(key, None)
             if len(prefixes) > 1:
-                self.prefixes[name] = self._share(tuple(other for other in prefixes if other != prefix))
+                self.counter_keys[name] = self._share(tuple(other for other in prefixes if other != prefix))
             else:
-                del self.prefixes[name]
+                del self.counter_keys[name]
                 self._decoded.pop(name, None)
         return name
 
     def _share(self, prefixes: tuple[bytes, ...]) -> tuple[bytes, ...]:
+        """Returns an interned copy of the tuple, so that counters with shards from the same nodes share its memory."""
         if prefixes not in self._shared:
             self._shared[prefixes] = prefixes
         return self._shared[prefixes]
 
     def read(self, key: bytes, plain: Entry | None) -> Entry | None:
-        """Returns the entry that readers see: the number if parts of it count, or else the plain value.
+        """Returns the entry that clients see for a counter: its total, or just the plain value if no shard counts.
 
-        Its stamp is that of the latest part. Its origin is mixed from those of all parts, so that the version changes
-        whenever other parts count, but not with the TTL.
+        The timestamp is that of the latest increment. The origin is a hash over all counting shards, so that the
+        version changes whenever the shards do, but not when the TTL does.
         """
         now = self._clock.wall()
-        base, parts = self.counting(key, plain, now)
-        if not parts:
+        base, shards = self.live_shards(key, plain, now)
+        if not shards:
             return plain if has_value(plain, now) else None
-        counting = [*parts.values()]
-        writes = [(part.write[0] - part.revision, part.write[1]) for part in counting]
+        counting = [*shards.values()]
+        writes = [shard.original_write for shard in counting]
         start = _live_base(plain, base, now)
         revision = revision_of(start.attributes) if start else 0
         if start:
-            counting.append(_as_part(start, base))
+            counting.append(_as_shard(start, base))
             if start.value != ANCHOR_VALUE:
                 writes.append(write_of(start))
         mixed_id = 0
         for time, node_id in writes:
             mixed_id ^= (time * _GOLDEN_RATIO ^ node_id) & MAX_ORIGIN
-        total = b"%d" % COMBINE[base[2]]([part.amount for part in counting])
+        total = b"%d" % COMBINE[base.tag]([shard.amount for shard in counting])
         if start and flags_of(start.attributes) is not None:
             attributes = start.attributes
         elif start and revision:
-            attributes = replace_expiry(start.attributes, _end(counting, start))
+            attributes = replace_expiry(start.attributes, _last_expiry_of(counting, start))
         else:
-            attributes = encode_attributes(_end(counting, start)) + NO_EVICT * any(part.is_kept for part in counting)
-        return Entry(max(writes)[0], (mixed_id + revision) & MAX_ORIGIN, total, attributes)
+            attributes = encode_attributes(_last_expiry_of(counting, start))
+            if any(shard.no_evict for shard in counting):
+                attributes += NO_EVICT
+        latest_stamp, _ = max(writes)
+        return Entry(stamp=latest_stamp, origin=(mixed_id + revision) & MAX_ORIGIN, value=total, attributes=attributes)
 
-    def add(
-        self, key: bytes, own_key: bytes, amount: int, expiry: int | None, plain: Entry | None, is_kept: bool = False
+    def plan_increment(
+        self, key: bytes, own_key: bytes, amount: int, expiry: int | None, plain: Entry | None, no_evict: bool = False
     ) -> tuple[CounterShard, int] | None:
-        """Returns what this node's part becomes if it adds an amount, and the number that readers then see.
+        """Returns (this node's shard, the counter's total) as they would be after adding `amount`. Stores nothing.
 
-        Without an expiry, the part lasts as long as everything that it adds to. Returns None if the key has a value of
-        another type.
+        If `expiry` is None, the shard lasts as long as the rest of the counter. Returns None if the key has a value
+        that is not an integer, or is a counter of another type.
         """
-        now, mark = self._clock.wall(), own_key[1:2]
-        combine = COMBINE[mark]
-        base, parts = self.counting(key, plain, now)
+        now, tag = self._clock.wall(), own_key[1:2]
+        combine = COMBINE[tag]
+        base, shards = self.live_shards(key, plain, now)
         start = _live_base(plain, base, now)
-        if base[2] not in (b"", mark) or (start and not _NUMBER.fullmatch(start.value or b"")):
+        if base.tag not in (b"", tag) or (start and not _INTEGER.fullmatch(start.value or b"")):
             return None
-        counting = [*parts.values(), _as_part(start, base)] if start else [*parts.values()]
+        counting = [*shards.values(), _as_shard(start, base)] if start else [*shards.values()]
         is_cached = start is not None and flags_of(start.attributes) is not None
         is_bound, revision = False, 0
-        if start and is_cached:  # even with an expiry of its own, because they are evicted together
+        if start and is_cached:  # a cache entry and its shards are evicted together, so they share one TTL
             expiry, is_bound, revision = expiry_of(start.attributes), True, revision_of(start.attributes)
         elif expiry is None:
-            expiry = _end(counting, start)
-            # Without the plain entry, which may arrive later, a part that is bound to it stands in.
-            if owner := next((part for part in reversed(counting) if part.is_bound and part.expiry == expiry), None):
+            expiry = _last_expiry_of(counting, start)
+            # The plain entry may not have arrived yet. Another node's shard that is bound to it shows its TTL as well.
+            if owner := next(
+                (shard for shard in reversed(counting) if shard.is_bound and shard.expiry == expiry), None
+            ):
                 is_bound, revision = True, owner.revision
-        is_kept = is_kept or any(part.is_kept for part in counting)
-        if own := parts.get(own_key):
+        no_evict = no_evict or any(shard.no_evict for shard in counting)
+        if own := shards.get(own_key):
             counting.remove(own)
             amount = combine((own.amount, amount))
-        write = self._clock.issue(), self._node_id
-        part = CounterShard(
-            amount, (base[0], base[1], mark), expiry, write, is_cached, is_kept, is_bound, revision, True
+        shard = CounterShard(
+            amount=amount,
+            base=base if base.tag else Base(base.stamp, base.origin, tag),
+            expiry=expiry,
+            write=(self._clock.issue(), self._node_id),
+            is_cached=is_cached,
+            no_evict=no_evict,
+            is_bound=is_bound,
+            revision=revision,
+            rebases=True,
         )
         if not 0 < expiry <= now:
-            counting.append(part)
-        return part, combine([part.amount for part in counting]) if counting else 0
+            counting.append(shard)
+        return shard, combine([shard.amount for shard in counting]) if counting else 0
 
     def make_entry(self, key: bytes, _: Entry | None) -> Entry | None:
-        """The entry for a part that has changed in memory; None if a plain value has superseded it since."""
-        part = self.of(client_key(key)).get(key)
-        return encode_part(part) if part else None
+        """Returns the entry for a shard that has changed in memory; None if a write has superseded the shard since."""
+        shard = self.shards_of(client_key(key)).get(key)
+        return encode_shard(shard) if shard else None
 
-    def outdated(self, key: bytes, plain: Entry, limit: int) -> list[bytes]:
-        """Up to `limit` internal keys of parts that this plain entry supersedes."""
-        return [own_key for own_key, part in self.of(key).items() if part.base < plain[:2]][:limit]
+    def superseded_keys(self, key: bytes, plain: Entry, limit: int) -> list[bytes]:
+        """Returns up to `limit` internal keys of the counter's shards that add to an older write than `plain`."""
+        shards = self.shards_of(key)
+        return [shard_key for shard_key, shard in shards.items() if shard.base.write_id < plain.write_id][:limit]
 
-    def is_ahead(self, key: bytes, part: CounterShard, plain: Entry | None) -> bool:
-        """Whether a peer's part adds to a revision of this node's base that has not arrived yet.
+    def is_ahead(self, key: bytes, shard: CounterShard, plain: Entry | None) -> bool:
+        """Returns whether a peer's shard adds to a revision of the counter's plain entry that has not arrived here yet.
 
-        Such a part must wait. Otherwise it would hide the parts that this node can't rebase yet (Rule 2).
+        Such a shard must wait for the revision. Its greater base would otherwise hide the shards that this node can't
+        rebase yet.
         """
-        bases = [other.base[:2] for other in self.of(key).values()]
-        if not part.revision or not (plain or bases):
+        bases = [other.base.write_id for other in self.shards_of(key).values()]
+        if not shard.revision or not (plain or bases):
             return False
-        base = max([*bases, plain[:2]] if plain else bases)
-        return any(revisions_between(earlier, part.base[:2], part.revision) for earlier in (base, anchor_base(base)))
+        base = max([*bases, plain.write_id] if plain else bases)
+        return any(
+            revisions_between(earlier, shard.base.write_id, shard.revision) for earlier in (base, anchor_base(base))
+        )
 
-    def counting(self, key: bytes, plain: Entry | None, now: int) -> tuple[Base, dict[bytes, CounterShard]]:
-        """Returns the greatest base, and the parts with it that have not expired, by their internal keys (Rule 2)."""
-        parts = self.of(key).copy()
+    def live_shards(self, key: bytes, plain: Entry | None, now: int) -> tuple[Base, dict[bytes, CounterShard]]:
+        """Returns the counter's greatest base, and the unexpired shards with that base, by their internal keys."""
+        shards = self.shards_of(key).copy()
         if plain is None:
-            base = max([part.base for part in parts.values()], default=(0, 0, b""))
-            # what was added to a cache entry is gone with it
+            base = max([shard.base for shard in shards.values()], default=_NO_BASE)
+            # Shards that add to a cache entry don't count without that entry, which may have been evicted.
             return base, {
-                own_key: part
-                for own_key, part in parts.items()
-                if part.base == base and not part.is_cached and not 0 < part.expiry <= now
+                shard_key: shard
+                for shard_key, shard in shards.items()
+                if shard.base == base and not shard.is_cached and not 0 < shard.expiry <= now
             }
-        write, is_live = plain[:2], has_value(plain, now)
-        base = (*write, b"")
-        for own_key, part in parts.items():
-            if is_live and part.base < write:  # a reader without the lock may come before the parts are rebased
-                parts[own_key] = part = _rebase(part, plain, now) or part
-            if part.base > base:
-                base = part.base
-        has_plain = base[:2] == write
+        write, is_live = plain.write_id, has_value(plain, now)
+        base = Base(plain.stamp, plain.origin, tag=b"")
+        for shard_key, shard in shards.items():
+            # A lock-free reader may see a revised plain entry before the stored shards are rebased onto it.
+            if is_live and shard.base.write_id < write:
+                shards[shard_key] = shard = _rebase(shard, plain, now) or shard
+            if shard.base > base:
+                base = shard.base
+        has_plain = base.write_id == write
         return base, {
-            own_key: part
-            for own_key, part in parts.items()
-            if part.base == base and (is_live if has_plain and part.is_bound else not 0 < part.expiry <= now)
+            shard_key: shard
+            for shard_key, shard in shards.items()
+            if shard.base == base and (is_live if has_plain and shard.is_bound else not 0 < shard.expiry <= now)
         }
 
 
-def _end(parts: list[CounterShard], start: Entry | None) -> int:
-    """When the last of these parts expires; 0 for never. `start` is the live plain entry that they add to, if any."""
+def _last_expiry_of(shards: list[CounterShard], start: Entry | None) -> int:
+    """Returns when the last of the shards expires; 0 for never. Bound shards expire with the live plain entry
+    `start`."""
     bound_expiry = expiry_of(start.attributes) if start else 0
-    expiries = [bound_expiry if start and part.is_bound else part.expiry for part in parts]
+    expiries = [bound_expiry if start and shard.is_bound else shard.expiry for shard in shards]
     return 0 if 0 in expiries else max(expiries, default=0)
 
 
 def _live_base(plain: Entry | None, base: Base, now: int) -> Entry | None:
-    """The plain entry, if it is this base and has a value."""
-    return plain if plain and plain[:2] == base[:2] and has_value(plain, now) else None
+    """Returns the entry `plain` if it is the entry that `base` names and has an unexpired value; otherwise None."""
+    return plain if plain and plain.write_id == base.write_id and has_value(plain, now) else None
 
 
-def is_orphan(part: CounterShard, plain: Entry | None) -> bool:
-    """Whether a part adds to a cache entry that was evicted, or has not arrived yet."""
-    if not part.is_cached or (plain and plain[:2] > part.base[:2]):
+def is_orphan(shard: CounterShard, plain: Entry | None) -> bool:
+    """Returns whether a counter shard adds to a cache entry that was evicted, or that has not arrived yet."""
+    if not shard.is_cached or (plain and plain.write_id > shard.base.write_id):
         return False
-    return plain is None or plain[:2] < part.base[:2] or (plain.value is None and not is_from_expiry(plain))
+    return plain is None or plain.write_id < shard.base.write_id or (plain.value is None and not is_from_expiry(plain))
 
 
-def _as_part(plain: Entry, base: Base) -> CounterShard:
-    """The value of a live plain entry as one more part. It counts as 0 if it is no number."""
-    amount = int(plain.value or b"") if _NUMBER.fullmatch(plain.value or b"") else 0
+def _as_shard(plain: Entry, base: Base) -> CounterShard:
+    """Returns a counter's plain value as one more shard to sum up. A value that is not an integer counts as 0."""
+    amount = int(plain.value or b"") if _INTEGER.fullmatch(plain.value or b"") else 0
     attributes = plain.attributes
-    expiry, is_kept = expiry_of(attributes), is_kept_value(attributes)
+    expiry, no_evict = expiry_of(attributes), has_no_evict(attributes)
     return CounterShard(
-        amount, base, expiry, plain[:2], is_kept=is_kept, is_bound=True, revision=revision_of(attributes)
+        amount=amount,
+        base=base,
+        expiry=expiry,
+        write=plain.write_id,
+        no_evict=no_evict,
+        is_bound=True,
+        revision=revision_of(attributes),
     )

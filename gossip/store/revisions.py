@@ -1,46 +1,49 @@
 """Revisions: entries that replace a write with the same value, without being a newer write (see `gossip.store.ttl`).
 
-Entries are ordered by stamp, then origin. Read together as one number, these are an entry's *position*. A revision has
-the position after that of the entry that it revises: the same stamp, and the origin plus one. Node IDs have 64 random
-bits, so no write lies in between. Therefore, on nodes of all releases:
+Entries are ordered by timestamp, then origin. Read together as one integer, these two are an entry's *position*. A
+revision has the position right after the entry that it revises: the same timestamp, and the origin plus one. Node IDs
+have 64 random bits, so no write lies in between. An attribute holds the revision number, which says how many positions
+back the original write is.
 
-Rule 1: a revision beats the entry that it revises, and so does its tombstone.
-Rule 2: a revision loses to each write or delete that beats the revised entry.
-Rule 3: nodes that revise the same entry come to the same position. The later expiry wins then.
+Invariants, which hold on nodes of all releases:
 
-An attribute holds the revision's number, which says how many positions back the write is.
+- Beats the revised entry: a revision wins against the entry that it revises, and so does the revision's tombstone.
+- Loses to newer writes: a revision loses to each write or delete that beats the revised entry.
+- Deterministic: nodes that revise the same entry reach the same position, and the later expiry then wins.
 """
 
 from gossip.store.entry import MAX_ORIGIN, MAX_REVISION, REVISED_SEED_TIME, SEED_TIME, WriteId
 
 ANCHOR_VALUE = b"0"
-"""The value of an *anchor*: the plain entry that holds the TTL of a counter which began without a value."""
+"""The value of an anchor, which is the entry that holds the TTL of a counter that began on a key without a value."""
 
 MAX_DISTANCE = 1_000_000
-"""A part is rebased over at most this many revisions at once, because each adds a microsecond to its stamp."""
+"""Maximum number of revisions over which a counter shard is rebased at once. Each adds a microsecond to its stamp."""
 
 _POSITIONS_PER_STAMP = MAX_ORIGIN + 1
 
 
 def next_revision(write: WriteId) -> WriteId:
-    """The stamp and origin of the revision of an entry with this stamp and origin."""
+    """Returns the (timestamp, origin) for the next revision of the entry with the given (timestamp, origin)."""
     return divmod(_position(write) + 1, _POSITIONS_PER_STAMP)
 
 
 def anchor_base(absent: WriteId) -> WriteId:
-    """The stamp and origin that an anchor revises, for a counter that began on this deleted or expired entry.
+    """Returns the (timestamp, origin) that a counter's anchor revises, if the counter began on the tombstone `absent`.
 
-    They are above all revisions of that entry, so that the new counter never mixes with the expired value.
+    The result is above all revisions of the deleted or expired entry, so the new counter never mixes with the old
+    value.
     """
     return divmod(_position(absent) + MAX_REVISION + 1, _POSITIONS_PER_STAMP)
 
 
 def revisions_between(earlier: WriteId, later: WriteId, number: int) -> int:
-    """How many revisions lead from one entry to a later one with this revision number; 0 if they are unrelated."""
+    """Returns how many revisions lead from `earlier` to `later`, whose revision number is `number`; 0 if unrelated."""
     distance = _position(later) - _position(earlier)
     return distance if 0 < distance <= min(number, MAX_DISTANCE) else 0
 
 
 def _position(write: WriteId) -> int:
+    """Returns an entry's timestamp and origin as one integer, in the order of last write wins."""
     stamp, origin = write
     return (stamp if stamp > SEED_TIME else REVISED_SEED_TIME) * _POSITIONS_PER_STAMP + origin

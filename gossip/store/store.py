@@ -1,27 +1,29 @@
 """The store: a lock-guarded map of entries with timestamps.
 
-`Store` decides whether a client's write is made, and makes it. Each other feature has a module of its own: expiry, TTL
-changes, the cache, numbers, listings, merging, and the correction of a clock. All features share the table of entries.
+`Store` decides whether a client's write is made, and makes it. It also wires the features to the table of entries. Each
+feature has a module of its own: expiry, TTL changes, LRU eviction, counters, key listing, merging and clock repair.
 
-Rule 1: every change happens under the one lock, so stamps, entries and sizes always match.
-Rule 2: plain reads take no lock.
-Rule 3: no I/O and no logging under the lock. Long work takes it in short slices (`Table.in_slices`).
-Rule 4: the stamp of a key never goes backwards while anything is stored for it.
-Rule 5: public methods take the lock if they need it. Methods that begin with an underscore are called with the lock
-        held, unless they say otherwise or only read.
+Invariants:
+
+- One lock: every change happens under the store's lock, so timestamps, entries and size totals always match.
+- Lock-free reads: reading a key takes no lock.
+- Short critical sections: there is no I/O and no logging under the lock. Long jobs take the lock batch by batch.
+- Monotonic timestamps: the timestamp of a key never goes backwards while any entry is stored for the key.
+- Who locks: public methods take the lock if they need it. Private methods are called with the lock held, unless they
+  only read.
 """
 
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from gossip.clock import HybridClock
 from gossip.store.capacity import Capacity
+from gossip.store.changes import Changes
 from gossip.store.clock_repair import ClockRepair
 from gossip.store.counter_buffer import CounterBuffer
 from gossip.store.entry import (
     NEVER,
     NO_EVICT,
-    PERMANENT,
     REVISED_SEED_TIME,
     SEED_TIME,
     Entry,
@@ -30,200 +32,225 @@ from gossip.store.entry import (
     encode_deleted,
     expiry_of,
     flags_of,
-    has_value,
     is_flushable,
-    new_entry,
     replace_expiry,
 )
-from gossip.store.errors import (
-    ConditionFailed,
-    IsCounter,
-    NotANumber,
-    OutOfRange,
-    StoreDraining,
-)
-from gossip.store.eviction import Find, FindAll, LruEvictor
+from gossip.store.errors import ConditionFailed, IsCounter, NotANumber, OutOfRange, StoreDraining
+from gossip.store.eviction import LruEvictor
 from gossip.store.expiry import Expiry
+from gossip.store.gc_freeze import GcFreezer
 from gossip.store.key_index import KeyListing
-from gossip.store.merge import Merger
+from gossip.store.lru_index import LruIndex
+from gossip.store.maintenance import Maintenance
+from gossip.store.merge import Merger, MergeResult
 from gossip.store.merkle import ROOT, fingerprint
 from gossip.store.outbox import BULK_KEYS
-from gossip.store.pn_counter import COUNTER, encode_part
+from gossip.store.pn_counter import COUNTER, encode_shard
 from gossip.store.table import SLICE, Extension, StoreLimits, Table
-from gossip.store.ttl import BaseMissing, plan_change, store_change
+from gossip.store.tombstones import Tombstones
+from gossip.store.ttl import BaseMissing, TtlChanger
 
-_FOR_GOOD = encode_attributes(NEVER)
-"""Attributes of a tombstone that nodes keep for as long as possible: it is dropped some time after its expiry."""
+_PERMANENT_TOMBSTONE = encode_attributes(NEVER)
+"""Attributes of a tombstone that tombstone GC never drops: its age counts from its expiry, which never comes."""
 
 Condition = Callable[[Entry | None], bool]
-"""Decides whether a write is made, by the entry that a reader sees; None if there is no value."""
+"""A predicate that decides whether a write is made. It gets the entry that readers see; None if there is no value."""
 
 
 class Store:
-    """All entries of this node. Safe to use from any thread.
-
-    The features have methods that the rest of the program calls at the store. Python reads attributes a quarter slower
-    if an object has more than 30 of them, so a store has fewer.
-    """
+    """All entries of this node. Safe to use from any thread."""
 
     def __init__(self, node_id: int, clock: HybridClock | None = None, limits: StoreLimits | None = None) -> None:
+        # Keep fewer than 30 attributes here: CPython reads the attributes of a larger object a quarter slower.
         self._table = table = Table(node_id, clock or HybridClock(), limits or StoreLimits())
-        self.lock, self._find = table.lock, table.find
         self.node_id, self.clock, self.limits = node_id, table.clock, table.limits
-        self.changes, self.outbox = table.changes, table.outbox
-        self.items, self.plain_keys = table.items, table.keys
+        self.lock, self.outbox = table.lock, table.outbox
         self.frozen = False
-        """Whether writes of clients are refused, because the node is stopping."""
+        """Whether writes of clients are refused, because the node is draining before it stops."""
+        self.changes = Changes(table.lock)
+        self.tombstones = Tombstones(table.limits)
+        self._counters = counters = CounterBuffer(table)
+        self.counter_keys = counters.shards.counter_keys
+        """The keys of all counters. `get` sums a counter's shards; `get_stored` and `get_all_stored` don't."""
+        self._lru = LruIndex(table)
+        self.capacity = Capacity(table, self.tombstones, self._lru, self.counter_keys)
+        self.expiry = Expiry(table, self.tombstones, self.capacity, counters)
+        self.cache = LruEvictor(table, self._lru, self.capacity, self.expiry, counters.shards)
+        self._maintenance = Maintenance(table, counters, self.expiry, self.cache)
+        self.clock_repair = ClockRepair(table, counters, self.cache, self._maintenance)
+        self._ttl_changer = TtlChanger(table, counters.shards)
+        self._listing = KeyListing(table, self.counter_keys)
+        self._merger = Merger(table, counters, self.expiry, self.cache)
+        self.replication_lag = self._merger.replication_lag
+        self._gc_freezer = GcFreezer(table)
+        self._register_listeners()
 
-        self._counts = table.counts = CounterBuffer(table)
-        self.flush_counters = self._counts.write_all
-        self.counter_keys = table.numbers = self._counts.parts.prefixes
-        """The keys of numbers with parts. `get` combines them; `get_stored` and `get_all_stored` don't."""
-
-        self.expiry = table.expiry = Expiry(table)
-        self.tombstones = self.expiry.tombstones
-        """An expired value is among them from the next sweep on."""
-        self.remove_expired, self.drop_before = self.expiry.sweep, self.expiry.drop_before
-
-        self.cache = table.cache = LruEvictor(table, self._read_with)
-        self._read_with(table.find, table.find_all)
-        self.touch: Callable[[bytes], None] = self.cache.reads.add
-        """Notes that a client has read a cache entry, which is evicted later then. Costs as much as adding to a set."""
-
-        self.capacity = Capacity(table)
-        self.clock_repair = table.clock_repair = ClockRepair(table)
-        listing = table.listing = KeyListing(table)
-        self.keys_from, self.scan = listing.keys_from, listing.scan
-        merger = Merger(table)
-        self.merge, self.replication_lag = merger.merge, merger.replication_lag
+    def _register_listeners(self) -> None:
+        """Subscribes each feature to the changes of the table that it follows. Callbacks run in the listed order."""
+        listeners = self._table.listeners
+        listeners.tombstone += [self.tombstones.on_change]
+        listeners.expiry += [self.expiry.queue.move]
+        listeners.last_use += [self._lru.on_change]
+        listeners.internal += [self.cache.on_internal_change, self._counters.on_internal_change]
+        # Counters come last, because reconciling a counter changes further entries, which watchers must see later.
+        listeners.change += [self._listing.on_change, self.changes.on_change, self._counters.on_change]
+        listeners.drop += [self.changes.on_drop]
+        listeners.catch_up += [self.clock_repair.repair_key, self.cache.remove_if_flushed]
+        listeners.unlocked += [self._gc_freezer.freeze_if_due, self.cache.enforce_limits, self.changes.notify]
 
     # Reading
 
-    def _read_with(self, find: Find, find_all: FindAll) -> None:
-        self.get_stored = find
-        self.get_all_stored = find_all
-
     @property
     def entries(self) -> int:
+        """Number of stored entries, including tombstones and counter shards."""
         return self._table.entries
 
     @property
     def key_count(self) -> int:
-        """How many keys have a value. One that has expired counts until the next sweep."""
-        return self._table.key_count
+        """Number of keys that have a value. An expired key counts until the next sweep."""
+        return self._table.entries - self.tombstones.count - self._counters.surplus_entries
 
     @property
     def total_bytes(self) -> int:
+        """Bytes of the keys, values and attributes of all stored entries."""
         return self._table.total_bytes
 
     def get(self, key: bytes) -> Entry | None:
-        """Returns the entry that a reader sees: the stored one if it has a value now, or a combined number."""
+        """Returns the entry that a client sees: the unexpired value, or a counter's total; None if there is no
+        value."""
         if key not in self.counter_keys:
-            stored = self.get_stored(key)
-            return stored if has_value(stored, self.clock.wall()) else None
+            return self._unexpired(self.get_stored(key))
         while True:
             stored = self.get_stored(key)
             visible = self._visible(key, stored)
-            if self.get_stored(key) is stored:  # otherwise a write may have come between two look-ups
+            if self.get_stored(key) is stored:  # otherwise a write has raced with reading the shards, so read again
                 return visible
 
+    def get_stored(self, key: bytes) -> Entry | None:
+        """Returns the key's stored entry, even a tombstone or an expired value; None if it has none or was flushed."""
+        if not self.cache.is_flushing:
+            return self._table.find(key)
+        entry = self._table.find(key)
+        return None if entry is None or self.cache.is_flushed(entry) else entry
+
+    def get_all_stored(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
+        """Returns (key, stored entry) for each key that has an unflushed entry, even a tombstone or an expired
+        value."""
+        if not self.cache.is_flushing:
+            return self._table.find_all(keys)
+        return [(key, entry) for key, entry in self._table.find_all(keys) if not self.cache.is_flushed(entry)]
+
     def _visible(self, key: bytes, stored: Entry | None) -> Entry | None:
-        if key in self.counter_keys:
-            return self._counts.parts.read(key, stored)
+        """Returns the entry that a client sees for a key whose stored entry is `stored`; None if there is no value."""
+        return self._counters.shards.read(key, stored) if key in self.counter_keys else self._unexpired(stored)
+
+    def _unexpired(self, stored: Entry | None) -> Entry | None:
+        """Returns the stored entry if it has a value that has not expired; otherwise None."""
         if stored is None or stored.value is None:
             return None
-        expiry = effective_expiry(stored) if stored.attributes else 0
+        expiry = effective_expiry(stored)
         return stored if not expiry or self.clock.wall() < expiry else None
 
+    def touch(self, key: bytes) -> None:
+        """Notes that a client has read the key's cache entry, which delays its LRU eviction. Takes no lock."""
+        self._lru.reads.add(key)
+
     def is_flushable(self, key: bytes) -> bool:
-        """Whether a client of memcached or Redis wrote the value, so that flushing their data deletes it."""
-        entry = self._find(key)
+        """Returns whether a memcached or Redis client wrote the key's value, so that their flush commands delete it."""
+        entry = self._table.find(key)
         if entry and entry.value is not None and is_flushable(entry.attributes):
             return True
-        return any(part.is_kept for part in [*self._counts.parts.of(key).values()])
+        return any(shard.no_evict for shard in [*self._counters.shards.shards_of(key).values()])
 
-    @property
-    def needs_sweep(self) -> bool:
-        """Whether `fingerprint` may take long, because values have expired."""
-        return self._table.needs_sweep
+    # Listing
 
-    def fingerprint(self) -> int:
-        """The fingerprint of all entries. Two stores with the same fingerprint hold the same."""
-        self._table.refresh()
-        return self._table.merkle_tree.fingerprint(ROOT)
+    def items(self, subtree: int = ROOT, first: int = 0) -> Iterator[tuple[bytes, Entry]]:
+        """Yields (key, stored entry) for a Merkle subtree, by default for the whole store, including tombstones.
 
-    def summary(self, subtree: int) -> tuple[int, ...]:
-        """The fingerprints of a subtree's 16 children, as they were at the last call of `fingerprint` or later."""
-        return self._table.merkle_tree.summary(subtree)
+        The walk begins `first` / 65,536 of the way through the subtree. Each leaf is a snapshot; the whole is not.
+        """
+        return self._maintenance.items(subtree, first)
 
-    # Writing: what clients of this node do
+    def plain_keys(self, step: int = 1) -> Iterator[bytes]:
+        """Yields the non-internal keys that have an entry, unordered. With a `step`, samples about one key in
+        `step`."""
+        return self._table.keys(step)
+
+    def keys_from(self, first: bytes, limit: int, exclusive: bool = False) -> list[bytes]:
+        """Returns up to `limit` sorted keys from `first` on, or after it if `exclusive`. Some may have no value."""
+        return self._listing.keys_from(first, limit, exclusive)
+
+    def scan(self, first_leaf: int, limit: int) -> tuple[list[bytes], int]:
+        """Returns about `limit` unordered keys from the cursor `first_leaf` on, and the next cursor; 0 at the end.
+
+        Some keys may have no value, and a counter's key may be returned more than once.
+        """
+        return self._listing.scan(first_leaf, limit)
+
+    # Writes of this node's clients
 
     def put(self, key: bytes, value: bytes) -> bool:
-        """Writes a value. Returns whether the key had none before. Raises like `write`."""
-        return self.write(key, value)[1]
+        """Writes a value without attributes. Returns whether the key was new. Raises StoreFull or StoreDraining."""
+        _, is_new = self.write(key, value)
+        return is_new
 
     def write(
         self, key: bytes, value: bytes, attributes: bytes = b"", condition: Condition | None = None
     ) -> tuple[Entry, bool]:
         """Writes a value with its attributes. Returns the new entry, and whether the key had no value before.
 
-        Raises StoreFull, StoreFrozen or ConditionFailed; the store is then unchanged.
+        Raises StoreFull, StoreDraining or ConditionFailed; the store is then unchanged.
         """
         table = self._table
         with self.lock:
-            if table.unsettled:
-                table.settle([key])
-            old = self._find(key)
-            if attributes not in PERMANENT:
-                attributes = self.expiry.add_past(key, old, attributes)
-            visible = old
-            if (old and (old.value is None or old.attributes not in PERMANENT)) or key in self.counter_keys:
-                visible = self._visible(key, old)
+            if table.running_passes:
+                table.catch_up([key])
+            old = table.find(key)
+            attributes = self.expiry.inherit(key, old, attributes)
+            visible = self._visible(key, old)
             if condition and not condition(visible):
                 raise ConditionFailed
-            growth = len(key) + len(value) + len(attributes)  # or less: this is only the quick look
-            if self.frozen or table.entries >= table.max_entries or table.total_bytes + growth > table.max_bytes:
-                self._check_room({key: (value, attributes)})
-            entry = new_entry((self.clock.issue(), self.node_id, value, attributes))  # `Table.write`, inlined
-            table.set(key, entry)
-            table.recent.append(key)
-            self.outbox.add(key)
+            # A write that would fit even as a new key needs no exact capacity check.
+            if self.frozen or not table.fits(len(key) + len(value) + len(attributes), 1):
+                self._check_writable({key: (value, attributes)})
+            entry = table.write(key, value, attributes)
         if old is None:
-            table.garbage.on_writes(table.hashed)
-        if self.cache.count:
-            self.cache.make_room()
+            self._gc_freezer.freeze_if_due()
+        if self._lru.count:
+            self.cache.enforce_limits()
         if self.changes.recording:
             self.changes.notify()
         return entry, visible is None
 
     def seed(self, items: Mapping[bytes, tuple[bytes, bytes]]) -> None:
-        """Stores values to start with, each with its attributes. Call this once, while the store is empty.
+        """Stores the initial values, given as key -> (value, attributes). Call this once, while the store is empty.
 
-        Raises StoreFull. Tombstones of these keys are kept for good, because a node that starts has the values again.
+        Raises StoreFull. Tombstones of seeded keys are kept forever, because each starting node has the seeds again.
         """
         with self.lock:
-            self._check_room(items)
-            for key, item in items.items():
-                # An expiry counts only within 30 years of the stamp.
-                entry = Entry(REVISED_SEED_TIME if expiry_of(item[1]) else SEED_TIME, 0, *item)
+            self._check_writable(items)
+            for key, (value, attributes) in items.items():
+                # An expiry counts only within 30 years of the timestamp, so a seed with a TTL needs the later stamp.
+                stamp = REVISED_SEED_TIME if expiry_of(attributes) else SEED_TIME
+                entry = Entry(stamp=stamp, origin=0, value=value, attributes=attributes)
                 self._table.set(key, entry._replace(origin=fingerprint(key, entry)))
             self.tombstones.kept = items.keys()
 
     def put_all(self, items: Mapping[bytes, tuple[bytes, bytes]], condition: Condition | None = None) -> int:
-        """Writes several values, each with its attributes, or none of them. Returns how many keys had no value.
+        """Writes all of the items, given as key -> (value, attributes), or none. Returns the number of new keys.
 
-        The condition must hold for each key. Raises like `write`.
+        The condition must hold for each key. Raises StoreFull, StoreDraining or ConditionFailed.
         """
-        table, expiry = self._table, self.expiry
+        table = self._table
         with self.lock:
-            visible = self._see(items, condition)
+            visible = self._check_condition(items, condition)
             items = {
-                key: (value, expiry.add_past(key, self._find(key), attributes))
+                key: (value, self.expiry.inherit(key, table.find(key), attributes))
                 for key, (value, attributes) in items.items()
             }
-            self._check_room(items)
-            for key, item in items.items():
-                table.write(key, *item)
+            self._check_writable(items)
+            for key, (value, attributes) in items.items():
+                table.write(key, value, attributes)
             if len(items) >= BULK_KEYS:
                 self.outbox.postpone(items)
         table.after_change()
@@ -235,46 +262,46 @@ class Store:
         amount: int,
         attributes: bytes = b"",
         condition: Condition | None = None,
-        mark: bytes = COUNTER,
+        tag: bytes = COUNTER,
         accepts: Callable[[int], bool] | None = None,
     ) -> int:
-        """Changes this node's part of a number, and returns what readers then see. By default, adds to a counter.
+        """Adds an amount to this node's shard of a counter, and returns the counter's new total.
 
-        `mark` names the type of the number (see `gossip.store.pn_counter`). The attributes become those of the part. Without
-        an expiry, it lasts as long as the number. Raises like `write`, NotANumber if the key has another value, and
-        OutOfRange if `accepts` returns False for the new total.
+        The shard gets the attributes; without an expiry, it lasts as long as the counter. `tag` is the counter's type
+        tag (see `gossip.store.pn_counter`). Raises StoreFull, StoreDraining, ConditionFailed, NotANumber if the key has
+        a value that is not an integer, and OutOfRange if `accepts` returns False for the new total.
         """
+        table, shards = self._table, self._counters.shards
         with self.lock:
             if self.frozen:
                 raise StoreDraining
-            self._table.settle([key])
-            plain = self._find(key)
+            table.catch_up([key])
+            plain = table.find(key)
             if condition and not condition(self._visible(key, plain)):
                 raise ConditionFailed
-            own_key = self._counts.parts.own_key(mark, key)
-            is_kept = attributes == NO_EVICT
-            expiry = expiry_of(attributes) if attributes and not is_kept else None
-            added = self._counts.parts.add(key, own_key, amount, expiry, plain, is_kept)
-            if added is None:
+            own_key = shards.own_key(tag, key)
+            no_evict = attributes == NO_EVICT
+            expiry = expiry_of(attributes) if attributes and not no_evict else None
+            planned = shards.plan_increment(key, own_key, amount, expiry=expiry, plain=plain, no_evict=no_evict)
+            if planned is None:
                 raise NotANumber
-            part, total = added
+            shard, total = planned
             if accepts and not accepts(total):
                 raise OutOfRange
-            if not self._counts.change(key, own_key, part):
-                entry = encode_part(part)
-                attributes = self.expiry.add_past(own_key, self._find(own_key), entry.attributes)
-                entry = entry._replace(attributes=attributes)
-                self._check_room({own_key: entry[2:]})
-                self._table.send(own_key, entry)
-            if part.is_cached:
+            if not self._counters.update(key, own_key, shard):
+                entry = encode_shard(shard)
+                entry = entry._replace(attributes=self.expiry.inherit(own_key, table.find(own_key), entry.attributes))
+                self._check_writable({own_key: (entry.value, entry.attributes)})
+                table.set_and_replicate(own_key, entry)
+            if shard.is_cached:
                 self.touch(key)
-        self._table.after_change()
+        table.after_change()
         return total
 
     def renew(self, key: bytes, expiry: int, condition: Condition | None = None) -> Entry | None:
-        """Gives the current value another expiry. Returns the new entry, or None if there is no value.
+        """Sets when the key's value expires, in microseconds since the Unix epoch. Returns the new entry.
 
-        Raises like `change_attributes`, and HasParts.
+        Returns None if the key has no value. Raises StoreFull, StoreDraining, ConditionFailed or IsCounter.
         """
 
         def change(entry: Entry) -> bytes:
@@ -287,27 +314,27 @@ class Store:
     def change_attributes(
         self, key: bytes, change: Callable[[Entry], bytes], condition: Condition | None = None
     ) -> Entry | None:
-        """Gives the current value the attributes that `change` returns. Returns the new entry, or None without a value.
+        """Gives the key's value the attributes that `change` returns. Returns the new entry; None if there is no value.
 
-        The change wins over the same value at other nodes, but not over a newer write or delete, and loses no
-        increment. `write_of` and `version_of` return the same as before. `change` gets the entry that a reader sees,
-        with only the attributes that clients decide. Raises like `write`.
+        The change wins over the same value on other nodes, but not over a newer write or delete, and loses no
+        increment. `write_of` and `version_of` return the same as before. `change` gets the entry that a client sees,
+        with only the attributes that clients control. Raises StoreFull, StoreDraining or ConditionFailed.
         """
         with self.lock:
             now = self.clock.wall()
-            visible = self._see([key], condition)[key]
+            visible = self._check_condition([key], condition)[key]
             if visible is None:
                 return None
             if self.frozen:
                 raise StoreDraining
             try:
-                entry = plan_change(self._table, key, visible, change, now)
-            except BaseMissing:  # as if the change had come before the write
+                entry = self._ttl_changer.plan(key, visible, change, now)
+            except BaseMissing:  # the counter's value has not arrived yet, so answer as if the key did not exist
                 return None
             if entry:
-                self.capacity.check({key: entry[2:]})
-                store_change(self._table, key, entry)
-                # The new expiry may have passed already.
+                self.capacity.check({key: (entry.value, entry.attributes)})
+                self._ttl_changer.apply(key, entry)
+                # The caller gets the changed value even if its new expiry has passed already.
                 visible = self._visible(key, entry) or entry._replace(value=visible.value)
             if flags_of(visible.attributes) is not None:
                 self.touch(key)
@@ -315,68 +342,70 @@ class Store:
         return visible
 
     def count_request(self, key: bytes, quota: int, seconds: int, cost: int = 1) -> tuple[bool, int, int]:
-        """Counts a request if it is within a rate limit, and returns what `SharedHits.count` does.
+        """Counts a request against a limit of `quota` per `seconds`. Returns (is allowed, remaining, seconds to wait).
 
-        The hits are written to this node's entry when gossip reads the store next. So a busy limit costs no more than
-        a look into a dict. Raises like `write`.
+        Hits are buffered in memory until gossip next reads the store, so a hot limit costs little more than a dict
+        lookup. Raises StoreFull or StoreDraining.
         """
         name = b"%d:%b" % (seconds, key)
         with self.lock:
             if self.frozen:
                 raise StoreDraining
-            if name not in self._counts.rate_limits.by_name:
-                # A limit takes over twice the memory of a key. So half of the entries are reserved for the map.
-                self.capacity.check_growth(len(name), 1 + self.limits.entries // 2)
-            return self._counts.count_request(name, quota, seconds, cost)
+            if name not in self._counters.rate_limits.by_name:
+                # A rate limit takes over twice the memory of a key, so rate limits may use only half of the entries.
+                self.capacity.check_growth(new_bytes=len(name), new_entries=1 + self.limits.entries // 2)
+            return self._counters.count_request(name, quota, seconds, cost)
 
     def delete(self, keys: Collection[bytes], condition: Condition | None = None, unseen: bool = False) -> int:
-        """Writes a tombstone for each key that has a value, and returns their number. Raises like `write`.
+        """Writes a tombstone for each key that has a value, and returns the number of tombstones.
 
-        With `unseen`, it does so for keys without a value as well, because peers may have one.
+        With `unseen`, keys without a value get a tombstone as well, because a peer may have a value. Raises StoreFull,
+        StoreDraining or ConditionFailed.
         """
+        table = self._table
         with self.lock:
             if self.frozen:
                 raise StoreDraining
-            visible = self._see(keys, condition)
+            visible = self._check_condition(keys, condition)
             deleted = [key for key, entry in visible.items() if entry or unseen]
             if unseen:
-                self._check_room({key: (None, b"") for key in deleted if self._find(key) is None})
+                self._check_writable({key: (None, b"") for key in deleted if table.find(key) is None})
             for key in deleted:
-                old, attributes = self._find(key), _FOR_GOOD
+                old, attributes = table.find(key), _PERMANENT_TOMBSTONE
                 if key not in self.tombstones.kept:
-                    attributes = encode_deleted(old, self.expiry.last(key, old))
-                self._table.write(key, None, attributes)
-        self._table.after_change()
+                    attributes = encode_deleted(old, self.expiry.last_expiry(key, old))
+                table.write(key, value=None, attributes=attributes)
+        table.after_change()
         return len(deleted)
 
     def flush_cache(self) -> None:
-        """Removes all cache entries, here and on all other nodes. Raises StoreFrozen.
+        """Removes all cache entries, on this node and on all other nodes. Raises StoreDraining.
 
-        Nobody reads them from now on, but they take memory for up to some seconds.
+        Reads miss the entries at once, but freeing their memory takes up to a few seconds.
         """
         with self.lock:
             if self.frozen:
                 raise StoreDraining
             now = self.clock.issue()
-            is_flushed = self.cache.flush(now)
-        while not is_flushed:  # nodes of earlier releases need tombstones
+            is_flushed = self.cache.flush(until=now)
+        while not is_flushed:  # a peer of a release without the eviction watermark needs a tombstone for each key
             with self.lock:
-                keys = self.cache.oldest(SLICE, now)
+                keys = self._lru.by_use.until(now, SLICE)
             self.delete(keys)
             is_flushed = not keys
             time.sleep(0)
         self.changes.notify()
 
-    def _see(self, keys: Collection[bytes], condition: Condition | None) -> dict[bytes, Entry | None]:
-        """Returns what readers see under keys that are about to change. Raises ConditionFailed."""
-        self._table.settle(keys)
-        visible = {key: self._visible(key, self._find(key)) for key in keys}
+    def _check_condition(self, keys: Collection[bytes], condition: Condition | None) -> dict[bytes, Entry | None]:
+        """Returns the entry that clients see for each key that is about to be written. Raises ConditionFailed."""
+        self._table.catch_up(keys)
+        visible = {key: self._visible(key, self._table.find(key)) for key in keys}
         if condition and not all(map(condition, visible.values())):
             raise ConditionFailed
         return visible
 
-    def _check_room(self, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
-        """Raises StoreFrozen or StoreFull unless these can be written, each with its attributes."""
+    def _check_writable(self, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
+        """Raises StoreDraining or StoreFull unless the items, given as key -> (value, attributes), can be written."""
         if self.frozen:
             raise StoreDraining
         self.capacity.check(items)
@@ -384,34 +413,73 @@ class Store:
     # Internal entries of other packages
 
     def attach(self, extension: Extension) -> None:
-        """Tells an extension about each change of its entries from now on. Call this once, while the store is empty."""
+        """Registers the owner of a kind of internal entries. Call this once, while the store is empty."""
         self._table.attach(extension)
 
     def write_internal(self, key: bytes, value: bytes, attributes: bytes) -> None:
-        """Writes an entry of an extension, also while the node drains. The caller holds `lock`, and replicates it."""
+        """Writes an extension's entry, even while the node drains. The caller holds `lock`, and replicates the
+        entry."""
         self._table.set_next(key, Entry(self.clock.issue(), self.node_id, value, attributes))
 
-    # Sending
+    # Replication
+
+    def merge(self, items: Iterable[tuple[bytes, Entry]]) -> MergeResult:
+        """Merges a peer's (key, entry) pairs by last write wins. Returns how many were applied, stale and refused."""
+        return self._merger.merge(items)
+
+    def fingerprint(self) -> int:
+        """Returns the root hash of the Merkle tree. Two stores with the same root hash hold the same entries."""
+        self._maintenance.refresh()
+        return self._table.merkle_tree.fingerprint(ROOT)
+
+    def summary(self, subtree: int) -> tuple[int, ...]:
+        """Returns the hashes of a Merkle subtree's 16 children, as of the last call of `fingerprint` or later."""
+        return self._table.merkle_tree.child_hashes(subtree)
+
+    def flush_counters(self) -> None:
+        """Writes the entries of buffered counter increments and rate-limit hits, so that they can be replicated."""
+        self._counters.lock_and_flush()
 
     def entry_keys(self, key: bytes) -> list[bytes]:
-        """The keys of all entries that a write of this key may have changed: itself, and the parts of its number."""
-        return [key, *self._counts.parts.keys_of(key)]
+        """Returns the keys of all entries that a write of this key may have changed: the key and its counter shards."""
+        return [key, *self._counters.shards.keys_of(key)]
 
     def recent_writes(self) -> list[bytes]:
-        """Returns the keys last written here, the latest first. A key may come several times."""
+        """Returns the keys last written on this node, the latest first. A key may be listed several times."""
         return [*reversed(self._table.recent.copy())]
 
-    def freeze(self) -> None:
-        """Refuses writes from now on. All writes acknowledged before are complete when this returns."""
-        with self.lock:
-            self._counts.write()
-            self.frozen = True
-
     def observe_time(self, latest: int) -> None:
-        """Writes above this time of a peer's clock from now on, unless it is too far in the future.
+        """Advances the clock past a peer's latest timestamp, unless that timestamp is too far in the future.
 
-        So a node that restarts with a slower clock writes above its own earlier stamps from its first contact on.
+        So a node that restarts with a slower clock writes above its own earlier timestamps from its first contact on.
         """
         with self.lock:
             if latest <= self._table.max_time:
                 self.clock.observe(latest)
+
+    # Maintenance
+
+    @property
+    def needs_sweep(self) -> bool:
+        """Whether expired or evicted entries await removal, in which case `fingerprint` and `items` may take long."""
+        return self._maintenance.needs_sweep
+
+    def remove_expired(self) -> None:
+        """Runs a sweep: expires values, drops tombstones that are no longer needed, and removes evicted entries."""
+        self._maintenance.sweep()
+
+    def drop_before(self, time_limit: int, own_time_limit: int) -> int:
+        """Drops entries stamped up to `time_limit` as if they had never arrived. Returns the number of dropped entries.
+
+        For entries that this node wrote, `own_time_limit` applies instead. Watchers must then read the map again.
+        """
+        dropped = self._maintenance.drop_before(time_limit, own_time_limit)
+        if dropped:
+            self.changes.reset()
+        return dropped
+
+    def freeze(self) -> None:
+        """Starts draining: refuses clients' writes from now on. All earlier writes are stored when this returns."""
+        with self.lock:
+            self._counters.flush()
+            self.frozen = True

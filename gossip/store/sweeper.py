@@ -1,5 +1,4 @@
-"""Housekeeping for the store's memory: a thread that removes what has expired, and entries that the garbage collector
-need not scan."""
+"""The background thread that expires values, promotes recently read cache entries, and frees memory."""
 
 import itertools
 import logging
@@ -15,28 +14,29 @@ log = logging.getLogger("gossipcar.sweeper")
 
 
 class Sweeper:
-    """A thread that calls `Store.remove_expired` at each whole second, when deadlines pass, and
-    `LruEvictor.renew_used`."""
+    """A thread that sweeps the store at each whole second, and runs LRU promotion as often as the evictor asks."""
 
     RELEASE_EVERY = 10
-    """Sweeps after which the process gives free memory back to the system."""
+    """Number of sweeps between two attempts to return free memory to the operating system."""
 
     def __init__(self, store: Store, each_second: Callable[[], None] = lambda: None) -> None:
-        """`each_second` is called after each sweep."""
+        """Creates the thread without starting it. The thread calls `each_second` after each sweep."""
         self._each_second = each_second
         self._store = store
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="sweep", daemon=True)
 
     def start(self) -> None:
+        """Starts the sweeper thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Ends the thread soon, without waiting for it."""
+        """Asks the sweeper thread to end, without waiting for it."""
         self._stopping.set()
 
     @property
     def alive(self) -> bool:
+        """Whether the sweeper thread is running."""
         return self._thread.is_alive()
 
     def _run(self) -> None:
@@ -52,22 +52,22 @@ class Sweeper:
                     self._store.remove_expired()
                     self._each_second()
                     if self._store.cache.evictions and not has_evicted:
-                        has_evicted = True  # once, because a cache goes on like that
+                        has_evicted = True  # warn only once, because a full cache evicts all the time
                         log.warning("the map is full, so it drops cached values and sessions; see MAX_STORE_BYTES")
                     if next(sweeps) % self.RELEASE_EVERY == 0:
                         _release_free_memory()
-            except Exception:  # our own mistake: it may cost a sweep, never the thread
+            except Exception:  # a bug may cost one sweep, but must not end the thread
                 log.exception("removing expired keys failed")
 
     def _next_second(self) -> float:
-        """When the next whole second of the wall clock begins, on the monotonic clock."""
+        """Returns the `time.monotonic` value at which the wall clock reaches its next whole second."""
         return time.monotonic() + 1 - self._store.clock.wall() % MICROS / MICROS
 
 
 def _release_free_memory() -> None:
-    """Returns freed memory to the system, which glibc would keep after a burst.
+    """Returns freed heap memory to the operating system, because glibc would keep it after a burst.
 
-    This takes about 0.1 ms, and a little for each page. Other C libraries neither have nor need the call.
+    This takes about 0.1 ms, plus a little per page. Other C libraries neither have nor need `malloc_trim`.
     """
     with suppress(ImportError, OSError, TypeError, AttributeError):
         import ctypes

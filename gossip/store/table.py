@@ -1,432 +1,380 @@
-"""The entries by key, with everything that must stay in step with them: sizes, hash tree and the features of the store.
+"""The table: a lock-guarded dict from keys to entries, with its size totals and its Merkle tree.
 
-There is one small dict for each leaf of the hash tree. So listing a leaf costs only what the leaf holds, without a
-second index of the keys.
+There is one small dict for each leaf of the Merkle tree, so listing a leaf needs no second index of the keys. The table
+knows no feature of the store. Features follow its changes through `Listeners`.
 
-Rule 1: reading takes two look-ups, each of them atomic, of immutable entries. It needs no lock. Methods that change
-        something are called with the lock held, unless they say otherwise.
-Rule 2: every change goes through `set`, which tells the features that need to know.
-Rule 3: the hash tree learns of changed keys when somebody asks for it, or when many have changed. So a key that is
-        written again and again, such as a counter, is hashed only once in between.
+Invariants:
+
+- Lock-free reads: a read is two atomic lookups and returns an immutable entry. Methods that change the table are called
+  with the lock held, unless they say otherwise.
+- One write path: every change goes through `Table.set`, which calls the listeners.
+- Lazy hashing: changed keys are hashed when the Merkle tree is read, or when many keys have changed. So a hot key, such
+  as a counter, is hashed only once in between.
 """
 
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
 from itertools import compress, islice
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
-from zlib import crc32
+from typing import NamedTuple, Protocol, TypeVar
 
 from gossip.clock import MICROS, HybridClock
-from gossip.store.changes import Changes
-from gossip.store.entry import PERMANENT, Entry, add_older_expiry, entry_size, last_expiry, new_entry
-from gossip.store.gc_freeze import GarbageCollection
-from gossip.store.merkle import FANOUT, FIRST_LEAF, LEAVES, ROOT, MerkleTree, fingerprint, places_below
+from gossip.store.entry import INTERNAL, Entry, add_older_expiry, entry_size, expiry_and_last_use, last_expiry
+from gossip.store.merkle import FANOUT, FIRST_LEAF, LEAVES, MerkleTree, fingerprint, leaf_index, leaf_indexes
 from gossip.store.outbox import Outbox
-from gossip.store.pn_counter import INTERNAL, client_key
-
-if TYPE_CHECKING:
-    from gossip.store.clock_repair import ClockRepair
-    from gossip.store.counter_buffer import CounterBuffer
-    from gossip.store.eviction import LruEvictor
-    from gossip.store.expiry import Expiry
-    from gossip.store.key_index import KeyListing
 
 T = TypeVar("T")
 
 SLICE = 100
-"""Entries handled per acquisition of the lock, about 0.5 ms: writers hardly notice a merge of a million."""
+"""Entries that a long job handles per acquisition of the lock. That takes about 0.5 ms, so writers hardly wait."""
 
 MIN_ENTRY_LIMIT = 1_000
-"""A store may always have this many entries, however small its limit is: they take a third of a megabyte."""
-
-_BLOCK = LEAVES // FANOUT
-"""The leaves below a child of the root."""
+"""Number of entries that a store may hold however small its byte limit is. They take a third of a megabyte."""
 
 MAX_DIRTY_KEYS = 100
-"""This many changed keys may wait for the hash tree: 0.3 ms of work for the next reader of it."""
+"""Number of changed keys that may wait to be hashed into the Merkle tree. Hashing them takes 0.3 ms."""
 
-LARGE_VALUE_BYTES, MAX_DIRTY_BYTES = 4096, 4 * 1024 * 1024
-"""Values from the first size on are large. So many bytes of them may wait for the hash tree: 10 ms of work."""
+LARGE_VALUE_BYTES = 4096
+"""Size from which a changed entry counts towards `MAX_DIRTY_BYTES`."""
 
-TOMBSTONE_ALLOWANCE = 1.5
-"""Values and tombstones together may take this multiple of the limits. Beyond it, tombstones are shed."""
+MAX_DIRTY_BYTES = 4 * 1024 * 1024
+"""Bytes of large entries that may wait to be hashed into the Merkle tree. Hashing them takes 10 ms."""
 
 RECENT_WRITES = 10_000
-"""So many of its latest writes does a stopping node hand over first."""
+"""Number of recent local writes that are sent to peers first at shutdown."""
 
-MAX_FLUSHED = 1_000
-"""So many flushed entries are removed before anybody compares the store with a peer's, in some milliseconds. If there
-are more, the comparison is of no use, but it does no harm."""
+ENTRY_OVERHEAD = 220
+"""Bytes of memory that any entry takes besides its key, value and attributes. `bench/memory.py` measures this."""
 
-ENTRY_OVERHEAD, CACHE_OVERHEAD, NUMBER_OVERHEAD = 220, 130, 110
-"""What a million entries take at most besides keys, values and attributes, in bytes for each: any entry, and what is
-added for a cache entry and for a number with parts. `bench/memory.py` measures them."""
+CACHE_OVERHEAD = 130
+"""Bytes of memory that a cache entry takes in addition to `ENTRY_OVERHEAD`, for LRU eviction."""
+
+NUMBER_OVERHEAD = 110
+"""Bytes of memory that a counter takes in addition to the entries of its shards."""
+
+_LEAVES_PER_BRANCH = LEAVES // FANOUT
+"""Number of leaves below each child of the Merkle tree's root."""
 
 
 class StoreLimits(NamedTuple):
-    """What the store accepts."""
+    """The limits on a store's size, on clock skew, and on how long tombstones are kept."""
 
     store_bytes: int = 64 * 1024 * 1024
-    """All keys, values and attributes together."""
+    """Maximum bytes of all keys, values and attributes together."""
     value_bytes: int = 1024 * 1024
-    """One value."""
+    """Maximum bytes of one value."""
     skew_micros: int = 60 * MICROS
-    """How far ahead of the wall clock the time of a peer's entry may be."""
+    """Microseconds by which the timestamp of a peer's entry may be ahead of this node's wall clock."""
     tombstone_micros: int = 24 * 3600 * MICROS
-    """How long a tombstone is kept, unless there are too many."""
+    """Microseconds for which a tombstone is kept, unless tombstones exceed their quota."""
     min_tombstone_micros: int = 300 * MICROS
-    """How long a tombstone is kept at least, unless `tombstone_micros` is shorter or the store needs the room."""
+    """Microseconds for which a tombstone is kept at least, unless `tombstone_micros` is less or the store is full."""
 
     @property
     def entries(self) -> int:
-        """How many entries there may be: one for each 64 bytes of the store, as each takes more than that besides."""
+        """Maximum number of entries: one per 64 bytes of `store_bytes`, which bounds the overhead of tiny entries."""
         return max(MIN_ENTRY_LIMIT, self.store_bytes // 64)
 
     @property
     def memory_bytes(self) -> int:
-        """The memory that the store may take before it evicts cache entries (see `Table.memory`).
+        """Bytes of estimated memory, overhead included, that the store may take before it evicts cache entries.
 
-        `docs/sizing.md` says which memory limit a pod needs for that. Without the cache, the other limits are reached
-        first.
+        `docs/sizing.md` derives a pod's memory limit from this. A store without cache entries reaches its byte or entry
+        limit first.
         """
         return 350 * MIN_ENTRY_LIMIT + 6 * self.store_bytes
 
 
 class Extension(Protocol):
-    """The owner of internal entries that are no part of the map and have a memory quota of their own."""
+    """The owner of internal entries that are not part of the map and have a memory quota of their own."""
 
     tags: tuple[bytes, ...]
-    """The type tags of its keys: their second byte."""
+    """The type tags of the extension's keys. A type tag is the second byte of an internal key."""
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """Notes a change of one of its entries, with the lock held. Returns the change in quota-exempt (bytes, entries)."""
+        """Notes a change of an extension's entry, under the lock. Returns the change in quota-exempt (bytes,
+        entries)."""
 
     def after_change(self) -> None:
-        """Called after merges and sweeps, once the lock is released."""
+        """Does the extension's follow-up work after a merge or a sweep, once the store's lock is released."""
+
+
+ChangeListener = Callable[[bytes, Entry | None, Entry | None], None]
+"""A callback that gets a key, its old entry and its new entry. None means that the key had or has no entry."""
+
+
+@dataclass(slots=True)
+class Listeners:
+    """The callbacks through which features follow the table. All but `unlocked` are called with the lock held.
+
+    `Table.set` calls the first five lists in the order in which they stand here.
+    """
+
+    tombstone: list[ChangeListener] = field(default_factory=list)
+    """Callbacks for each change in which the old or the new entry is a tombstone."""
+    expiry: list[Callable[[bytes, int, int], None]] = field(default_factory=list)
+    """Callbacks that get (key, old expiry, new expiry) when a value's expiry time changes. 0 means no expiry."""
+    last_use: list[Callable[[bytes, Entry | None, Entry | None, int, int], None]] = field(default_factory=list)
+    """Callbacks that get (key, old entry, new entry, old last use, new last use) if either entry has a last use."""
+    internal: list[ChangeListener] = field(default_factory=list)
+    """Callbacks for each change of an internal key that no extension owns."""
+    change: list[ChangeListener] = field(default_factory=list)
+    """Callbacks for each change of any key that no extension owns."""
+    drop: list[Callable[[bytes, Entry], None]] = field(default_factory=list)
+    """Callbacks that get (key, old entry) after `Table.drop` has removed an entry."""
+    catch_up: list[Callable[[bytes], None]] = field(default_factory=list)
+    """Callbacks that apply a running background pass to one key, because that key is about to be written."""
+    unlocked: list[Callable[[], None]] = field(default_factory=list)
+    """Callbacks for the follow-up work of a change, which run once the lock is released."""
 
 
 class Table:
-    """All entries. `Store` adds the features, as each of them needs the table."""
-
-    cache: "LruEvictor"
-    clock_repair: "ClockRepair"
-    counts: "CounterBuffer"
-    expiry: "Expiry"
-    listing: "KeyListing"
-    numbers: dict[bytes, tuple[bytes, ...]]
-    """The keys of numbers with parts, such as counters (see `CounterShards.prefixes`)."""
+    """All entries of a node by key, including tombstones and internal entries."""
 
     def __init__(self, node_id: int, clock: HybridClock, limits: StoreLimits) -> None:
         self.node_id = node_id
-        """Marks the writes of this node."""
+        """This node's ID, which is the origin of each entry written here."""
         self.clock = clock
         self.limits = limits
         self.max_entries, self.max_bytes = limits.entries, limits.store_bytes
         self.lock = threading.Lock()
+        self.listeners = Listeners()
         self.entries = 0
-        """Stored entries. Includes tombstones, and the parts of counters, so it is no count of keys."""
+        """Number of stored entries. It includes tombstones and internal entries, so it is not the number of keys."""
         self.total_bytes = 0
-        """Bytes of keys, values and attributes."""
-        self._batch_entries = self._batch_bytes = 0
-        """The part of `entries` and `total_bytes` that is pub/sub batches beyond their own room."""
-        self._uncounted = 0
-        """How many more entries have a value than keys do: a number is one key, but has an entry for each part."""
-        self.changes = Changes(self.lock)
-        """The log of changes, for watchers."""
+        """Bytes of the keys, values and attributes of all stored entries."""
+        self.extension_entries = 0
+        """Number of the extension's values that exceed its own quota, and so are included in `entries`."""
+        self.extension_bytes = 0
+        """Bytes of the extension's values that exceed its own quota, and so are included in `total_bytes`."""
         self.outbox = Outbox(self.lock)
-        """The keys written here that were not pushed to peers yet."""
+        """The keys that were written here and have not been sent to peers yet."""
         self.recent: deque[bytes] = deque(maxlen=RECENT_WRITES)
-        """The keys last written here, the latest at the end. A node that stops has no time to look for them."""
-        self._extension: Extension | None = None
-        self.unsettled: set[object] = set()
-        """The features for which something goes on for the whole store in slices (see `settle`)."""
+        """The keys last written here, oldest first. At shutdown, there is no time to search the table for them."""
+        self.running_passes: set[object] = set()
+        """The owners of background passes that are rewriting the whole table batch by batch (see `catch_up`)."""
         self.merkle_tree = MerkleTree()
-        self.hashed = 0
-        """How many changes the hash tree has learned of, since the start."""
-        self.garbage = GarbageCollection()
+        self.hashed_changes = 0
+        """Number of changed keys that were hashed into the Merkle tree since the start."""
         self.leaves: list[dict[bytes, Entry] | None] = [None] * LEAVES
-        """A list, because a dict of the leaves would be copied, megabytes at a time, when keys come and go."""
+        """The entries of each Merkle leaf. This is a list, because resizing a dict would copy megabytes at a time."""
+        self._extension: Extension | None = None
         self._dirty: dict[bytes, Entry | None] = {}
-        """Keys changed since the hash tree was updated, with the entry that it still includes."""
+        """The keys changed since the Merkle tree was updated, each with the old entry that the tree still includes."""
         self._dirty_bytes = 0
-        """The size of large values among them: those that the hash tree includes, and the new ones."""
+        """Bytes of the large entries, old and new, that the next update of the Merkle tree must hash."""
 
     def attach(self, extension: Extension) -> None:
-        """Tells an extension about each change of its entries from now on."""
+        """Registers the extension, which is notified of each change of its entries from now on."""
         self._extension = extension
+        self.listeners.unlocked.append(extension.after_change)
 
     # Reading
 
     def find(self, key: bytes) -> Entry | None:
-        """Returns the stored entry, which may be a tombstone or expired; None if there is none."""
-        leaf = self.leaves[crc32(key) >> 16]  # `leaf_of`, inlined: each request comes here
+        """Returns the key's stored entry, which may be a tombstone or expired; None if the key has no entry."""
+        leaf = self.leaves[leaf_index(key)]
         return leaf.get(key) if leaf else None
 
     def find_all(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
-        """Returns those keys that have a stored entry, with it, in this order. Faster than `find` for many."""
+        """Returns (key, stored entry) for each of the keys that has an entry, in the order of `keys`."""
         leaves = self.leaves
         found = []
-        for key in keys:  # before Python 3.12, a comprehension would take much longer for a single key
-            leaf = leaves[crc32(key) >> 16]
-            entry = leaf.get(key) if leaf else None
-            if entry is not None:
+        for key in keys:
+            leaf = leaves[leaf_index(key)]
+            if leaf and (entry := leaf.get(key)):
                 found.append((key, entry))
         return found
 
-    def items(self, subtree: int = ROOT, first: int = 0) -> Iterator[tuple[bytes, Entry]]:
-        """Yields the entries of a subtree, leaf by leaf. `first` (0 to 65,535) says where in the subtree to begin.
+    def occupied_leaves(self, subtree: int, first: int) -> Iterator[int]:
+        """Yields the index of each non-empty leaf of a subtree. The Merkle tree must be up to date.
 
-        Each leaf is consistent; the whole is not a snapshot.
+        The walk begins `first` / 65,536 of the way through the subtree, and wraps around.
         """
-        self.refresh()
-        places = places_below(subtree)
-        turn = places.start + first * len(places) // LEAVES
-        for start, stop in ((turn, places.stop), (places.start, turn)):
+        indexes = leaf_indexes(subtree)
+        begin = indexes.start + first * len(indexes) // LEAVES
+        for start, stop in ((begin, indexes.stop), (indexes.start, begin)):
             while start < stop:
-                end = min(stop, start - start % _BLOCK + _BLOCK)
-                if self.merkle_tree.fingerprint(1 + start // _BLOCK):
-                    for place in compress(range(start, end), self.leaves[start:end]):
-                        yield from self._items_of_leaf(place)
+                branch = start // _LEAVES_PER_BRANCH
+                end = min(stop, (branch + 1) * _LEAVES_PER_BRANCH)
+                if self.merkle_tree.fingerprint(1 + branch):  # an empty branch has the fingerprint 0, and is skipped
+                    yield from compress(range(start, end), self.leaves[start:end])
                 start = end
 
-    def _items_of_leaf(self, place: int) -> list[tuple[bytes, Entry]]:
-        with self.lock:
-            items = [*(self.leaves[place] or {}).items()]
-            if self.cache.is_flushing:
-                items = [item for item in items if not self.cache.is_flushed(item[1])]
-        return items
-
     def keys(self, step: int = 1) -> Iterator[bytes]:
-        """Yields all keys except internal ones, in no order, or those of one leaf in so many.
+        """Yields all keys except internal ones, unordered. With a `step`, yields those of every `step`-th leaf only.
 
         Needs no lock, because copying a leaf is atomic.
         """
         return (key for leaf in self.leaves[::step] if leaf for key in [*leaf] if key[0] != INTERNAL)
 
     @property
-    def key_count(self) -> int:
-        """How many keys have a value, as clients see them."""
-        return self.entries - self.expiry.tombstones.count - self._uncounted
+    def max_time(self) -> int:
+        """The latest timestamp that peers accept now: the wall clock plus the allowed clock skew."""
+        return self.clock.wall() + self.limits.skew_micros
 
-    # Room
-
-    @property
-    def memory(self) -> int:
-        """About how much memory the entries take, in bytes."""
-        overhead = ENTRY_OVERHEAD * self.entries + CACHE_OVERHEAD * self.cache.count
-        return self.total_bytes + overhead + NUMBER_OVERHEAD * len(self.numbers)
-
-    @property
-    def live(self) -> tuple[int, int]:
-        """The bytes and entries of values. Only these count against the limits: no tombstones, no pub/sub batches."""
-        tombstones = self.expiry.tombstones
-        size = self.total_bytes - tombstones.size - self._batch_bytes
-        return size, self.entries - tombstones.count - self._batch_entries
-
-    @property
-    def live_memory(self) -> int:
-        """The part of `memory` that values take, in bytes."""
-        size, entries = self.live
-        return self.memory - (self.total_bytes - size) - ENTRY_OVERHEAD * (self.entries - entries)
+    # Size
 
     def growth(self, key: bytes, value: bytes | None, attributes: bytes) -> tuple[int, int]:
-        """By how many bytes and keys the table grows if this is written."""
+        """Returns the (bytes, entries) by which the table would grow if the key got this value and these attributes."""
         size, old = len(value or b"") + len(attributes), self.find(key)
         return (size - len(old.value or b"") - len(old.attributes), 0) if old else (size + len(key), 1)
 
-    def has_room(self, growth: int, new_keys: int, allowance: float = 1) -> bool:
-        """Whether the table may grow by this many bytes and keys, within `allowance` times its limits."""
-        if new_keys and self.entries + new_keys > self.max_entries * allowance:
+    def fits(self, new_bytes: int, new_entries: int, allowance: float = 1) -> bool:
+        """Returns whether the table may grow by these bytes and entries, within `allowance` times its limits."""
+        if new_entries and self.entries + new_entries > self.max_entries * allowance:
             return False
-        return growth <= 0 or self.total_bytes + growth <= self.max_bytes * allowance
-
-    def has_room_for_values(self, growth: int, new_keys: int) -> bool:
-        """Whether values may grow by this many bytes and keys within the limits."""
-        size, entries = self.live
-        if new_keys > 0 and entries + new_keys > self.max_entries:
-            return False
-        return growth <= 0 or size + growth <= self.max_bytes
-
-    @property
-    def has_room_for_tombstones(self) -> bool:
-        """Whether all tombstones fit beside the values."""
-        return self.has_room(1, 1, TOMBSTONE_ALLOWANCE) and self.memory <= self.cache.max_memory
-
-    @property
-    def max_time(self) -> int:
-        """The latest time that peers accept."""
-        return self.clock.wall() + self.limits.skew_micros
+        return new_bytes <= 0 or self.total_bytes + new_bytes <= self.max_bytes * allowance
 
     # Changing
 
     def set(self, key: bytes, new: Entry | None) -> None:
-        """Stores an entry in place of the old one. None removes the key, without a trace."""
-        number = crc32(key) >> 16
-        leaf = self.leaves[number]
+        """Replaces the key's entry and calls the listeners. None removes the entry and leaves no tombstone."""
+        index = leaf_index(key)
+        leaf = self.leaves[index]
         if leaf is None:
-            leaf = self.leaves[number] = {}
+            leaf = self.leaves[index] = {}
         old = leaf.get(key)
-        size = old_size = 0
-        is_timed = False
         if new is None:
             del leaf[key]
             if not leaf:
-                self.leaves[number] = None  # else keys that come and go would leave a dict in each leaf
+                self.leaves[index] = None  # otherwise short-lived keys would leave an empty dict in every leaf
             self.entries -= 1
         else:
             leaf[key] = new
-            _, _, value, attributes = new
-            size = len(key) + len(value or b"") + len(attributes)
-            if attributes not in PERMANENT or value is None:
-                is_timed = True
         if old is None:
             self.entries += 1
-        else:
-            _, _, value, attributes = old
-            old_size = len(key) + len(value or b"") + len(attributes)
-            if attributes not in PERMANENT or value is None:
-                is_timed = True
-        self.total_bytes += size - old_size
+        old_size = entry_size(key, old) if old else 0
+        new_size = entry_size(key, new) if new else 0
+        self.total_bytes += new_size - old_size
+
         dirty = self._dirty
-        if size >= LARGE_VALUE_BYTES or old_size >= LARGE_VALUE_BYTES:
-            self._dirty_bytes += old_size + size if key not in dirty else max(0, size - old_size)
+        if new_size >= LARGE_VALUE_BYTES or old_size >= LARGE_VALUE_BYTES:
+            self._dirty_bytes += max(0, new_size - old_size) if key in dirty else old_size + new_size
         dirty.setdefault(key, old)
         if len(dirty) >= MAX_DIRTY_KEYS or self._dirty_bytes >= MAX_DIRTY_BYTES:
             self.update_hash_tree()
-        if is_timed:
-            self.expiry.on_change(key, old, new)
-            self.cache.on_change(key, old, new, size - old_size)
-        if self.changes.recording or self.listing.index is not None or key[0] == INTERNAL or key in self.numbers:
-            self._tell(key, old, new)
+        self._notify(key, old, new)
 
-    def _tell(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Tells everybody who needs to know of a change. `new` is None if the key was removed."""
-        name = key if key[0] != INTERNAL else self._on_internal_change(key, old, new)
-        if name is key and key in self.numbers:
-            self._uncounted += _has_value(new) - _has_value(old)
-        if not name:
-            return
-        self.listing.on_change(name, old, new)
-        if new is None:
-            return
-        if self.changes.recording and (old is None or old[:3] != new[:3]):  # not if only the attributes differ
-            self.changes.add(key, new)
-        if name in self.numbers and (new.value is not None or name is key):
-            self.counts.replace_outdated(name)
+    def _notify(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
+        """Calls the listeners that a change of the key concerns. Decodes the attributes once for all of them."""
+        listeners = self.listeners
+        old_expiry = old_use = new_expiry = new_use = 0
+        if old and old.attributes and old.value is not None:
+            old_expiry, old_use = expiry_and_last_use(old)
+        if new and new.attributes and new.value is not None:
+            new_expiry, new_use = expiry_and_last_use(new)
 
-    def _on_internal_change(self, key: bytes, old: Entry | None, new: Entry | None) -> bytes:
-        """Passes a change of an internal key on, and returns the key under which clients see it."""
-        if self._extension is None or key[1:2] not in self._extension.tags:
-            numbers = len(self.numbers)
-            name = self.counts.on_change(key, old, new)
-            self._uncounted += _has_value(new) - _has_value(old)
-            if numbers != len(self.numbers):  # this was the first part or the last one
-                self._uncounted += (len(self.numbers) - numbers) * (_has_value(self.find(name)) - 1)
-            return name
-        size, count = self._extension.on_change(key, old, new)
-        self.total_bytes -= size
-        self.entries -= count
-        self._batch_bytes += _value_size(key, new) - _value_size(key, old) - size
-        self._batch_entries += _has_value(new) - _has_value(old) - count
-        return b""
+        if (old and old.value is None) or (new and new.value is None):
+            for listener in listeners.tombstone:
+                listener(key, old, new)
+        if old_expiry != new_expiry:
+            for on_expiry in listeners.expiry:
+                on_expiry(key, old_expiry, new_expiry)
+        if old_use or new_use:
+            for on_last_use in listeners.last_use:
+                on_last_use(key, old, new, old_use, new_use)
+        if key[0] == INTERNAL:
+            if self._extension and key[1:2] in self._extension.tags:
+                self._notify_extension(self._extension, key, old, new)
+                return
+            for listener in listeners.internal:
+                listener(key, old, new)
+        for listener in listeners.change:
+            listener(key, old, new)
+
+    def _notify_extension(self, extension: Extension, key: bytes, old: Entry | None, new: Entry | None) -> None:
+        """Passes a change to the extension, and takes the quota-exempt bytes and entries out of the table's totals."""
+        exempt_bytes, exempt_entries = extension.on_change(key, old, new)
+        self.total_bytes -= exempt_bytes
+        self.entries -= exempt_entries
+        self.extension_bytes -= exempt_bytes
+        self.extension_entries -= exempt_entries
+        for entry, sign in ((old, -1), (new, 1)):
+            if entry and entry.value is not None:
+                self.extension_bytes += sign * entry_size(key, entry)
+                self.extension_entries += sign
 
     def set_next(self, key: bytes, entry: Entry) -> None:
-        """Stores the next entry of this node under an internal key. It notes when the one before it expires."""
+        """Stores this node's next entry under an internal key, and records in it when the replaced entry expires."""
         old = self.find(key)
         if old:
             entry = entry._replace(attributes=add_older_expiry(entry.attributes, last_expiry(old)))
         self.set(key, entry)
 
-    def send(self, key: bytes, entry: Entry) -> None:
-        """Stores an entry that was written here, so that peers get it soon."""
+    def set_and_replicate(self, key: bytes, entry: Entry) -> None:
+        """Stores an entry that was made on this node, and queues its key for replication."""
         self.set(key, entry)
         self.recent.append(key)
         self.outbox.add(key)
 
-    def write(self, key: bytes, value: bytes | None, attributes: bytes) -> None:
-        """Writes a value or a tombstone, as a client of this node."""
-        self.send(key, new_entry((self.clock.issue(), self.node_id, value, attributes)))
+    def write(self, key: bytes, value: bytes | None, attributes: bytes) -> Entry:
+        """Stores a value, or a tombstone for None, with a new timestamp, and replicates it. Returns the new entry."""
+        entry = Entry(self.clock.issue(), self.node_id, value, attributes)
+        self.set_and_replicate(key, entry)
+        return entry
 
     def drop(self, key: bytes, old: Entry) -> None:
-        """Removes a key without a trace. Watchers hear that it has no value any more."""
+        """Removes the key's entry `old` without leaving a tombstone, and calls the drop listeners."""
         self.set(key, None)
-        if self.changes.recording and old.value is not None and client_key(key):
-            self.changes.add(key, old._replace(value=None))
+        for listener in self.listeners.drop:
+            listener(key, old)
 
-    def settle(self, keys: Iterable[bytes]) -> None:
-        """Does for these keys what goes on for the whole store in slices, because they are about to change."""
-        if self.unsettled:
+    def catch_up(self, keys: Iterable[bytes]) -> None:
+        """Applies the running background passes to these keys now, because the keys are about to be written."""
+        if self.running_passes:
             for key in keys:
-                self.clock_repair.settle(key)
-                self.cache.settle(key)
+                for listener in self.listeners.catch_up:
+                    listener(key)
 
-    def in_slices(self, items: Iterable[T], act: Callable[[list[T]], object], size: int = SLICE) -> None:
-        """Passes the items on with the lock held, up to `size` at a time. Other threads run in between."""
+    def in_batches(self, items: Iterable[T], handle: Callable[[list[T]], object], size: int = SLICE) -> None:
+        """Calls `handle` with up to `size` items at a time. Takes the lock for each batch, and releases it in
+        between."""
         source = iter(items)
         while batch := list(islice(source, size)):
             with self.lock:
-                act(batch)
+                handle(batch)
             self.after_change()
             if len(batch) < size:
                 return
-            time.sleep(0)  # lets waiting threads run; releasing the lock alone does not
+            time.sleep(0)  # yields the GIL; releasing the lock alone would not let waiting threads run
 
     def after_change(self) -> None:
-        """Does what must wait until the lock is released. Call this without it."""
-        self.garbage.on_writes(self.hashed)
-        self.cache.make_room()
-        self.changes.notify()
-        if self._extension:
-            self._extension.after_change()
+        """Runs the follow-up work of a change, such as waking watchers. Call this without the lock."""
+        for listener in self.listeners.unlocked:
+            listener()
 
-    # The hash tree
+    # The Merkle tree
 
-    @property
-    def needs_sweep(self) -> bool:
-        """Whether values have expired that the hash tree still includes. They may be many."""
-        return self.expiry.is_due(self.clock.wall()) or self.cache.is_due()
-
-    def refresh(self) -> None:
-        """Brings the hash tree up to date with what was counted in memory, and with what has expired.
-
-        Takes the lock itself, if there is something to do.
-        """
-        self.counts.write_all()
-        if self.needs_sweep:
-            self.expiry.sweep(MAX_FLUSHED)
-        if self._dirty or self.merkle_tree.unsettled:
+    def sync_merkle_tree(self) -> None:
+        """Brings every level of the Merkle tree up to date with the entries. Takes the lock itself, if there is
+        work."""
+        if self._dirty or self.merkle_tree.pending:
             with self.lock:
                 self.update_hash_tree()
-                self.merkle_tree.settle()
+                self.merkle_tree.propagate()
 
     def update_hash_tree(self) -> None:
-        """Tells the hash tree which keys have changed."""
-        changes: dict[int, int] = {}
-        for key, included in self._dirty.items():
-            number = crc32(key) >> 16
-            leaf = self.leaves[number] or {}
-            if len(leaf) <= 1:  # usual in a small store: the tree knows the rest, so the old entry is not hashed again
-                change = self.merkle_tree.fingerprint(FIRST_LEAF + number)
-                for item in leaf.items():
-                    change ^= fingerprint(*item)
+        """Hashes the changed keys into the leaves of the Merkle tree."""
+        deltas: dict[int, int] = {}
+        for key, hashed_entry in self._dirty.items():
+            index = leaf_index(key)
+            leaf, subtree = self.leaves[index] or {}, FIRST_LEAF + index
+            if len(leaf) <= 1:
+                # Recomputing a leaf with one entry takes one hash; removing the old entry's hash would take a second.
+                delta = self.merkle_tree.fingerprint(subtree)
+                for leaf_key, entry in leaf.items():
+                    delta ^= fingerprint(leaf_key, entry)
             else:
-                change = changes.get(FIRST_LEAF + number, 0)
+                delta = deltas.get(subtree, 0)
                 if key in leaf:
-                    change ^= fingerprint(key, leaf[key])
-                if included is not None:
-                    change ^= fingerprint(key, included)
-            changes[FIRST_LEAF + number] = change
-        self.merkle_tree.toggle(changes)
-        self.hashed += len(self._dirty)
+                    delta ^= fingerprint(key, leaf[key])
+                if hashed_entry is not None:
+                    delta ^= fingerprint(key, hashed_entry)
+            deltas[subtree] = delta
+        self.merkle_tree.toggle(deltas)
+        self.hashed_changes += len(self._dirty)
         self._dirty.clear()
         self._dirty_bytes = 0
-
-
-def _value_size(key: bytes, entry: Entry | None) -> int:
-    return entry_size(key, entry) if entry and entry.value is not None else 0
-
-
-def _has_value(entry: Entry | None) -> bool:
-    return entry is not None and entry.value is not None

@@ -1,11 +1,12 @@
-"""Keys in the order of a time that each of them has, such as their last use or their expiry.
+"""An index of keys ordered by a time that each key has, such as its last use or its expiry.
 
-A million keys take 17 bytes each, because times are packed, and keys are the objects that the caller has anyway. The
-index has no lock: the store's lock guards it.
+A million keys take 17 bytes each, because times are packed into arrays and the key objects are shared with the table.
+The index has no lock of its own: the store's lock guards it.
 
-Rule 1: new keys wait for their place, up to `MAX_UNSORTED` of them. So a key that is written again and again is sorted
-        only once in between.
-Rule 2: keys with the same time are sorted by their bytes. So each one is found quickly, however many there are.
+Invariants:
+
+- Lazy sorting: up to `MAX_UNSORTED` new keys wait in a dict. So a hot key is sorted in only once in between.
+- Total order: keys with the same time are sorted by their bytes, so bisection finds each of them.
 """
 
 from array import array
@@ -16,80 +17,86 @@ from gossip.clock import MICROS
 from gossip.store.entry import NEVER
 
 MAX_UNSORTED = 500
-"""So many keys may wait for their place: half a millisecond of work."""
+"""Number of added keys that may wait to be sorted into the index. Sorting them in takes up to half a millisecond."""
 
 MAX_BLOCK_LENGTH = 1_000
-"""A longer block is split in two."""
+"""Maximum number of keys in one block of the index. A longer block is split in two."""
 
 
 class _Block:
-    """Consecutive keys. The lists have the same length, except that `marks` is empty until a key is marked."""
+    """A sorted run of keys, as parallel lists. `read_times` stays empty until one of the keys gets a read time."""
 
-    __slots__ = ("keys", "marks", "times")
+    __slots__ = ("keys", "read_times", "times")
 
-    def __init__(self, times: "array[int]", keys: list[bytes], marks: "array[int]") -> None:
+    def __init__(self, times: "array[int]", keys: list[bytes], read_times: "array[int]") -> None:
         self.times = times
         self.keys = keys
-        self.marks = marks
+        self.read_times = read_times
 
 
 class TimeIndex:
-    """Keys by their time, in microseconds. The time 0 stands for none: such a key is not added."""
+    """Keys ordered by a time in microseconds. A key may also carry a read time, which doesn't affect the order."""
 
     def __init__(self) -> None:
         self._blocks: list[_Block] = []
         self._last_items: list[tuple[int, bytes]] = []
-        """The last time and key of each block."""
+        """The last (time, key) of each block, for finding a key's block by bisection."""
         self._unsorted: dict[bytes, int] = {}
         self._first_unsorted = NEVER
-        """No time in `_unsorted` is earlier."""
+        """A lower bound for the times of the keys that wait to be sorted in."""
 
     def add(self, key: bytes, time: int) -> None:
-        if time:
-            self._unsorted[key] = time
-            if time < self._first_unsorted:
-                self._first_unsorted = time
-            if len(self._unsorted) >= MAX_UNSORTED:
-                self.sort()
+        """Adds a key with its time. Does nothing if the time is 0."""
+        self.move(key, 0, time)
 
     def discard(self, key: bytes, time: int) -> None:
-        """Removes what was added with the same key and time, and its mark."""
-        if self._unsorted.get(key) == time:
-            del self._unsorted[key]
-            return
-        at, position = self._find(key, time)
-        if position < 0:
-            return
-        block = self._blocks[at]
-        del block.times[position], block.keys[position], block.marks[position : position + 1]
-        if position == len(block.keys):
-            self._on_removed(at)
+        """Removes a key and its read time, if the key is in the index with exactly this time."""
+        self.move(key, time, 0)
 
-    def move(self, key: bytes, old: int, new: int) -> None:
-        if old:
-            self.discard(key, old)
-        self.add(key, new)
+    def move(self, key: bytes, old_time: int, new_time: int) -> None:
+        """Changes a key's time, and forgets its read time. An old time of 0 adds the key; a new time of 0 removes
+        it."""
+        unsorted = self._unsorted
+        if old_time:
+            if unsorted.get(key) == old_time:
+                del unsorted[key]
+            elif found := self._find(key, old_time):
+                at, block, position = found
+                del block.times[position], block.keys[position]
+                if block.read_times:
+                    del block.read_times[position]
+                if position == len(block.keys):
+                    self._on_removed(at)
+        if new_time:
+            unsorted[key] = new_time
+            if new_time < self._first_unsorted:
+                self._first_unsorted = new_time
+            if len(unsorted) >= MAX_UNSORTED:
+                self.sort()
 
-    def mark(self, key: bytes, time: int, mark: int) -> None:
-        """Attaches a second time to a key, until it is discarded. The key must have its place: call `sort` first."""
-        at, position = self._find(key, time)
-        if position >= 0:
-            block = self._blocks[at]
-            if not block.marks:
-                block.marks = array("Q", [0]) * len(block.keys)
-            block.marks[position] = mark
+    def set_read_time(self, key: bytes, time: int, read_time: int) -> None:
+        """Attaches a read time to the key that is indexed at `time`. Call `sort` first, or the key may be missed."""
+        if found := self._find(key, time):
+            _, block, position = found
+            if not block.read_times:
+                block.read_times = array("Q", [0]) * len(block.keys)
+            block.read_times[position] = read_time
 
-    def mark_of(self, key: bytes, time: int) -> int:
-        """The mark of a key; 0 if it has none."""
-        at, position = self._find(key, time)
-        return self._blocks[at].marks[position] if position >= 0 and self._blocks[at].marks else 0
+    def read_time_of(self, key: bytes, time: int) -> int:
+        """Returns the read time attached to the key that is indexed at `time`; 0 if the key has none."""
+        if found := self._find(key, time):
+            _, block, position = found
+            if block.read_times:
+                return block.read_times[position]
+        return 0
 
-    def marked(self, after: tuple[int, bytes], until: int, limit: int) -> list[tuple[int, bytes]]:
-        """Returns up to `limit` marked keys with their times, in order: those after a time and key, up to a time."""
+    def read_items(self, after: tuple[int, bytes], until: int, limit: int) -> list[tuple[int, bytes]]:
+        """Returns up to `limit` sorted (time, key) items that have a read time, from past `after` up to the time
+        `until`."""
         found: list[tuple[int, bytes]] = []
         for block in self._blocks[bisect_right(self._last_items, after) :]:
             start, end = bisect_left(block.times, after[0]), bisect_right(block.times, until)
-            for position in compress(range(start, end), block.marks[start:end]):
+            for position in compress(range(start, end), block.read_times[start:end]):
                 if (item := (block.times[position], block.keys[position])) > after:
                     found.append(item)
                     if len(found) == limit:
@@ -99,16 +106,16 @@ class TimeIndex:
         return found
 
     def has_until(self, time: int) -> bool:
-        """Whether there may be a key up to this time. Needs no lock."""
+        """Returns whether a key may have a time at or before `time`. False is certain, True is not. Needs no lock."""
         if self._first_unsorted <= time:
             return True
-        for block in self._blocks[:1]:  # copies, because another thread may empty the lists
+        for block in self._blocks[:1]:  # slices are copies, so another thread can't empty the lists in between
             for first in block.times[:1]:
                 return first <= time
         return False
 
     def has(self, time: int) -> bool:
-        """Whether a key has exactly this time."""
+        """Returns whether any key has exactly this time."""
         self.sort()
         for block in self._blocks[bisect_left(self._last_items, (time, b"")) :][:1]:
             return block.times[bisect_left(block.times, time)] == time
@@ -116,12 +123,12 @@ class TimeIndex:
 
     @property
     def first(self) -> int:
-        """The earliest time; 0 if there is no key."""
+        """The earliest time of any key; 0 if the index is empty."""
         self.sort()
         return self._blocks[0].times[0] if self._blocks else 0
 
     def time_at(self, rank: int) -> int:
-        """The time of the key with this rank, where the earliest has rank 1; 0 if there is no such key."""
+        """Returns the time of the `rank`-th earliest key, counting from 1; 0 if there is no such key."""
         self.sort()
         for block in self._blocks:
             if 0 < rank <= len(block.times):
@@ -130,7 +137,7 @@ class TimeIndex:
         return 0
 
     def until(self, time: int, limit: int) -> list[bytes]:
-        """Returns up to `limit` keys with a time up to this one, in order."""
+        """Returns up to `limit` keys whose time is at or before `time`, the earliest first."""
         self.sort()
         found: list[bytes] = []
         for block in self._blocks:
@@ -141,40 +148,46 @@ class TimeIndex:
         return found
 
     def take_until(self, time: int, limit: int) -> list[bytes]:
-        """Does the same as `until`, and removes the keys."""
+        """Removes and returns up to `limit` keys whose time is at or before `time`, the earliest first."""
         found = self.until(time, limit)
         left = len(found)
         while left:
             block, count = self._blocks[0], min(left, len(self._blocks[0].keys))
-            del block.times[:count], block.keys[:count], block.marks[:count]
+            del block.times[:count], block.keys[:count], block.read_times[:count]
             self._on_removed(0)
             left -= count
         return found
 
     def sort(self) -> None:
-        """Gives all keys their place."""
+        """Sorts all recently added keys into the blocks."""
         if self._unsorted:
-            for item in sorted([(time, key) for key, time in self._unsorted.items()]):
-                if self._last_items and item <= self._last_items[-1]:
-                    self._insert(item)
-                else:  # the usual case: it is the latest
-                    self._append(item)
+            items = sorted(zip(self._unsorted.values(), self._unsorted, strict=True))
+            # Times mostly grow, so most items come after all sorted keys and can be appended in bulk.
+            first_appended = bisect_right(items, self._last_items[-1]) if self._last_items else 0
+            for item in items[:first_appended]:
+                self._insert(item)
+            self._append(items[first_appended:])
             self._unsorted.clear()
         self._first_unsorted = NEVER
 
-    def _append(self, item: tuple[int, bytes]) -> None:
-        if not self._blocks or len(self._blocks[-1].keys) >= MAX_BLOCK_LENGTH:
-            self._blocks.append(_Block(array("Q"), [], array("Q")))
-            self._last_items.append(item)
-        block = self._blocks[-1]
-        block.times.append(item[0])
-        block.keys.append(item[1])
-        if block.marks:
-            block.marks.append(0)
-        self._last_items[-1] = item
+    def _append(self, items: list[tuple[int, bytes]]) -> None:
+        """Appends sorted (time, key) items that all come after the last key of the last block."""
+        while items:
+            if not self._blocks or len(self._blocks[-1].keys) >= MAX_BLOCK_LENGTH:
+                self._blocks.append(_Block(times=array("Q"), keys=[], read_times=array("Q")))
+                self._last_items.append(items[0])
+            block = self._blocks[-1]
+            free = MAX_BLOCK_LENGTH - len(block.keys)
+            appended, items = items[:free], items[free:]
+            block.times.fromlist([time for time, _ in appended])
+            block.keys += [key for _, key in appended]
+            if block.read_times:
+                block.read_times.fromlist([0] * len(appended))
+            self._last_items[-1] = appended[-1]
 
     def _insert(self, item: tuple[int, bytes]) -> None:
-        """Inserts an item that is not after all others."""
+        """Inserts a (time, key) item that belongs within the existing blocks, and splits its block if it gets too
+        long."""
         time, key = item
         at = bisect_left(self._last_items, item)
         block = self._blocks[at]
@@ -183,28 +196,29 @@ class TimeIndex:
             return
         block.times.insert(position, time)
         block.keys.insert(position, key)
-        if block.marks:
-            block.marks.insert(position, 0)
+        if block.read_times:
+            block.read_times.insert(position, 0)
         length = len(block.keys)
         if length > MAX_BLOCK_LENGTH:
             half = length // 2
-            first = _Block(block.times[:half], block.keys[:half], block.marks[:half])
-            second = _Block(block.times[half:], block.keys[half:], block.marks[half:])
+            first = _Block(block.times[:half], block.keys[:half], block.read_times[:half])
+            second = _Block(block.times[half:], block.keys[half:], block.read_times[half:])
             self._blocks[at : at + 1] = [first, second]
             self._last_items.insert(at, (first.times[-1], first.keys[-1]))
 
-    def _find(self, key: bytes, time: int) -> tuple[int, int]:
-        """Returns the number of the block with this key, and the key's position there; -1 if it is in none."""
+    def _find(self, key: bytes, time: int) -> tuple[int, _Block, int] | None:
+        """Returns (block number, block, position in the block) of the key with this time; None if no block holds it."""
         at = bisect_left(self._last_items, (time, key))
         if at < len(self._blocks):
             block = self._blocks[at]
             position = _position(block, time, key)
             if block.times[position] == time and block.keys[position] == key:
-                return at, position
-        return at, -1
+                return at, block, position
+        return None
 
     def _on_removed(self, at: int) -> None:
-        """The last key of this block was removed, or several keys."""
+        """Updates the recorded last item of block number `at` after keys were removed, or deletes the block if
+        empty."""
         block = self._blocks[at]
         if block.keys:
             self._last_items[at] = block.times[-1], block.keys[-1]
@@ -213,15 +227,15 @@ class TimeIndex:
 
 
 class ExpiryQueue(TimeIndex):
-    """Keys by the time at which the store must expire or drop them. They are due at the next whole second."""
+    """Keys ordered by the time at which the store must expire or drop them. A key is due at the next whole second."""
 
     @property
     def first_due(self) -> int:
-        """When the first key is due; 0 if there is none."""
-        return -(-self.first // MICROS) * MICROS
+        """The time at which the earliest key is due, which is a whole second; 0 if the queue is empty."""
+        return (self.first + MICROS - 1) // MICROS * MICROS
 
     def is_due(self, now: int) -> bool:
-        """Whether `take` may find something. Needs no lock."""
+        """Returns whether any key may be due at the time `now`. Needs no lock."""
         return self.has_until(now // MICROS * MICROS)
 
     def take(self, now: int, limit: int) -> list[bytes]:
@@ -230,7 +244,8 @@ class ExpiryQueue(TimeIndex):
 
 
 def _position(block: _Block, time: int, key: bytes) -> int:
-    """Where the key belongs in a block whose last item is not before it."""
+    """Returns the position at which (time, key) belongs in a block. The item must not come after the block's last
+    item."""
     position = bisect_left(block.times, time)
     if block.times[position] != time or block.keys[position] >= key:
         return position

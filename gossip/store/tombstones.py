@@ -1,129 +1,145 @@
-"""Tombstone GC: which tombstones a node remembers, and for how long.
+"""Tombstone GC: which tombstones a node keeps, and for how long.
 
-A tombstone keeps older values of its key from returning. Two nodes that remember different tombstones are not in sync,
-and send them to each other in each round. So all nodes drop the same ones:
+A tombstone keeps older values of its key from returning. Two nodes that keep different tombstones are not in sync, and
+send them to each other in every gossip round. So all nodes drop the same tombstones.
 
-Rule 1: a tombstone is dropped once all older values of its key have expired (see `gossip.store.entry`). So a key that
-        had only short-lived values leaves nothing.
-Rule 2: any other tombstone is dropped after its lifetime, `TOMBSTONE_TTL`.
-Rule 3: if tombstones exceed their quota, those older than five minutes are dropped early, second by second. Nodes tell
-        each other this watermark, `gc_watermark`, and all adopt the latest one.
-Rule 4: nodes of release 0.2.0 know only Rule 2. One that was disconnected would bring keys back whose tombstones the
-        others have dropped early. So for a lifetime after contact with such a node, all nodes follow only Rule 2. They
-        follow Rule 3 as well if tombstones take half of the store.
-Rule 5: tombstones never displace values. If the store has no room for both, it *sheds* tombstones at any age: first the
-        oldest leftovers of expired and evicted keys, then the oldest deletes. Each of these two pools has a reserve
-        that is never shed, so no number of expiring keys displaces the latest deletes.
-Rule 6: each pool has a watermark up to which it is shed. The watermark replicates as an entry, and not as
-        `gc_watermark`: releases up to 0.5.0 limit that time to five minutes ago, and staleness is judged by it.
-        `gc_watermark` follows five minutes later. Then those releases drop the same tombstones.
-Rule 7: a shed tombstone is still merged if a peer sends it, so it deletes an older value. Then it is dropped again.
-        A shed leftover doesn't delete a counter that has started since, although the counter's stamp is older.
+Invariants:
 
-`gossip.sync.staleness` recognizes nodes that missed a delete which the others have forgotten.
+- No longer needed: a tombstone is dropped once all older values of its key have expired (see `gossip.store.entry`). So
+  a key that had only short-lived values leaves nothing.
+- Lifetime: any other tombstone is dropped after `TOMBSTONE_TTL`.
+- Quota: if tombstones exceed their quota, those older than five minutes are dropped early, second by second. Nodes
+  exchange this GC watermark, and all adopt the highest.
+- Legacy peers: nodes of release 0.2.0 drop tombstones only after their lifetime. After a partition, such a node would
+  bring back keys whose tombstones the others have dropped early. So for one lifetime after contact with such a node, no
+  node drops tombstones early, unless they take half of the store.
+- Shedding: tombstones never displace values. If the store can't hold both, it *sheds* tombstones of any age: first the
+  oldest *leftovers* of expired and evicted keys, then the oldest deletes. Each of these two pools has a reserve that is
+  never shed, so expiring keys can't displace the latest deletes.
+- Replicated shedding: each pool has a watermark up to which it is shed. That watermark replicates as an entry, and not
+  as the GC watermark, which releases up to 0.5.0 cap at five minutes ago and by which staleness is judged. The GC
+  watermark follows five minutes later, and those releases then drop the same tombstones.
+- Shed tombstones still delete: a shed tombstone that a peer sends is merged, so it deletes an older value, and is then
+  dropped again. But a shed leftover doesn't delete a counter that has started since, although the counter's timestamp
+  is older.
+
+`gossip.sync.staleness` detects a node that has missed a delete whose tombstone the others have dropped.
 """
 
 from collections.abc import Collection
 
 from gossip.clock import MICROS
 from gossip.store.entry import (
+    INTERNAL,
     NEVER,
     Entry,
     absent_since,
     encode_attributes,
     entry_size,
+    eviction_tombstone,
     expiry_of,
     flags_of,
     last_expiry,
     needed_until,
-    remains_of,
 )
-from gossip.store.pn_counter import INTERNAL
 from gossip.store.table import StoreLimits
 from gossip.store.time_index import ExpiryQueue
 
 TOMBSTONE_QUOTA = 16
-"""Tombstones may use 1/16 of the store's limits for their whole lifetime. That is also the reserve for deletes."""
+"""Tombstones may use 1/16 of the store's limits for their whole lifetime. Deletes within 1/16 are also never shed."""
 
 LEFTOVER_QUOTA = 32
-"""The reserve for leftovers is 1/32 of the store's limits."""
+"""Tombstones of expired and evicted keys are never shed while they use at most 1/32 of the store's limits."""
 
 LEGACY_FACTOR = 8
-"""Under Rule 4, the quota is this many times as large: half of the store."""
+"""Factor by which the tombstone quota grows after contact with a node of release 0.2.0, to half of the store."""
 
 WATERMARK_MICROS = 330 * MICROS
-"""The entry of a watermark is a tombstone that expires this long after the watermark, when `gc_watermark` has caught
-up. Part of the protocol: peers compute the watermark from the expiry."""
+"""A pool's watermark replicates as a tombstone that expires this many microseconds after the watermark, when the GC
+watermark has caught up. This is part of the protocol: peers compute the pool's watermark from that expiry."""
 
 
 class Pool:
-    """The tombstones of one kind, which are shed in the order of their age."""
+    """One kind of tombstones, either deletes or leftovers of expiry and eviction. A full store sheds the oldest
+    first."""
 
     def __init__(self, watermark_key: bytes, limits: StoreLimits, quota: int) -> None:
         self.watermark_key = watermark_key
-        """The internal key under which the watermark replicates."""
+        """The internal key under which the pool's watermark is stored and replicated."""
         self.watermark = 0
-        """Tombstones up to this time are shed."""
+        """The pool's tombstones are shed (dropped early) if their delete or expiry was at or before this timestamp."""
         self.count = 0
         self.size = 0
-        """Bytes of keys and attributes."""
+        """Bytes of the keys and attributes of the pool's tombstones."""
         self.by_age = ExpiryQueue()
-        """The keys by the time of the delete or expiry."""
+        """The keys of the pool's tombstones, ordered by the time of the delete or expiry."""
         self._reserved_count, self._reserved_size = limits.entries // quota, limits.store_bytes // quota
 
     def exceeds_reserve(self, shed_count: int = 0, shed_size: int = 0) -> bool:
-        """Whether the pool is larger than its reserve, after shedding this many tombstones and bytes."""
+        """Returns whether the pool would still exceed its never-shed reserve after losing these tombstones and
+        bytes."""
         return self.count - shed_count > self._reserved_count or self.size - shed_size > self._reserved_size
 
     @property
     def has_shed(self) -> bool:
-        """Whether tombstones up to the watermark may still be stored. Needs no lock."""
+        """Whether tombstones that the pool's watermark has passed may still be stored. Needs no lock."""
         return self.by_age.has_until(self.watermark)
 
 
 def encode_watermark(time: int) -> bytes:
-    """The attributes of the tombstone that replicates a pool's watermark."""
+    """Returns the attributes of the tombstone that replicates `time` as the watermark of a tombstone pool."""
     return encode_attributes(time + WATERMARK_MICROS)
 
 
 def _is_delete(key: bytes, tombstone: Entry) -> bool:
-    """Whether a tombstone comes from a delete, or hides a value without a TTL and is no leftover of a cache entry."""
+    """Returns whether a tombstone belongs to the pool of deletes, and not to the leftovers of expiry and eviction.
+
+    An expired value that is not a cache entry also counts as a delete if it had replaced a value without a TTL.
+    """
     if key[0] == INTERNAL:
         return False
     has_expired = expiry_of(tombstone.attributes) > 0
     if flags_of(tombstone.attributes) is None:
         return not has_expired or last_expiry(tombstone) == NEVER
-    return not has_expired and remains_of(tombstone) is None
+    return not has_expired and eviction_tombstone(tombstone) is None
 
 
 class Tombstones:
-    """The tombstones of a store. The store's lock guards it."""
+    """Tracks a store's tombstones, and decides which of them tombstone GC drops. The store's lock guards it."""
 
     def __init__(self, limits: StoreLimits) -> None:
         self.lifetime = limits.tombstone_micros
-        """How long tombstones are kept, unless there are too many."""
+        """Microseconds for which a tombstone is kept, unless tombstones exceed their quota."""
         self.min_lifetime = min(limits.min_tombstone_micros, self.lifetime)
-        """How long each tombstone is kept, unless it is shed."""
+        """Microseconds for which a tombstone is kept even above the quota, unless a full store sheds it."""
         self._max_count, self._max_size = limits.entries // TOMBSTONE_QUOTA, limits.store_bytes // TOMBSTONE_QUOTA
         self.count = 0
         self.size = 0
-        """Bytes of keys and attributes."""
+        """Bytes of the keys and attributes of all tombstones."""
         self.gc_watermark = 0
-        """Tombstones up to this whole second were dropped because of their age (Rules 2 and 3)."""
+        """The tombstone GC watermark: tombstones up to this timestamp, a whole second, were dropped for their age."""
         self.kept: Collection[bytes] = ()
-        """Keys that have a value to start with. Their tombstones are kept for good."""
+        """The keys that have a seed value. Their tombstones are kept forever, or a starting node would restore the
+        seed."""
         self.legacy_until = 0
-        """Until this time, nodes of release 0.2.0 may be there or return (Rule 4)."""
+        """Wall-clock time until which tombstones are not dropped early, because a node of release 0.2.0 may return."""
         self.leftovers = Pool(b"\0-leftovers", limits, LEFTOVER_QUOTA)
         """Tombstones of expired and evicted values, and of internal keys."""
         self.deletes = Pool(b"\0-deletes", limits, TOMBSTONE_QUOTA)
         self.pools = self.leftovers, self.deletes
-        """In the order in which they are shed."""
+        """Both pools of tombstones, in the order in which a full store sheds them."""
         self._by_watermark_key = {pool.watermark_key: pool for pool in self.pools}
         self._by_need = ExpiryQueue()
-        """The tombstones that Rule 1 drops, by the time at which it does."""
+        """The keys of tombstones that hide only expiring values, ordered by when the last such value expires."""
 
-    def add(self, key: bytes, tombstone: Entry) -> None:
+    def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
+        """Updates the pools after a key's tombstone was stored, replaced or removed."""
+        if old and old.value is None:
+            self._discard(key, old)
+        if new and new.value is None:
+            self._add(key, new)
+
+    def _add(self, key: bytes, tombstone: Entry) -> None:
         pool = self._count(key, tombstone, 1)
         pool.by_age.add(key, absent_since(tombstone))
         self._by_need.add(key, needed_until(tombstone))
@@ -131,8 +147,7 @@ class Tombstones:
             watermark = min(expiry_of(tombstone.attributes) - WATERMARK_MICROS, tombstone.stamp)
             self._by_watermark_key[key].watermark = max(0, watermark)
 
-    def discard(self, key: bytes, tombstone: Entry) -> None:
-        """Removes what was added with the same key and tombstone."""
+    def _discard(self, key: bytes, tombstone: Entry) -> None:
         pool = self._count(key, tombstone, -1)
         pool.by_age.discard(key, absent_since(tombstone))
         self._by_need.discard(key, needed_until(tombstone))
@@ -140,7 +155,7 @@ class Tombstones:
             self._by_watermark_key[key].watermark = 0
 
     def _count(self, key: bytes, tombstone: Entry, change: int) -> Pool:
-        """Counts a tombstone in (1) or out (-1). Returns its pool."""
+        """Adds a tombstone to the totals if `change` is 1, or subtracts it if `change` is -1. Returns its pool."""
         pool = self.deletes if _is_delete(key, tombstone) else self.leftovers
         growth = change * entry_size(key, tombstone)
         self.count += change
@@ -149,35 +164,38 @@ class Tombstones:
         pool.size += growth
         return pool
 
-    def is_forgotten(self, tombstone: Entry, now: int) -> bool:
-        """Whether this tombstone is to be dropped, or to be ignored if a peer sends it."""
-        if absent_since(tombstone) <= self._oldest(now):
+    def is_collectable(self, tombstone: Entry, now: int) -> bool:
+        """Returns whether tombstone GC drops this tombstone at the time `now`, and ignores it if a peer sends it."""
+        if absent_since(tombstone) <= self._collect_until(now):
             return True
         return now >= self.legacy_until and 0 < needed_until(tombstone) <= now
 
     def is_shed_leftover(self, key: bytes, tombstone: Entry) -> bool:
-        """Whether this tombstone is a leftover up to that pool's watermark, so that peers may have dropped it."""
+        """Returns whether the tombstone stems from expiry or eviction, and is so old that peers may have shed it."""
         return absent_since(tombstone) <= self.leftovers.watermark and not _is_delete(key, tombstone)
 
     def is_due(self, now: int) -> bool:
-        """Whether `take` may find something, or a pool has shed tombstones. Needs no lock."""
-        oldest = self._oldest(now)
+        """Returns whether there may be tombstones to drop, for their age or because they are shed. Needs no lock."""
+        oldest = self._collect_until(now)
         for pool in self.pools:
             if pool.by_age.is_due(oldest) or pool.has_shed:
                 return True
         return now >= self.legacy_until and self._by_need.is_due(now)
 
     def take(self, now: int, limit: int) -> list[bytes]:
-        """Returns the keys of up to `limit` forgotten tombstones. The caller must drop them."""
-        oldest = self._oldest(now)
+        """Returns the keys of up to `limit` tombstones that are due for GC. The caller must drop these tombstones."""
+        oldest = self._collect_until(now)
         found = self.leftovers.by_age.take(oldest, limit) or self.deletes.by_age.take(oldest, limit)
-        if found:  # peers that were disconnected must know
+        if found:  # the watermark tells partitioned peers that they may have missed deletes
             self.gc_watermark = max(self.gc_watermark, (now - self.lifetime) // MICROS * MICROS)
         return found or (self._by_need.take(now, limit) if now >= self.legacy_until else [])
 
-    def forget_early(self, now: int) -> bool:
-        """Advances `gc_watermark` by Rule 6, or by one second of tombstones by Rule 3. Returns whether it did."""
-        shed_until = self._limited(max(pool.watermark for pool in self.pools) + MICROS - 1, now)
+    def advance_gc_watermark(self, now: int) -> bool:
+        """Raises the GC watermark to follow shed tombstones, or by one second of tombstones if they exceed the quota.
+
+        Returns whether the watermark rose.
+        """
+        shed_until = self._clamp(max(pool.watermark for pool in self.pools) + MICROS - 1, now)
         if shed_until > self.gc_watermark:
             self.gc_watermark = shed_until
             return True
@@ -191,20 +209,23 @@ class Tombstones:
         return True
 
     def adopt(self, gc_watermark: int, legacy_until: int, now: int) -> None:
-        """Adopts a peer's times if they are later. Those too far in the future are limited, as they are wrong."""
+        """Adopts a peer's GC watermark and legacy deadline where they are later, capped in case its clock is wrong."""
         self.legacy_until = max(self.legacy_until, min(legacy_until, now + self.lifetime))
-        self.gc_watermark = max(self.gc_watermark, self._limited(gc_watermark, now))
+        self.gc_watermark = max(self.gc_watermark, self._clamp(gc_watermark, now))
 
-    def forgotten_early(self, gc_watermark: int, now: int) -> list[bytes]:
-        """Returns the keys of tombstones that are forgotten early if `adopt` is called with this time."""
-        gc_watermark = self._limited(gc_watermark, now)
+    def collected_early(self, gc_watermark: int, now: int) -> list[bytes]:
+        """Returns the keys of the tombstones that adopting this GC watermark would drop before the end of their
+        lifetime."""
+        gc_watermark = self._clamp(gc_watermark, now)
         if gc_watermark <= max(self.gc_watermark, now - self.lifetime):
-            return []  # the next sweep drops them anyway
+            return []  # the next sweep drops all tombstones up to this watermark anyway
         return [key for pool in self.pools for key in pool.by_age.until(gc_watermark, pool.count)]
 
-    def _limited(self, gc_watermark: int, now: int) -> int:
+    def _clamp(self, gc_watermark: int, now: int) -> int:
+        """Returns a GC watermark rounded down to a whole second, and capped so that tombstones get their minimum
+        lifetime."""
         return min(gc_watermark, now - self.min_lifetime) // MICROS * MICROS
 
-    def _oldest(self, now: int) -> int:
-        """Tombstones up to this time are forgotten."""
+    def _collect_until(self, now: int) -> int:
+        """Returns the timestamp up to which tombstones are dropped for their age at the time `now`."""
         return max(min(self.gc_watermark, now - self.min_lifetime), now - self.lifetime)

@@ -1,18 +1,19 @@
 """Changes the TTL of a value, or another of its attributes, without writing the value again.
 
-A write would get a new stamp, and so undo a delete, a write or an increment that another node has just made.
+A write would get a new timestamp, and so undo a delete, a write or an increment that another node has just made.
 
-Rule 1: a TTL change never takes a new stamp, and never changes the value.
-Rule 2: a later expiry is changed in place, because greater attributes win among entries of the same write. Any other
-        TTL change is a revision (see `gossip.store.revisions`). An equal TTL changes nothing.
-Rule 3: a counter has one TTL, that of its plain entry, and its parts follow (see `gossip.store.pn_counter`). A counter
-        without a live plain entry gets an anchor. Nodes that make one at the same time make the same.
-Rule 4: a cache entry keeps its last use, so that a flush or an eviction at another node still removes it. A value
-        that becomes a cache entry counts as used now.
-Rule 5: a revision notes when the revised entry would have expired, because a disconnected node may still have that
-        entry. After a first TTL this is never, so the key leaves a tombstone as a delete does.
+Invariants:
 
-The functions are called with the store's lock held.
+- Not a write: a TTL change never takes a new timestamp, and never changes the value.
+- Extend in place: a later expiry is set in place, because greater attributes win among entries of the same write. Any
+  other TTL change is a revision (see `gossip.store.revisions`). An equal TTL changes nothing.
+- One TTL per counter: a counter has the TTL of its plain entry, and its shards follow (see `gossip.store.pn_counter`).
+  A counter without a live plain entry gets an *anchor*, a plain entry with the value 0. Nodes that create an anchor
+  concurrently create the same entry.
+- Last use stays: a cache entry keeps its last use, so that a flush or an eviction on another node still removes it. A
+  value that becomes a cache entry counts as used now.
+- Shadowed expiry: a revision records when the revised entry would have expired, because a partitioned node may still
+  have that entry. After a first TTL that time is never, so the key leaves a tombstone as a delete does.
 """
 
 from collections.abc import Callable
@@ -21,105 +22,117 @@ from gossip.clock import MICROS
 from gossip.store.entry import (
     MAX_REVISION,
     NEVER,
-    RENEWAL_MICROS,
+    RENEWAL_GRACE_MICROS,
     Entry,
     WriteId,
-    add_past,
     encode_revision,
     expiry_of,
     flags_of,
     has_rebases,
     has_value,
+    inherit_expiry,
     is_renewable,
     last_expiry,
     last_use,
     renew_use,
     revision_of,
-    split_history,
+    split_attributes,
 )
+from gossip.store.pn_counter import CounterShards
 from gossip.store.revisions import ANCHOR_VALUE, anchor_base, next_revision
 from gossip.store.table import Table
 
 LEAD_MICROS = MICROS // 10
-"""How far ahead of the wall clock the rebased part of a node of an earlier release is stamped: more than the usual
-replication lag and clock skew. That node drops its whole part when the revision arrives. If it has just incremented,
-only a later stamp gives the part back, without these last increments."""
+"""Microseconds ahead of the wall clock at which the rebased counter shard of a node of release 0.5 or older is stamped.
+
+This exceeds the usual replication lag and clock skew. Such a node drops its whole shard when a revision arrives. If it
+has just incremented, only a later timestamp gives it the shard back, without these last increments.
+"""
 
 
 class BaseMissing(Exception):
-    """Parts of a counter have arrived before the value that they add to. An anchor would replace that value."""
+    """A counter's TTL can't be changed yet, because its shards have arrived before the value that they add to."""
 
 
-def plan_change(table: Table, key: bytes, visible: Entry, change: Callable[[Entry], bytes], now: int) -> Entry | None:
-    """Returns the plain entry that gives a key the attributes that `change` returns; None if it has them already.
+class TtlChanger:
+    """Changes the attributes of stored values. Methods are called with the store's lock held."""
 
-    `visible` is the entry that a reader saw at `now`, or just after. Raises BaseMissing.
-    """
-    current = split_history(visible.attributes)[0]
-    wanted = split_history(change(visible._replace(attributes=current)))[0]
-    plain = table.find(key)
-    if plain and plain is visible:
-        return None if wanted == current else _change_plain(table, plain, wanted)
+    def __init__(self, table: Table, shards: CounterShards) -> None:
+        self._table = table
+        self._shards = shards
 
-    base, parts = table.counts.parts.counting(key, plain, now)
-    unbound = [part for part in parts.values() if not part.is_bound]
-    if wanted == current and all(part.expiry == expiry_of(wanted) for part in unbound):
-        return None
-    if plain and plain[:2] == base[:2] and has_value(plain, now):
-        # Only a revision binds parts. Nodes that are disconnected may have such parts without an expiry.
-        return _revise(table, plain, wanted, NEVER) if unbound else _change_plain(table, plain, wanted)
-    if len(unbound) < len(parts):
-        raise BaseMissing
-    return _anchor(table, base[:2], wanted)
+    def plan(self, key: bytes, visible: Entry, change: Callable[[Entry], bytes], now: int) -> Entry | None:
+        """Returns the entry that gives a key the attributes that `change` returns; None if the key has them already.
 
+        `visible` is the entry that a client saw at the time `now`, or just after. Stores nothing. Raises BaseMissing.
+        """
+        current, _ = split_attributes(visible.attributes)
+        wanted, _ = split_attributes(change(visible._replace(attributes=current)))
+        plain = self._table.find(key)
+        if plain and plain is visible:
+            return None if wanted == current else self._change_plain(plain, wanted)
 
-def store_change(table: Table, key: bytes, entry: Entry) -> None:
-    """Stores the entry that `plan_change` has returned, and replicates it with the parts that have followed it.
+        base, shards = self._shards.live_shards(key, plain, now)
+        unbound = [shard for shard in shards.values() if not shard.is_bound]
+        if wanted == current and all(shard.expiry == expiry_of(wanted) for shard in unbound):
+            return None
+        if plain and plain.write_id == base.write_id and has_value(plain, now):
+            if not unbound:
+                return self._change_plain(plain, wanted)
+            # Only a revision binds shards to the TTL. Partitioned nodes may still have these shards without an expiry.
+            return self._revise(plain, wanted, shadowed_expiry=NEVER)
+        if len(unbound) < len(shards):  # a bound shard proves that a value exists, which an anchor would replace
+            raise BaseMissing
+        return self._anchor(base.write_id, wanted)
 
-    Nodes of earlier releases need these parts, because they don't make parts follow.
-    """
-    before = table.find_all(table.counts.parts.keys_of(key))
-    table.clock.observe(entry.stamp)
-    table.send(key, entry)
-    for part_key, old in before:
-        part = table.find(part_key)
-        if part is None or part is old:
-            continue
-        if part.value is not None and part.stamp > old.stamp and not has_rebases(part.attributes):
-            part = part._replace(stamp=max(part.stamp, table.clock.wall() + LEAD_MICROS))
-            table.clock.observe(part.stamp)
-            table.set(part_key, part)
-        table.recent.append(part_key)
-        table.outbox.add(part_key)
+    def apply(self, key: bytes, entry: Entry) -> None:
+        """Stores the entry that `plan` has returned, and replicates it with the counter shards that changed with it.
 
+        Nodes of releases up to 0.5 need the shards, because they don't apply a TTL change to shards themselves.
+        """
+        table = self._table
+        before = table.find_all(self._shards.keys_of(key))
+        table.clock.observe(entry.stamp)
+        table.set_and_replicate(key, entry)
+        for shard_key, old in before:
+            shard = table.find(shard_key)
+            if shard is None or shard is old:
+                continue
+            if shard.value is not None and shard.stamp > old.stamp and not has_rebases(shard.attributes):
+                shard = shard._replace(stamp=max(shard.stamp, table.clock.wall() + LEAD_MICROS))
+                table.clock.observe(shard.stamp)
+                table.set(shard_key, shard)
+            table.recent.append(shard_key)
+            table.outbox.add(shard_key)
 
-def _change_plain(table: Table, plain: Entry, wanted: bytes) -> Entry:
-    """The live plain entry with other attributes: changed in place if these win as they are, else revised (Rule 2)."""
-    old_expiry, expiry = expiry_of(plain.attributes), expiry_of(wanted)
-    changed = plain._replace(attributes=wanted + split_history(plain.attributes)[1])
-    lives_as_long = 0 < old_expiry <= expiry or old_expiry == expiry
-    wins = is_renewable(plain.attributes) and changed.attributes >= plain.attributes
-    if lives_as_long and wins and last_use(changed) == last_use(plain):
-        return changed
-    older_expiry = last_expiry(plain)
-    if 0 < expiry < old_expiry:  # a disconnected node may renew the revised entry
-        older_expiry = max(older_expiry, table.clock.wall() + RENEWAL_MICROS)
-    return _revise(table, plain, wanted, older_expiry)
+    def _change_plain(self, plain: Entry, wanted: bytes) -> Entry:
+        """Returns a live entry with the `wanted` attributes: changed in place if that wins a merge, else a revision."""
+        old_expiry, expiry = expiry_of(plain.attributes), expiry_of(wanted)
+        _, history = split_attributes(plain.attributes)
+        changed = plain._replace(attributes=wanted + history)
+        lives_as_long = 0 < old_expiry <= expiry or old_expiry == expiry
+        wins = is_renewable(plain.attributes) and changed.attributes >= plain.attributes
+        if lives_as_long and wins and last_use(changed) == last_use(plain):
+            return changed
+        shadowed_expiry = last_expiry(plain)
+        if 0 < expiry < old_expiry:  # a partitioned node may still extend the TTL of the revised entry
+            shadowed_expiry = max(shadowed_expiry, self._table.clock.wall() + RENEWAL_GRACE_MICROS)
+        return self._revise(plain, wanted, shadowed_expiry)
 
+    def _revise(self, plain: Entry, wanted: bytes, shadowed_expiry: int) -> Entry:
+        """Returns the next revision of a live entry, with the same value and the `wanted` attributes."""
+        number = min(revision_of(plain.attributes) + 1, MAX_REVISION)
+        entry = Entry(*next_revision(plain.write_id), value=plain.value, attributes=wanted + encode_revision(number))
+        attributes = entry.attributes
+        if flags_of(wanted) is not None:
+            used = last_use(plain) or self._table.clock.issue()  # a value that becomes a cache entry is used now
+            if last_use(entry) != used:
+                attributes = renew_use(attributes, used)
+        return entry._replace(attributes=inherit_expiry(attributes, plain, shadowed_expiry))
 
-def _revise(table: Table, plain: Entry, wanted: bytes, older_expiry: int) -> Entry:
-    """The next revision of a live plain entry."""
-    number = min(revision_of(plain.attributes) + 1, MAX_REVISION)
-    entry = Entry(*next_revision(plain[:2]), plain.value, wanted + encode_revision(number))
-    attributes = entry.attributes
-    if flags_of(wanted) is not None:
-        used = last_use(plain) or table.clock.issue()  # Rule 4
-        if last_use(entry) != used:
-            attributes = renew_use(attributes, used)
-    return entry._replace(attributes=add_past(attributes, plain, older_expiry))
-
-
-def _anchor(table: Table, base: WriteId, wanted: bytes) -> Entry:
-    """The plain entry for a counter whose parts add to this base, which has no value (Rule 3)."""
-    attributes = renew_use(wanted, table.clock.issue()) + encode_revision(1)
-    return Entry(*next_revision(anchor_base(base)), ANCHOR_VALUE, add_past(attributes, None, NEVER))
+    def _anchor(self, base: WriteId, wanted: bytes) -> Entry:
+        """Returns the anchor: the entry that holds the TTL of a counter whose shards add to a `base` without a
+        value."""
+        attributes = renew_use(wanted, self._table.clock.issue()) + encode_revision(1)
+        attributes = inherit_expiry(attributes, old=None, expiry=NEVER)
+        return Entry(*next_revision(anchor_base(base)), value=ANCHOR_VALUE, attributes=attributes)

@@ -123,7 +123,7 @@ def test_nodes_of_040_evict_what_takes_too_much_memory_at_the_others(tmp_path_fa
     cluster.stores.append(old.store)
     cluster.exchanges.append(old)
     store = cluster.stores[0]
-    store.cache.max_memory = 200_000
+    store.capacity.max_memory = 200_000
     for number in range(700):
         store.write(b"%d" % number, b"", FLAGS)
     assert 500 < store.entries < 600

@@ -9,7 +9,7 @@ from gossip.store.time_index import TimeIndex
 
 keys = st.sampled_from([b"%02d" % number for number in range(30)])
 times = st.integers(1, 12) | st.just(2**64 - 1)
-acts = st.tuples(st.sampled_from(["add", "add", "add", "discard", "take", "mark", "sort"]), keys, times)
+acts = st.tuples(st.sampled_from(["add", "add", "add", "discard", "take", "read", "sort"]), keys, times)
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -23,13 +23,13 @@ def small_blocks() -> None:
 
 @given(st.lists(acts, max_size=60))
 def test_index_has_what_was_added_in_order(history: list[tuple[str, bytes, int]]) -> None:
-    index, model, marked = TimeIndex(), {}, set()
+    index, model, read_keys = TimeIndex(), {}, set()
     for act, key, time in history:
         if act == "add":
             index.discard(key, model.pop(key, 0))
             index.add(key, time)
             model[key] = time
-            marked.discard(key)
+            read_keys.discard(key)
         elif act == "discard":
             index.discard(key, time)
             if model.get(key) == time:
@@ -39,13 +39,13 @@ def test_index_has_what_was_added_in_order(history: list[tuple[str, bytes, int]]
             assert index.take_until(time, 3) == [name for _, name in taken]
             for _, name in taken:
                 del model[name]
-        elif act == "mark":
+        elif act == "read":
             index.sort()
-            index.mark(key, model.get(key, time), 77)
-            marked.add(key) if key in model else None
+            index.set_read_time(key, model.get(key, time), 77)
+            read_keys.add(key) if key in model else None
         else:
             index.sort()
-        marked &= model.keys()
+        read_keys &= model.keys()
         assert index.has_until(time) or not any(at <= time for at in model.values())
     in_order = sorted((at, name) for name, at in model.items())
     assert index.until(2**64 - 1, 99) == [name for _, name in in_order]
@@ -53,7 +53,7 @@ def test_index_has_what_was_added_in_order(history: list[tuple[str, bytes, int]]
     for time in {at for at, _ in in_order} | {5}:
         assert index.has(time) == (time in model.values())
         assert index.until(time, 99) == [name for at, name in in_order if at <= time]
-        found = [(at, name) for at, name in in_order if (at, name) > (2, b"15") and at <= time and name in marked]
-        assert index.marked((2, b"15"), time, 3) == found[:3]
+        found = [(at, name) for at, name in in_order if (at, name) > (2, b"15") and at <= time and name in read_keys]
+        assert index.read_items((2, b"15"), time, 3) == found[:3]
     assert [index.time_at(rank) for rank in range(len(in_order) + 2)] == [0, *(at for at, _ in in_order), 0]
-    assert all(index.mark_of(name, at) == 77 * (name in marked) for at, name in in_order)
+    assert all(index.read_time_of(name, at) == 77 * (name in read_keys) for at, name in in_order)

@@ -287,7 +287,7 @@ def test_new_keys_take_the_place_of_deleted_ones() -> None:
 
 def test_latest_deletes_are_remembered_when_values_take_all_memory() -> None:
     store = make_store(limits=StoreLimits(store_bytes=64_000))
-    store.cache.max_memory = 200_000
+    store.capacity.max_memory = 200_000
     for number in range(2_000):
         store.write(b"kept %d" % number, b"", encode_attributes(flags=0))
         store.write(b"%d" % number, b"", encode_attributes(flags=0))

@@ -13,8 +13,8 @@ from gossip.store.merkle import (
     children,
     fingerprint,
     is_leaf,
+    leaf_indexes,
     leaf_of,
-    places_below,
 )
 
 LAST_LEAF = FIRST_LEAF + 65_535
@@ -64,7 +64,7 @@ def test_fingerprint_covers_every_field() -> None:
 def test_change_updates_the_leaf_and_its_four_ancestors() -> None:
     tree = MerkleTree()
     tree.toggle({FIRST_LEAF: 0xAB})
-    tree.settle()
+    tree.propagate()
     touched = [subtree for subtree in range(SUBTREES) if tree.fingerprint(subtree)]
     assert touched == [0, 1, 17, 273, FIRST_LEAF]
     assert {tree.fingerprint(subtree) for subtree in touched} == {0xAB}
@@ -74,7 +74,7 @@ def test_fingerprints_combine_by_exclusive_or() -> None:
     tree = MerkleTree()
     tree.toggle({FIRST_LEAF: 0b1100})
     tree.toggle({LAST_LEAF: 0b1010})
-    tree.settle()
+    tree.propagate()
     assert tree.fingerprint(ROOT) == 0b0110
     assert tree.fingerprint(1) == 0b1100
     assert tree.fingerprint(16) == 0b1010
@@ -84,7 +84,7 @@ def test_removing_an_entry_restores_the_empty_tree() -> None:
     tree = MerkleTree()
     for _ in range(2):
         tree.toggle({FIRST_LEAF: 0xAB})
-        tree.settle()
+        tree.propagate()
     assert tree.fingerprint(ROOT) == 0
     assert not any(map(tree.fingerprint, range(SUBTREES)))
 
@@ -102,4 +102,4 @@ def test_removing_an_entry_restores_the_empty_tree() -> None:
     ],
 )
 def test_leaves_of_a_subtree_lie_next_to_each_other(subtree: int, expected: range) -> None:
-    assert places_below(subtree) == expected
+    assert leaf_indexes(subtree) == expected

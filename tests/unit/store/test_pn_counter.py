@@ -488,8 +488,8 @@ def test_another_type_needs_only_a_mark_and_a_function(monkeypatch: pytest.Monke
     here, there = make_store(1), make_store(2)
     here.put(b"most", b"4")
     exchange_between(here, there)
-    assert [here.add(b"most", number, mark=b">") for number in (3, 9, 5)] == [4, 9, 9]
-    assert there.add(b"most", 7, mark=b">") == 7
+    assert [here.add(b"most", number, tag=b">") for number in (3, 9, 5)] == [4, 9, 9]
+    assert there.add(b"most", 7, tag=b">") == 7
     exchange_between(here, there)
     assert (total(here, b"most"), total(there, b"most")) == (b"9", b"9")
     with pytest.raises(NotANumber):

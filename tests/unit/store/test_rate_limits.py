@@ -209,7 +209,7 @@ def test_idle_limits_free_their_memory_after_two_windows() -> None:
     for store in (here, there):
         store.remove_expired()
         assert (store.entries, store.total_bytes) == (0, 0)
-        assert not store._counts.rate_limits.by_name
+        assert not store._counters.rate_limits.by_name
 
 
 def test_new_limits_take_no_more_than_those_of_two_windows() -> None:

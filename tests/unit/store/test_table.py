@@ -5,7 +5,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.store import merkle
 from gossip.store.entry import Entry, encode_attributes
-from gossip.store.expiry import ExpiryQueue
+from gossip.store.time_index import ExpiryQueue
 from tests.support.fakes import NOON, make_store
 
 SECOND = MICROS

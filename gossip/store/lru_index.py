@@ -1,0 +1,115 @@
+"""The LRU order of a node's cache entries: their replicated last use, and later reads that only this node knows of.
+
+Invariants:
+
+- Cheap reads: a read only adds its key to a set, without the lock. The read gets its time later, in two steps.
+- Reads and writes keep their order: before the next cache write is indexed, and at least once a second, the keys in the
+  set get the current time. Reads between two writes have no order among each other.
+- Compact read times: the times then move into the index batch by batch, where each takes 8 bytes.
+"""
+
+from itertools import islice
+
+from gossip.store.entry import INTERNAL, Entry, entry_size, last_use
+from gossip.store.table import Table
+from gossip.store.time_index import TimeIndex
+
+
+def lru_time(entry: Entry) -> int:
+    """Returns the last use by which a cache entry is evicted, earliest first; 0 for tombstones and other entries.
+
+    This order is part of the protocol, not a local policy: eviction watermarks and flushes compare against it.
+    """
+    return last_use(entry) if entry.value is not None else 0
+
+
+class LruIndex:
+    """The cache entries of a store in LRU order. The store's lock guards the index, except for adding to `reads`."""
+
+    def __init__(self, table: Table) -> None:
+        self._table = table
+        self.count = 0
+        """Number of cache entries."""
+        self.size = 0
+        """Bytes of the keys, values and attributes of all cache entries."""
+        self.turnover = 0
+        """Number of cache entries added or evicted since the evictor last reset this count."""
+        self.legacy_until = 0
+        """Wall-clock time until which eviction is off, because a node of a release without eviction was seen."""
+        self.reads: set[bytes] = set()
+        """Keys that clients have read and whose read has no time yet. They need not belong to cache entries."""
+        self.pending: dict[bytes, int] = {}
+        """The time of the latest read by key, for reads that are not in `by_use` yet."""
+        self.by_use = TimeIndex()
+        """The keys of cache entries ordered by last use, each with the time of a later read on this node, if any."""
+        self._reads_dated_until = 0
+
+    @property
+    def may_evict(self) -> bool:
+        """Whether cache entries may be evicted now, which they may not while `legacy_until` is in the future."""
+        return self._table.clock.wall() >= self.legacy_until
+
+    def on_change(self, key: bytes, old: Entry | None, new: Entry | None, old_use: int, new_use: int) -> None:
+        """Updates the totals and the LRU order for a changed key. A last use of 0 means "not a cache entry"."""
+        if key[0] == INTERNAL:  # counter shards are evicted together with their counter, not on their own
+            return
+        if old and old_use:
+            self.count -= 1
+            self.size -= entry_size(key, old)
+        else:
+            self.turnover += 1
+        if new and new_use:
+            self.count += 1
+            self.size += entry_size(key, new)
+        if old_use == new_use:
+            return
+        if old and new and old.stamp == new.stamp and old_use and new_use:
+            self._on_promoted(key, old_use, new_use)
+            return
+        self.by_use.move(key, old_use, new_use)
+        self.pending.pop(key, None)  # reads of the replaced value don't count for the new value
+        if self.reads:
+            self.reads.discard(key)
+            if new_use and self.reads:
+                self.date_reads(before=new_use)
+
+    def _on_promoted(self, key: bytes, old_use: int, new_use: int) -> None:
+        """Moves an unchanged value to its new last use. A local read that is later than the new last use is kept."""
+        read_at = self.read_at(key, old_use)
+        self.by_use.move(key, old_use, new_use)
+        if read_at > new_use:
+            self.pending[key] = read_at
+        else:
+            self.pending.pop(key, None)
+
+    def date_reads(self, before: int) -> None:
+        """Gives each key in `reads` a read time just below `before`, or below the previous call's time if later.
+
+        Each key gets a different time, because entries with the same time are evicted together.
+        """
+        # A previous time beyond the clock's latest timestamp dates from before a clock repair, and is ignored.
+        if before < self._reads_dated_until <= self._table.clock.latest:
+            before = self._reads_dated_until
+        self._reads_dated_until = before
+        keys = [*self.reads]
+        self.reads.difference_update(keys)  # `clear` would lose keys that other threads have added since the copy
+        self.pending.update(zip(keys, range(before - len(keys), before), strict=True))
+
+    def index_reads(self, limit: int) -> None:
+        """Moves up to `limit` pending reads into the index. Discards reads of keys that are not cache entries."""
+        self.by_use.sort()
+        for key in [*islice(reversed(self.pending), limit)]:
+            read_at = self.pending.pop(key)
+            if used := self.last_use_of(key):
+                self.by_use.set_read_time(key, used, read_at)
+        if not self.pending:
+            self.pending = {}  # an emptied dict keeps its memory, so replace it
+
+    def last_use_of(self, key: bytes) -> int:
+        """Returns the last use in the key's stored entry; 0 if the key has no cache entry."""
+        entry = self._table.find(key)
+        return lru_time(entry) if entry else 0
+
+    def read_at(self, key: bytes, used: int) -> int:
+        """Returns when the cache entry with last use `used` was last read here; 0 if no read of it has a time yet."""
+        return self.pending.get(key) or self.by_use.read_time_of(key, used)

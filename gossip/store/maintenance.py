@@ -1,0 +1,121 @@
+"""Passes over the whole store that involve several features: the sweep, iteration, and dropping stale entries.
+
+Invariants:
+
+- Short critical sections: every method takes the store's lock itself, for one batch of entries at a time.
+- Fresh comparisons: before the store is compared with a peer's, buffered counters are written and expired values are
+  removed. Otherwise two nodes with the same map would have different Merkle trees.
+"""
+
+import itertools
+import math
+import secrets
+import time
+from collections.abc import Iterator
+
+from gossip.store.counter_buffer import CounterBuffer
+from gossip.store.entry import Entry, write_of
+from gossip.store.eviction import LruEvictor
+from gossip.store.expiry import Expiry
+from gossip.store.merkle import ROOT
+from gossip.store.pn_counter import is_orphan
+from gossip.store.table import SLICE, Table
+
+MAX_FLUSHED = 1_000
+"""Number of flushed cache entries that are removed before a comparison with a peer, which takes a few milliseconds. If
+more entries remain, the comparison finds useless differences, but does no harm."""
+
+
+class Maintenance:
+    """Brings a store up to date with the clock, and walks over its entries."""
+
+    def __init__(self, table: Table, counters: CounterBuffer, expiry: Expiry, evictor: LruEvictor) -> None:
+        self._table = table
+        self._counters = counters
+        self._expiry = expiry
+        self._evictor = evictor
+
+    @property
+    def needs_sweep(self) -> bool:
+        """Whether the store may still hold entries that have expired or were evicted. Needs no lock."""
+        return self._expiry.is_due(self._table.clock.wall()) or self._evictor.is_due()
+
+    def sweep(self, max_flushed: float = math.inf) -> None:
+        """Expires values, drops tombstones that are no longer needed, and removes evicted and flushed cache entries.
+
+        During a flush, stops after about `max_flushed` entries. Also updates the Merkle tree, which frees the replaced
+        values that were waiting to be hashed.
+        """
+        table, expiry, evictor, now = self._table, self._expiry, self._evictor, self._table.clock.wall()
+        for batches in itertools.count(1):
+            with table.lock:
+                self._counters.flush()  # a buffered shard may expire later than its stored entry says
+                if not expiry.is_due(now) and not evictor.is_due() and not expiry.tombstones.advance_gc_watermark(now):
+                    break
+                if evictor.is_due():
+                    evictor.remove_due(SLICE)
+                expiry.remove_due(now)
+            table.after_change()
+            time.sleep(0)
+            if evictor.is_flushing and batches * SLICE >= max_flushed:
+                break
+        for name in [*self._counters.unreconciled]:
+            with table.lock:
+                self._counters.reconcile(name)
+            time.sleep(0)
+        table.sync_merkle_tree()
+        with table.lock:
+            table.clock.check(2 * table.limits.skew_micros)
+        table.after_change()
+
+    def refresh(self) -> None:
+        """Brings the Merkle tree up to date with buffered counters and with the values that have expired."""
+        self._counters.lock_and_flush()
+        if self.needs_sweep:
+            self.sweep(MAX_FLUSHED)
+        self._table.sync_merkle_tree()
+
+    def items(self, subtree: int = ROOT, first: int = 0) -> Iterator[tuple[bytes, Entry]]:
+        """Refreshes the store, then yields (key, entry) for a Merkle subtree, leaving out flushed cache entries.
+
+        The walk begins `first` / 65,536 of the way through the subtree. Each leaf is a snapshot; the whole is not.
+        """
+        table, evictor = self._table, self._evictor
+        self.refresh()
+        for index in table.occupied_leaves(subtree, first):
+            with table.lock:
+                items = [*(table.leaves[index] or {}).items()]
+                if evictor.is_flushing:
+                    items = [(key, entry) for key, entry in items if not evictor.is_flushed(entry)]
+            yield from items
+
+    def drop_before(self, time_limit: int, own_time_limit: int) -> int:
+        """Drops entries stamped up to `time_limit`, without tombstones. Returns the number of dropped entries.
+
+        For entries that this node wrote, `own_time_limit` applies instead.
+        """
+        table, shards, dropped = self._table, self._counters.shards, 0
+
+        def drop(items: list[tuple[bytes, Entry]]) -> None:
+            nonlocal dropped
+            # The entries were listed without the lock and may have changed since, so look them up again.
+            for key, entry in table.find_all(key for key, _ in items):
+                _, writer = write_of(entry)
+                if entry.stamp <= (own_time_limit if writer == table.node_id else time_limit):
+                    table.set(key, None)
+                    dropped += 1
+
+        def drop_orphans(names: list[bytes]) -> None:
+            """Drops the counter shards whose cache entry is gone. Peers refuse them, so the stores would differ."""
+            for name in names:
+                for key, shard in [*shards.shards_of(name).items()]:
+                    if is_orphan(shard, table.find(name)) and table.find(key):
+                        table.set(key, None)
+
+        with table.lock:
+            self._counters.flush()
+            # Peers may send this node's dropped shards back, so later increments go to shards with a new ID.
+            shards.own_id = secrets.randbits(64)
+        table.in_batches(self.items(), drop)
+        table.in_batches([*shards.counter_keys], drop_orphans)
+        return dropped
