@@ -64,6 +64,7 @@ _LEADING_EXPIRY = struct.Struct(">3sQ")
 """An expiry attribute as (header, time). Writers put the expiry first, so that it decodes without a search."""
 _EXPIRY_AND_FLAGS = struct.Struct(">3sQ3s4x")
 """The attributes of a cache entry with a TTL, as Redis `SETEX` writes them: (expiry header, time, cache header)."""
+_EXPIRY_AND_FLAGS_BYTES = _EXPIRY_AND_FLAGS.size
 EXPIRY_BYTES = _LEADING_EXPIRY.size
 """The length of an encoded expiry attribute, with its header."""
 _FLAGS_BYTES = _ATTRIBUTE.size + _FLAGS.size
@@ -333,10 +334,11 @@ def last_use(entry: Entry) -> int:
 
 def expiry_and_last_use(entry: Entry) -> tuple[int, int]:
     """Returns when the entry expires and when it was last used; 0 if it has no TTL, or is not a cache entry."""
-    if len(entry.attributes) == _EXPIRY_AND_FLAGS.size:  # fast path for a newly written cache entry with a TTL
-        expiry_head, expiry, cache_head = _EXPIRY_AND_FLAGS.unpack(entry.attributes)
-        if expiry_head == _EXPIRY_HEAD and cache_head == _FLAGS_HEAD and expiry - entry.stamp <= _MAX_TTL_MICROS:
-            return expiry, entry.stamp
+    stamp, attributes = entry.stamp, entry.attributes
+    if len(attributes) == _EXPIRY_AND_FLAGS_BYTES:  # fast path for a newly written cache entry with a TTL
+        expiry_head, expiry, cache_head = _EXPIRY_AND_FLAGS.unpack(attributes)
+        if expiry_head == _EXPIRY_HEAD and cache_head == _FLAGS_HEAD and expiry - stamp <= _MAX_TTL_MICROS:
+            return expiry, stamp
     return effective_expiry(entry), last_use(entry)
 
 

@@ -49,17 +49,23 @@ class LruIndex:
         """Whether cache entries may be evicted now, which they may not while `legacy_until` is in the future."""
         return self._table.clock.wall() >= self.legacy_until
 
-    def on_change(self, key: bytes, old: Entry | None, new: Entry | None, old_use: int, new_use: int) -> None:
-        """Updates the totals and the LRU order for a changed key. A last use of 0 means "not a cache entry"."""
+    def on_change(
+        self, key: bytes, old: Entry | None, new: Entry | None, old_use: int, new_use: int, growth: int
+    ) -> None:
+        """Updates the totals and the LRU order for a key whose entry has changed and grown by `growth` bytes.
+
+        A last use of 0 means that the old or new entry is not a cache entry.
+        """
         if key[0] == INTERNAL:  # counter shards are evicted together with their counter, not on their own
             return
-        if old and old_use:
+        if old_use and new_use:
+            self.size += growth
+        elif old and old_use:
             self.count -= 1
             self.size -= entry_size(key, old)
-        else:
-            self.turnover += 1
-        if new and new_use:
+        elif new:
             self.count += 1
+            self.turnover += 1
             self.size += entry_size(key, new)
         if old_use == new_use:
             return
@@ -67,7 +73,8 @@ class LruIndex:
             self._on_promoted(key, old_use, new_use)
             return
         self.by_use.move(key, old_use, new_use)
-        self.pending.pop(key, None)  # reads of the replaced value don't count for the new value
+        if self.pending:  # reads of the replaced value don't count for the new value
+            self.pending.pop(key, None)
         if self.reads:
             self.reads.discard(key)
             if new_use and self.reads:

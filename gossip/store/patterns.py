@@ -1,7 +1,12 @@
-"""Patterns for names of channels, with the rules of Redis.
+"""Glob patterns for pub/sub channels and keys, with the rules of Redis.
 
-`*` matches any bytes, `?` any one byte, `[abc]` and `[a-z]` one of these bytes, `[^abc]` any other one. A backslash
-makes the next byte stand for itself.
+`*` matches any bytes, `?` any one byte, `[abc]` and `[a-z]` one of the listed bytes, and `[^abc]` any other byte. A
+backslash makes the next byte match itself.
+
+Invariants:
+
+- No catastrophic backtracking: matching takes at most the product of the pattern's length and the name's length.
+- Bounded index: an index limits the number and the size of its patterns.
 """
 
 import re
@@ -15,31 +20,32 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 MAX_PATTERNS, MAX_PATTERN_BYTES = 2_000, 128 * 1024
-"""Distinct patterns in an index, and their length together. This bounds its memory to about 4 MiB."""
+"""Limits on the number and total length of the distinct patterns in an index, which bound it to about 4 MiB."""
 
 MAX_SEARCHED_BYTES = 2 * 1024
-"""Bytes between the first and the last star, in all patterns of an index together. Only these parts are searched for in
-a name, which takes up to the product of both lengths."""
+"""Limit on the bytes between a pattern's first and last `*`, summed over an index. Only these bytes are searched for
+within a name, which takes up to the product of both lengths."""
 
 _ANY = b"."
 _NONE = b"[^\\x00-\\xff]"
 _SPECIAL = re.compile(rb"[*?\[\\]")
 
 _MAX_CACHED_BYTES = 256
-"""`re` keeps the last 512 expressions. Longer ones than this are dropped from that cache."""
+"""A regular expression longer than this is purged from the cache of `re`, which would keep 512 of them in memory."""
 
 
 class PatternIndex:
-    """Finds the patterns that match a name, and tries only those whose literal prefix does. Not thread-safe."""
+    """Finds the glob patterns that match a name, trying only patterns whose literal prefix matches. Not thread-safe."""
 
     def __init__(self) -> None:
         self._by_prefix: dict[bytes, dict[bytes, re.Pattern[bytes]]] = {}
         self._prefix_lengths: Counter[int] = Counter()
-        """How many prefixes have each length."""
+        """The number of distinct literal prefixes by their length. `matching` looks up a name's prefix of each
+        length."""
         self._count = self._bytes = self._searched_bytes = 0
 
     def exceeded_limit(self, pattern: bytes) -> str:
-        """Names the limit that another pattern would exceed; empty if there is none."""
+        """Returns a description of the limit that adding this pattern would exceed; empty if the pattern fits."""
         if self._count >= MAX_PATTERNS or self._bytes + len(pattern) > MAX_PATTERN_BYTES:
             return f"{MAX_PATTERNS} distinct patterns of {MAX_PATTERN_BYTES} bytes together"
         if self._searched_bytes + _searched_bytes(pattern) > MAX_SEARCHED_BYTES:
@@ -47,7 +53,7 @@ class PatternIndex:
         return ""
 
     def add(self, pattern: bytes, compiled: re.Pattern[bytes]) -> None:
-        """Adds a pattern that the index doesn't have."""
+        """Adds a glob pattern with its compiled form. The pattern must not be in the index yet."""
         prefix = _literal_prefix(pattern)
         if prefix not in self._by_prefix:
             self._by_prefix[prefix] = {}
@@ -56,7 +62,7 @@ class PatternIndex:
         self._account(pattern, 1)
 
     def remove(self, pattern: bytes) -> None:
-        """Removes a pattern that the index has."""
+        """Removes a glob pattern, which must be in the index."""
         prefix = _literal_prefix(pattern)
         discard_and_shrink(self._by_prefix[prefix], pattern)
         if not self._by_prefix[prefix]:
@@ -67,7 +73,7 @@ class PatternIndex:
         self._account(pattern, -1)
 
     def matching(self, name: bytes) -> list[bytes]:
-        """Returns the patterns that match a name."""
+        """Returns all glob patterns in the index that match the name."""
         return [
             pattern
             for length in self._prefix_lengths
@@ -83,7 +89,8 @@ class PatternIndex:
 
 
 def discard_and_shrink(table: dict[K, V], key: K) -> None:
-    """Removes a key, and frees the memory of a dict that was much larger before. Takes amortized constant time."""
+    """Removes a key from a dict, and frees the dict's memory if it is now mostly empty. Takes amortized constant
+    time."""
     table.pop(key, None)
     if sys.getsizeof(table) > 128 * (len(table) + 1):
         items = [*table.items()]
@@ -100,11 +107,11 @@ def _searched_bytes(pattern: bytes) -> int:
 
 
 def compile_pattern(pattern: bytes) -> re.Pattern[bytes]:
-    """Returns an expression whose `fullmatch` finds the names that match a pattern.
+    """Returns a regular expression whose `fullmatch` accepts exactly the names that match the glob pattern.
 
-    Each part between two stars matches as early as possible, and never again later: in an atomic group, written as
-    `(?=(...))\\1` for Python 3.10. So the time doesn't explode, however many stars there are. The part after the last
-    star is compared only with the end of the name.
+    Each segment between two stars matches as early as possible and is never retried: it is an atomic group, written as
+    `(?=(...))\\1` for Python 3.10. So the time doesn't explode, however many stars there are. The segment after the
+    last star is compared only with the end of the name.
     """
     parts: list[list[bytes]] = [[]]
     for token in _tokens(pattern):
@@ -124,7 +131,7 @@ def compile_pattern(pattern: bytes) -> re.Pattern[bytes]:
 
 
 def _tokens(pattern: bytes) -> Iterator[bytes]:
-    """Yields a star, or an expression for one byte."""
+    """Yields the tokens of a glob pattern: `*` for a star, and otherwise a regular expression that matches one byte."""
     at = 0
     while at < len(pattern):
         char = pattern[at : at + 1]
@@ -144,18 +151,21 @@ def _tokens(pattern: bytes) -> Iterator[bytes]:
 
 
 def _encode_set(allowed: set[int]) -> bytes:
-    """Returns an expression with ranges, because a list of up to 256 bytes is slow to compile."""
-    runs = [[*run] for is_allowed, run in groupby(range(256), allowed.__contains__) if is_allowed]
+    """Returns a regex character class for the bytes, as ranges, because a list of up to 256 bytes is slow to
+    compile."""
+    runs = [[*run] for is_allowed, run in groupby(range(256), key=lambda byte: byte in allowed) if is_allowed]
     return b"[%b]" % b"".join(b"\\x%02x-\\x%02x" % (run[0], run[-1]) for run in runs)
 
 
 def _parse_set(pattern: bytes, at: int) -> tuple[set[int], int]:
-    """Returns the bytes that a set allows, and where the pattern goes on. `at` is behind the opening bracket.
+    """Parses a glob's `[...]` set, starting at `at`, just after the `[`. Returns (allowed bytes, position after the
+    set).
 
-    A set without a closing bracket ends with the pattern.
+    A set without a closing bracket extends to the end of the pattern.
     """
     is_negated = pattern[at : at + 1] == b"^"
-    at += is_negated
+    if is_negated:
+        at += 1
     listed: set[int] = set()
     while at < len(pattern) and pattern[at : at + 1] != b"]":
         if pattern[at : at + 1] == b"\\" and at + 1 < len(pattern):

@@ -116,8 +116,8 @@ class Listeners:
     """Callbacks for each change in which the old or the new entry is a tombstone."""
     expiry: list[Callable[[bytes, int, int], None]] = field(default_factory=list)
     """Callbacks that get (key, old expiry, new expiry) when a value's expiry time changes. 0 means no expiry."""
-    last_use: list[Callable[[bytes, Entry | None, Entry | None, int, int], None]] = field(default_factory=list)
-    """Callbacks that get (key, old entry, new entry, old last use, new last use) if either entry has a last use."""
+    last_use: list[Callable[[bytes, Entry | None, Entry | None, int, int, int], None]] = field(default_factory=list)
+    """Callbacks for changes of cache entries: (key, old entry, new entry, old last use, new last use, bytes grown)."""
     internal: list[ChangeListener] = field(default_factory=list)
     """Callbacks for each change of an internal key that no extension owns."""
     change: list[ChangeListener] = field(default_factory=list)
@@ -248,26 +248,34 @@ class Table:
             self.entries += 1
         old_size = entry_size(key, old) if old else 0
         new_size = entry_size(key, new) if new else 0
-        self.total_bytes += new_size - old_size
+        growth = new_size - old_size
+        self.total_bytes += growth
 
         dirty = self._dirty
         if new_size >= LARGE_VALUE_BYTES or old_size >= LARGE_VALUE_BYTES:
-            self._dirty_bytes += max(0, new_size - old_size) if key in dirty else old_size + new_size
+            self._dirty_bytes += max(0, growth) if key in dirty else old_size + new_size
         dirty.setdefault(key, old)
         if len(dirty) >= MAX_DIRTY_KEYS or self._dirty_bytes >= MAX_DIRTY_BYTES:
             self.update_hash_tree()
-        self._notify(key, old, new)
+        self._notify(key, old, new, growth)
 
-    def _notify(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
+    def _notify(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
         """Calls the listeners that a change of the key concerns. Decodes the attributes once for all of them."""
         listeners = self.listeners
         old_expiry = old_use = new_expiry = new_use = 0
-        if old and old.attributes and old.value is not None:
-            old_expiry, old_use = expiry_and_last_use(old)
-        if new and new.attributes and new.value is not None:
-            new_expiry, new_use = expiry_and_last_use(new)
+        has_tombstone = False
+        if old is not None:
+            if old.value is None:
+                has_tombstone = True
+            elif old.attributes:
+                old_expiry, old_use = expiry_and_last_use(old)
+        if new is not None:
+            if new.value is None:
+                has_tombstone = True
+            elif new.attributes:
+                new_expiry, new_use = expiry_and_last_use(new)
 
-        if (old and old.value is None) or (new and new.value is None):
+        if has_tombstone:
             for listener in listeners.tombstone:
                 listener(key, old, new)
         if old_expiry != new_expiry:
@@ -275,7 +283,7 @@ class Table:
                 on_expiry(key, old_expiry, new_expiry)
         if old_use or new_use:
             for on_last_use in listeners.last_use:
-                on_last_use(key, old, new, old_use, new_use)
+                on_last_use(key, old, new, old_use, new_use, growth)
         if key[0] == INTERNAL:
             if self._extension and key[1:2] in self._extension.tags:
                 self._notify_extension(self._extension, key, old, new)
@@ -365,8 +373,8 @@ class Table:
             if len(leaf) <= 1:
                 # Recomputing a leaf with one entry takes one hash; removing the old entry's hash would take a second.
                 delta = self.merkle_tree.fingerprint(subtree)
-                for leaf_key, entry in leaf.items():
-                    delta ^= fingerprint(leaf_key, entry)
+                for only_key in leaf:
+                    delta ^= fingerprint(only_key, leaf[only_key])
             else:
                 delta = deltas.get(subtree, 0)
                 if key in leaf:

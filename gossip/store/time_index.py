@@ -209,12 +209,15 @@ class TimeIndex:
     def _find(self, key: bytes, time: int) -> tuple[int, _Block, int] | None:
         """Returns (block number, block, position in the block) of the key with this time; None if no block holds it."""
         at = bisect_left(self._last_items, (time, key))
-        if at < len(self._blocks):
-            block = self._blocks[at]
+        if at == len(self._blocks):
+            return None
+        block = self._blocks[at]
+        position = bisect_left(block.times, time)
+        if block.keys[position] != key:  # several keys may have this time, or the key is not in the index
             position = _position(block, time, key)
-            if block.times[position] == time and block.keys[position] == key:
-                return at, block, position
-        return None
+            if block.keys[position] != key:
+                return None
+        return (at, block, position) if block.times[position] == time else None
 
     def _on_removed(self, at: int) -> None:
         """Updates the recorded last item of block number `at` after keys were removed, or deletes the block if
