@@ -113,17 +113,17 @@ def compile_pattern(pattern: bytes) -> re.Pattern[bytes]:
     `(?=(...))\\1` for Python 3.10. So the time doesn't explode, however many stars there are. The segment after the
     last star is compared only with the end of the name.
     """
-    parts: list[list[bytes]] = [[]]
+    segments: list[list[bytes]] = [[]]
     for token in _tokens(pattern):
         if token != b"*":
-            parts[-1].append(token)
-        elif len(parts) == 1 or parts[-1]:
-            parts.append([])
-    expression, *others = map(b"".join, parts)
-    for number, part in enumerate(others[:-1]):
-        expression += b"(?=(?P<p%d>.*?%b))(?P=p%d)" % (number, part, number)
+            segments[-1].append(token)
+        elif len(segments) == 1 or segments[-1]:
+            segments.append([])
+    expression, *others = map(b"".join, segments)
+    for number, segment in enumerate(others[:-1]):
+        expression += b"(?=(?P<p%d>.*?%b))(?P=p%d)" % (number, segment, number)
     if others:
-        expression += b"(?=(?P<rest>.{%d,}))(?P=rest)(?<=%b)" % (len(parts[-1]), others[-1]) if others[-1] else b".*"
+        expression += b"(?=(?P<rest>.{%d,}))(?P=rest)(?<=%b)" % (len(segments[-1]), others[-1]) if others[-1] else b".*"
     compiled = re.compile(expression, re.DOTALL)
     if len(expression) > _MAX_CACHED_BYTES:
         re.purge()

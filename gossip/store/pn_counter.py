@@ -368,25 +368,17 @@ class CounterShards:
         elif expiry is None:
             expiry = _last_expiry_of(counting, start)
             # The plain entry may not have arrived yet. Another node's shard that is bound to it shows its TTL as well.
-            if owner := next(
-                (shard for shard in reversed(counting) if shard.is_bound and shard.expiry == expiry), None
-            ):
-                is_bound, revision = True, owner.revision
+            for other in counting:
+                if other.is_bound and other.expiry == expiry:
+                    is_bound, revision = True, other.revision
         no_evict = no_evict or any(shard.no_evict for shard in counting)
         if own := shards.get(own_key):
             counting.remove(own)
             amount = combine((own.amount, amount))
-        shard = CounterShard(
-            amount=amount,
-            base=base if base.tag else Base(base.stamp, base.origin, tag),
-            expiry=expiry,
-            write=(self._clock.issue(), self._node_id),
-            is_cached=is_cached,
-            no_evict=no_evict,
-            is_bound=is_bound,
-            revision=revision,
-            rebases=True,
-        )
+        if not base.tag:  # this is the first shard that adds to the base
+            base = base._replace(tag=tag)
+        write, rebases = (self._clock.issue(), self._node_id), True
+        shard = CounterShard(amount, base, expiry, write, is_cached, no_evict, is_bound, revision, rebases)
         if not 0 < expiry <= now:
             counting.append(shard)
         return shard, combine([shard.amount for shard in counting]) if counting else 0

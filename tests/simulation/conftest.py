@@ -11,5 +11,6 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.fixture(autouse=True)
 def no_yielding(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keeps the store from letting other threads run. There are none, and on a busy machine it takes long."""
+    """Disables the store's `time.sleep(0)` between batches. Simulations have one thread, and yielding is slow under
+    load."""
     monkeypatch.setattr(time, "sleep", lambda _: None)

@@ -16,7 +16,7 @@ class EarlierNode:
     """A node of release 0.2.0 that can take the place of an `AntiEntropy`. Messages pass through both codecs."""
 
     def __init__(self, release: Path, node_id: int, wall: Callable[[], int], limits: StoreLimits, rng: object) -> None:
-        """`release` is the folder with the code."""
+        """Starts a node from the code of release 0.2.0, which is unpacked in the folder `release`."""
         names = "data.clock", "data.limits", "data.store", "sync.exchange", "sync.wire"
         clock, data_limits, store, exchange, self._codec = _import_from(release, names)
         old_limits = data_limits.StoreLimits(*limits[: len(data_limits.StoreLimits._fields)])
@@ -37,7 +37,7 @@ class EarlierNode:
 
 
 class NodeOf030:
-    """The same for release 0.3.0."""
+    """A node of release 0.3.0 that can take the place of an `AntiEntropy`. Messages pass through both codecs."""
 
     def __init__(self, release: Path, node_id: int, wall: Callable[[], int], limits: StoreLimits, rng: object) -> None:
         names = "store.clock", "store.table", "store.store", "sync.anti_entropy", "sync.codec"
@@ -89,7 +89,7 @@ class NodeOf050:
 
 
 def _import_from(folder: Path, names: tuple[str, ...]) -> list[ModuleType]:
-    """Imports modules of the package `gossip` in this folder, beside this version's with the same names."""
+    """Imports modules of the `gossip` package in `folder`, without replacing the current modules of the same names."""
     current = _take_modules()
     sys.path.insert(0, str(folder))
     try:

@@ -1,4 +1,4 @@
-"""All nodes evict the same cache entries, and keep those that are read at any of them."""
+"""All nodes evict the same cache entries, and keep the entries that clients read on any node."""
 
 import os
 import random
@@ -21,7 +21,7 @@ from tests.support.simulator.world import World, contents
 
 HISTORIES = int(os.environ.get("HISTORIES", "40"))
 SMALL = StoreLimits(store_bytes=64_000)
-"""Room for 1,000 entries."""
+"""Limits with capacity for 1,000 entries."""
 
 
 @pytest.mark.parametrize(("nodes", "per_second"), [(1, 100), (1, 1_000), (3, 1_000)])
@@ -39,7 +39,7 @@ def test_cache_has_as_many_hits_as_an_exact_lru(nodes: int, per_second: int) -> 
     world.rounds_until(world.in_sync, limit=4)
 
 
-def test_nodes_agree_although_one_of_them_has_too_little_room() -> None:
+def test_nodes_agree_although_one_of_them_has_less_capacity() -> None:
     rooms = iter([SMALL, StoreLimits(store_bytes=2_000)])
     world = World(2, seed=1, fanout=3, make_store=lambda node_id, clock, _: Store(node_id, clock, next(rooms)))
     readers = Readers(world, world.nodes, some_keys(10_000), 1_000)
@@ -67,8 +67,8 @@ def test_node_whose_clock_is_ahead_does_not_empty_the_cache_of_the_others() -> N
     assert right[0].store.cache.count > 900
 
 
-def test_overwritten_value_does_not_return_with_a_node_that_was_cut_off() -> None:
-    """Its clients have read the old value all the time, and the new one was evicted meanwhile."""
+def test_overwritten_value_does_not_return_with_a_node_that_was_partitioned() -> None:
+    """The partitioned node's clients kept reading the old value, and the other nodes have evicted the new value."""
     world = World(2, seed=1, fanout=3, limits=SMALL)
     node, cut_off = world.nodes
     readers = Readers(world, [node], some_keys(10_000), 100)
@@ -89,7 +89,7 @@ def test_overwritten_value_does_not_return_with_a_node_that_was_cut_off() -> Non
 
 
 @pytest.mark.parametrize(("release", "node_type"), [("0.2.0", EarlierNode), ("0.3.0", NodeOf030)])
-def test_nobody_evicts_while_a_node_of_an_earlier_release_is_there(
+def test_no_node_evicts_while_a_node_of_an_earlier_release_is_there(
     release: str, node_type: type[EarlierNode] | type[NodeOf030], tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     cluster = Cluster(2, SMALL)
@@ -112,12 +112,12 @@ def test_nobody_evicts_while_a_node_of_an_earlier_release_is_there(
     store.write(b"another", b"", FLAGS)
     cluster.keep_in_sync(0, 1, seconds=3)
     assert cluster.contents(0) == cluster.contents(1) != cluster.contents(2)
-    cluster.keep_in_sync(0, 1, 2, seconds=3)  # the node returns
+    cluster.keep_in_sync(0, 1, 2, seconds=3)  # the partitioned node rejoins
     assert cluster.contents(0) == cluster.contents(1) == cluster.contents(2)
 
 
 def test_nodes_of_040_evict_what_takes_too_much_memory_at_the_others(tmp_path_factory: pytest.TempPathFactory) -> None:
-    """They know only the limits for keys, values and entries."""
+    """Nodes of release 0.4.0 know the byte and entry limits, but not the limit on estimated memory."""
     cluster = Cluster(2, SMALL)
     old = NodeOf030(check_out("0.4.0", tmp_path_factory), 9, cluster.wall, SMALL, random.Random(1))
     cluster.stores.append(old.store)
@@ -136,10 +136,10 @@ def test_nodes_of_040_evict_what_takes_too_much_memory_at_the_others(tmp_path_fa
 
 
 @pytest.mark.parametrize(("release", "node_type"), [("0.2.0", EarlierNode), ("0.3.0", NodeOf030)])
-def test_nothing_confirmed_is_lost_when_an_earlier_release_returns(
+def test_nothing_acked_is_lost_when_an_earlier_release_returns(
     release: str, node_type: type[EarlierNode] | type[NodeOf030], tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """Nobody evicts from the first contact on. Otherwise, the new node would fill up with what the others evict."""
+    """No node evicts after the first contact with the old node, which would otherwise fill up with evicted entries."""
     cluster = Cluster(2, SMALL)
     store = cluster.stores[0]
     for number in range(1_100):
@@ -161,7 +161,7 @@ def test_nothing_confirmed_is_lost_when_an_earlier_release_returns(
 
 
 def run_history(seed: int) -> World:
-    """Clients do anything with few keys at four nodes, while the network fails and nodes restart."""
+    """Runs random client commands on a few keys and four nodes, while the network fails and nodes restart."""
     rng = random.Random(seed)
     rooms = [StoreLimits(store_bytes=size) for size in (600, 900, 3_000)]
 

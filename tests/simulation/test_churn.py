@@ -1,4 +1,4 @@
-"""Keys that come and go leave tombstones. These displace no live value, take bounded room, and nodes agree on them."""
+"""Short-lived keys leave tombstones. Tombstones displace no live value, take bounded memory, and converge."""
 
 import random
 from collections.abc import Callable
@@ -15,7 +15,7 @@ from tests.support.releases import check_out
 from tests.support.simulator.world import World
 
 SMALL = StoreLimits(store_bytes=64_000)
-"""Room for 1,000 entries. The latest 62 deletes are remembered in any case."""
+"""Limits with capacity for 1,000 entries. The tombstones of the latest 62 deletes are never shed."""
 SESSIONS = [b"session %d" % number for number in range(100)]
 
 Churn = Callable[[Store, bytes], None]
@@ -46,7 +46,7 @@ def set_and_del(store: Store, key: bytes) -> None:
 
 
 def run_churn(world: World, churn: Churn, keys: int, nodes: int = 3) -> None:
-    """Churns 200 keys per second at the first nodes."""
+    """Writes and removes 200 short-lived keys per second, on the first nodes of the cluster."""
     for number in range(keys):
         churn(world.nodes[number % nodes].store, b"churn %d" % number)
         if number % 20 == 0:
@@ -54,7 +54,7 @@ def run_churn(world: World, churn: Churn, keys: int, nodes: int = 3) -> None:
 
 
 def make_world() -> World:
-    """Three nodes with sessions, which nobody uses."""
+    """Returns a cluster of three nodes that hold sessions which no client reads."""
     world = World(3, seed=1, fanout=3, limits=SMALL)
     for key in SESSIONS:
         world.nodes[0].store.write(key, b"ann", expiring(world.nodes[0].store, 3_600))
@@ -102,7 +102,7 @@ def test_logout_at_a_disconnected_node_counts_although_the_others_have_dropped_l
 
 
 def test_node_that_was_briefly_disconnected_during_churn_is_not_stale() -> None:
-    """A stale node would drop the value that only it has."""
+    """A node that counted as stale would drop the value that no other node has."""
     world = make_world()
     world.run(70)
     world.network.split([1, 2])
@@ -131,7 +131,7 @@ def test_delete_that_was_shed_does_not_return_with_a_node_that_was_disconnected_
 
 
 def test_nodes_of_050_agree_five_minutes_after_the_churn(tmp_path_factory: pytest.TempPathFactory) -> None:
-    """They keep each tombstone for that long."""
+    """Nodes of release 0.5.0 keep every tombstone for five minutes."""
     cluster = Cluster(2, SMALL)
     old = NodeOf050(check_out("0.5.0", tmp_path_factory), 9, cluster.wall, SMALL, random.Random(1))
     cluster.stores.append(old.store)

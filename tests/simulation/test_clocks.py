@@ -1,4 +1,4 @@
-"""Wrong clocks: what the hybrid logical clock tolerates, and what is refused."""
+"""Wrong wall clocks: how much skew the hybrid logical clock tolerates, and which entries are refused."""
 
 from collections.abc import Iterable
 
@@ -75,7 +75,7 @@ def test_timestamps_only_grow_when_the_wall_clock_is_set_back() -> None:
 
 
 def test_refused_entries_do_not_block_others(seed: int) -> None:
-    """The node stores ten messages full of entries that all others refuse, and twenty entries that they need."""
+    """One node holds ten messages' worth of entries that all peers refuse, and twenty entries that the peers need."""
     world = World(10, seed, budget=4_000)
     node, others = world.nodes[0], world.nodes[1:]
     world.network.split([0])
@@ -179,7 +179,7 @@ def test_write_of_a_moment_in_which_the_clock_was_ahead_reaches_peers() -> None:
 
 
 def test_renewed_value_never_disappears_because_a_clock_is_ahead(seed: int) -> None:
-    """The node whose clock is ahead already sees each new version as expired when it arrives there."""
+    """A node whose clock is ahead sees each new version of the value as already expired when it arrives."""
     world = World(4, seed)
     writer, ahead, *others = world.nodes
     ahead.skew = 25

@@ -18,8 +18,8 @@ def release_0_2(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return check_out("0.2.0", tmp_path_factory)
 
 
-def test_no_deleted_key_returns_with_a_node_that_was_cut_off_during_an_update(release_0_2: Path) -> None:
-    """There are more deletes than nodes of this version usually remember for longer than five minutes."""
+def test_no_deleted_key_returns_with_a_node_that_was_partitioned_during_an_update(release_0_2: Path) -> None:
+    """There are so many deletes that current nodes would normally drop their tombstones after five minutes."""
     cluster = Cluster(3, StoreLimits(store_bytes=60_000))
     old = EarlierNode(release_0_2, 9, cluster.wall, cluster.limits, random.Random(1))
     cluster.stores.append(old.store)

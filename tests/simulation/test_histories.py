@@ -12,16 +12,16 @@ KEYS = [b"key %d" % number for number in range(40)]
 
 @dataclass
 class History:
-    """What happened in a world, and what the stores must not contradict."""
+    """A random history of a simulated cluster, with the record of writes that the stores are checked against."""
 
     world: World
     written: dict[bytes, list[tuple[Entry, Store]]] = field(default_factory=dict)
     """All writes by key, each with the store of the process that wrote it."""
     latest: dict[tuple[int, bytes], tuple[int, int]] = field(default_factory=dict)
-    """The greatest stamp that was found for each node ID and key."""
+    """The greatest timestamp seen so far for each (node ID, key)."""
 
     def step(self) -> None:
-        """Does something, mostly writes, and lets part of a round pass."""
+        """Performs one random action, usually a write, and advances time by a fraction of a gossip round."""
         world = self.world
         act = world.rng.choices([self._write, self._crash, self._split, world.network.heal], [12, 2, 1, 1])[0]
         act()

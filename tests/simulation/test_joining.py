@@ -1,4 +1,4 @@
-"""Writes that `wait=all` confirmed are at each node that answers reads, also at one that joined meanwhile."""
+"""A write that was acked with `wait=all` is on every node that answers reads, even on a node that joined meanwhile."""
 
 from collections import deque
 from collections.abc import Callable
@@ -12,11 +12,11 @@ from tests.support.simulator.world import Node, World
 
 WRITES = 300
 WRITE_SECONDS = 0.002
-"""The time between two writes."""
+"""Seconds between two writes of the simulated clients."""
 
 
 class Write:
-    """A write that waits for all nodes that its own node knows, like `gossip.sync.quorum`."""
+    """A simulated `wait=all` write, which waits for an ack from each peer that its node knows."""
 
     def __init__(self, world: World, node: Node, key: bytes, on_confirmed: Callable[[bytes], None]) -> None:
         self._world = world
@@ -73,7 +73,7 @@ class Joining:
             node.crash()
 
     def run(self) -> None:
-        """Starts the new nodes while clients write. Each confirmed write must be at all nodes that answer reads."""
+        """Starts the new nodes while clients write. Each acked write must be on all nodes that answer reads."""
         world = self.world
         for number in range(WRITES):
             world.schedule(number * WRITE_SECONDS, lambda number=number: self._write(b"%d" % number))
@@ -99,12 +99,12 @@ class Joining:
 
 
 @pytest.mark.parametrize("run", range(5))
-def test_confirmed_write_is_at_a_node_that_joined_meanwhile(seed: int, run: int) -> None:
+def test_acked_write_is_at_a_node_that_joined_meanwhile(seed: int, run: int) -> None:
     Joining(5 * seed + run, new=1).run()
 
 
 @pytest.mark.parametrize("run", range(5))
-def test_confirmed_write_is_at_nodes_that_dns_does_not_show_yet(seed: int, run: int) -> None:
+def test_acked_write_is_at_nodes_that_dns_does_not_show_yet(seed: int, run: int) -> None:
     cluster = Joining(5 * seed + run, new=2)
     old = cluster.world.addresses[:3]
     cluster.world.known_to = {node.number: [*dict.fromkeys((*old, node.address))] for node in cluster.world.nodes}

@@ -15,9 +15,9 @@ from tests.support.simulator import synchronous
 from tests.support.simulator.world import World
 
 THEORY = {10: 3.5, 100: 6.5, 1_000: 9.2, 10_000: 11.6}
-"""Rounds by number of nodes."""
+"""The gossip rounds that a write needs in theory to reach all nodes, by number of nodes."""
 SEEDS = {10: 20, 100: 8}
-"""Runs of the real code by number of nodes."""
+"""The number of simulation runs with the real code, by number of nodes."""
 
 
 @pytest.mark.parametrize("nodes", THEORY)

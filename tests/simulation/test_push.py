@@ -10,7 +10,7 @@ from gossip.sync.wire.messages import Message
 from tests.support.simulator.world import Node, Pusher, World, contents
 
 NEVER = 1e6
-"""An interval that is longer than the tests, so that there are no gossip rounds."""
+"""A gossip interval in seconds that is longer than any test, so that no gossip rounds run."""
 
 
 def world_without_rounds(nodes: int, seed: int, fanout: int = 3) -> World:
@@ -29,7 +29,7 @@ def count_with(written: Entry, nodes: Iterable[Node]) -> int:
 
 @pytest.mark.parametrize("fanout", [1, 2, 3, 64])
 def test_each_node_receives_a_write_once(seed: int, fanout: int) -> None:
-    """So does the writer itself, as long as no node knows which address is the writer's."""
+    """The writer also receives its own write once, as long as no peer knows the writer's address."""
     world = world_without_rounds(200, seed, fanout)
     written = world.nodes[7].put(b"key", b"value")
     pass_seconds(world, 1.0)
@@ -38,7 +38,8 @@ def test_each_node_receives_a_write_once(seed: int, fanout: int) -> None:
 
 
 def make_known(writer: Node, world: World) -> None:
-    """Let all nodes know where the writer is. Otherwise, one sends the write back, and the writer relays it."""
+    """Lets all nodes learn the writer's address. Otherwise one of them sends the write back, and the writer relays
+    it."""
     for node in world.nodes:
         node.peers.succeeded(writer.address, writer.store.node_id)
 

@@ -35,7 +35,7 @@ def test_all_nodes_agree_on_what_is_left_of_a_limit(seed: int) -> None:
 
 @pytest.mark.parametrize("ahead", [0, 50], ids=["set back", "ahead"])
 def test_wrong_clocks_neither_block_a_limit_nor_open_it(seed: int, ahead: int) -> None:
-    """Five times too many requests arrive for a minute, at each node but the one whose clock is ahead."""
+    """For a minute, five times the quota is requested, on every node except the one whose clock is ahead."""
     world = World(NODES, seed, fanout=3)
     world.network.delay = 0.01
     world.nodes[0].skew = ahead

@@ -1,4 +1,4 @@
-"""Nodes store nothing on disk. After a restart, they get everything back from the others."""
+"""Nodes store nothing on disk. After a restart, a node gets all entries back from its peers."""
 
 from tests.support.simulator.world import World, contents
 

@@ -18,23 +18,23 @@ from tests.support.simulator.world import Node, World, contents
 
 HISTORIES = int(os.environ.get("HISTORIES", "40"))
 TTL_SECONDS = 40.0
-"""Tombstones are kept for this long. Nodes are disconnected for up to twice as long."""
+"""Seconds for which tombstones are kept. Nodes are partitioned for up to twice as long."""
 SHORTEST_SECONDS = 20.0
-"""Tombstones are kept for this long if there are many."""
+"""Seconds for which tombstones are kept when they exceed their quota."""
 LIMITS = StoreLimits(
     store_bytes=60_000,
     tombstone_micros=round(TTL_SECONDS * MICROS),
     min_tombstone_micros=round(SHORTEST_SECONDS * MICROS),
 )
 LIMITS_OF_FEW = StoreLimits(store_bytes=60_000)
-"""A store that remembers 62 deletes for a day, and more for five minutes."""
+"""Limits under which a store keeps 62 tombstones for a day, and further tombstones for five minutes."""
 KEYS = [b"key %d" % number for number in range(5)]
 MANY_KEYS = [b"%d" % number for number in range(300)]
 NODES = 5
 
 
 class History:
-    """Nodes write, renew and delete. Now and then one of them is disconnected for a while, or restarts."""
+    """A random history in which nodes write, extend TTLs and delete, while single nodes are partitioned or restart."""
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
@@ -43,11 +43,12 @@ class History:
             node.skew = self.rng.uniform(-0.5, 0.5)
         self.disconnected: Node | None = None
         self.known = dict.fromkeys(KEYS, 0)
-        """For each key, the time of its latest write or delete that all connected nodes know."""
+        """For each key, the timestamp of its latest write or delete that all connected nodes have."""
         self.written_alone: set[tuple[int, int]] = set()
-        """Stamps of values written or renewed at disconnected nodes. They may win over a forgotten delete."""
+        """The IDs of values written or extended on partitioned nodes. They may win over a delete whose tombstone is
+        gone."""
         self.must_survive: set[bytes] = set()
-        """Keys that only a disconnected node has written, and nobody has deleted."""
+        """Keys that only a partitioned node has written, and that no client has deleted."""
         self.returned: list[str] = []
         self.lost: list[bytes] = []
 
@@ -58,7 +59,8 @@ class History:
     def run(self, steps: int = 20) -> None:
         for key in KEYS:
             self.world.nodes[0].store.put(key, b"at first")
-        self.world.run(self.rng.choice([1.0, ALONE_SECONDS + 5]))  # a cluster that is new, or was new until now
+        # The cluster is either brand new, or just old enough not to count as new.
+        self.world.run(self.rng.choice([1.0, ALONE_SECONDS + 5]))
         acts = [
             *(self._write, self._write_short_lived, self._write_short_lived, self._renew, self._delete, self._delete),
             *(self._delete_many, self._disconnect, self._disconnect, self._write_alone, self._wait, self._connect),
@@ -70,7 +72,8 @@ class History:
         self.world.run(10)
         self._check()
         self.lost += [key for node in self.world.nodes for key in self.must_survive if not node.store.get(key)]
-        self.world.rounds_until(self.world.in_sync, limit=4)  # clocks differ, and with them the moment of an expiry
+        # Nodes expire a value at different moments, because their clocks differ.
+        self.world.rounds_until(self.world.in_sync, limit=4)
 
     def _write(self, attributes: bytes = b"") -> None:
         node, key = self.rng.choice(self.world.nodes), self.rng.choice(KEYS)
@@ -122,7 +125,7 @@ class History:
 
     def _disconnect(self) -> None:
         if self.disconnected is None:
-            self.world.run(8)  # until earlier writes are everywhere
+            self.world.run(8)  # lets earlier writes reach all nodes
             self.disconnected = self.rng.choice(self.world.nodes)
             self.world.network.split([self.disconnected.number])
 
@@ -163,7 +166,7 @@ def test_no_deleted_key_returns(is_full_run: bool) -> None:
 
 
 def test_deleted_keys_would_return_without_sync_windows(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Shows that the histories above are hard enough."""
+    """Shows that the random histories do resurrect deleted keys when the staleness guard is disabled."""
     monkeypatch.setattr(StalenessGuard, "on_peer_window", lambda *_: False)
     monkeypatch.setattr(StalenessGuard, "is_stale", lambda *_: False)
     assert len([*islice(returned_keys(range(40)), 4)]) == 4
@@ -171,7 +174,9 @@ def test_deleted_keys_would_return_without_sync_windows(monkeypatch: pytest.Monk
 
 @pytest.mark.parametrize("nodes", [2, 5])
 @pytest.mark.parametrize("cut_off_at", [2.0, 30.0, 61.0, 119.0])
-def test_no_deleted_key_returns_with_a_node_that_was_cut_off_from_a_new_cluster(nodes: int, cut_off_at: float) -> None:
+def test_no_deleted_key_returns_with_a_node_that_was_partitioned_from_a_new_cluster(
+    nodes: int, cut_off_at: float
+) -> None:
     world = World(nodes, seed=1, limits=LIMITS_OF_FEW)
     world.nodes[0].store.put_all(dict.fromkeys([b"kept", *MANY_KEYS], (b"", b"")))
     world.run(cut_off_at)
@@ -184,8 +189,8 @@ def test_no_deleted_key_returns_with_a_node_that_was_cut_off_from_a_new_cluster(
     assert [[*contents(node)] for node in world.nodes] == [[b"kept"]] * nodes
 
 
-def test_value_that_arrived_just_before_its_node_was_cut_off_does_not_return() -> None:
-    """The node got it by a push, and has not synced since."""
+def test_value_that_arrived_just_before_its_node_was_partitioned_does_not_return() -> None:
+    """The node received the value by a push, and has not completed a sync since."""
     world = World(5, seed=1, limits=LIMITS_OF_FEW, fanout=3)
     world.run(0.001)
     world.nodes[0].store.put(b"key", b"")

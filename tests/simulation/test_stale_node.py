@@ -20,7 +20,7 @@ TTL_SECONDS = 100
 
 
 class Cluster:
-    """Nodes with one clock. They sync when a test says so."""
+    """Nodes that share one fake clock, and sync only when a test tells them to."""
 
     def __init__(self, nodes: int, limits: StoreLimits = StoreLimits(tombstone_micros=TTL_SECONDS * MICROS)) -> None:  # noqa: B008
         self.limits = limits
@@ -31,7 +31,7 @@ class Cluster:
             self.add()
 
     def add(self) -> int:
-        """Add an empty node and return its number."""
+        """Adds an empty node, and returns its index."""
         store = Store(len(self.stores) + 1, limits=self.limits)
         store.clock.wall = self.wall
         self.stores.append(store)
@@ -47,7 +47,7 @@ class Cluster:
         self.exchanges[here].sync_with(over_the_wire(self.exchanges[there]))
 
     def keep_in_sync(self, *nodes: int, seconds: int = int(ALONE_SECONDS) + 2) -> None:
-        """These nodes sync each second; by default, for long enough that new nodes count as synced."""
+        """Syncs the given nodes each second; by default for long enough that new nodes count as synced."""
         for _ in range(seconds):
             self.pass_seconds(1)
             for here, there in zip(nodes, (*nodes[1:], nodes[0]), strict=True):
@@ -59,7 +59,7 @@ class Cluster:
 
 @pytest.fixture
 def cluster() -> Cluster:
-    """Three nodes stored `deleted` and `kept`. Then node 2 was disconnected, and `deleted` was deleted."""
+    """Returns three nodes that stored `deleted` and `kept`. Node 2 was then partitioned, and `deleted` was deleted."""
     cluster = Cluster(3)
     cluster.stores[0].put(b"deleted", b"old")
     cluster.stores[0].put(b"kept", b"old")
@@ -72,7 +72,8 @@ def cluster() -> Cluster:
 
 @pytest.fixture
 def stale(cluster: Cluster) -> Cluster:
-    """The same, after the tombstone was dropped."""
+    """Returns the cluster in which the partitioned node 2 has missed a delete whose tombstone has since been
+    dropped."""
     cluster.keep_in_sync(0, 1, seconds=150)
     return cluster
 
@@ -165,7 +166,7 @@ def test_nodes_that_never_synced_keep_everything() -> None:
 
 @pytest.fixture
 def alone() -> Cluster:
-    """Node 0 synced long ago, and has been alone since."""
+    """Returns a cluster whose node 0 synced long ago, and has had no peer since."""
     cluster = Cluster(2)
     cluster.stores[0].put(b"k", b"v")
     cluster.keep_in_sync(0, 1)
@@ -219,12 +220,13 @@ def test_no_peer_is_stale_because_the_clock_here_was_ahead() -> None:
 LIMITS_OF_FEW = StoreLimits(
     store_bytes=60_000, tombstone_micros=24 * 3600 * MICROS, min_tombstone_micros=TTL_SECONDS * MICROS
 )
-"""A store of 1,000 entries. It remembers 62 deletes for a day, and more for 100 seconds."""
+"""Limits for 1,000 entries, under which a store keeps 62 tombstones for a day, and further ones for 100 seconds."""
 
 
 @pytest.fixture
 def busy() -> Cluster:
-    """Like `stale`, but the tombstone was dropped early, because many keys were deleted."""
+    """Returns a cluster whose node 2 has missed a delete, and whose many later deletes made GC drop that tombstone
+    early."""
     cluster = Cluster(3, LIMITS_OF_FEW)
     cluster.stores[0].put_all(dict.fromkeys([b"deleted", b"deleted alone", b"kept"], (b"", b"")))
     cluster.keep_in_sync(0, 1, 2)
@@ -238,15 +240,15 @@ def busy() -> Cluster:
 
 
 @pytest.mark.parametrize(("here", "there"), [(0, 2), (2, 0)])
-def test_node_that_missed_early_forgotten_deletes_is_stale(busy: Cluster, here: int, there: int) -> None:
-    """Its own writes and deletes since then count."""
+def test_node_that_missed_deletes_collected_early_is_stale(busy: Cluster, here: int, there: int) -> None:
+    """The stale node keeps the writes and deletes that it made itself while it was partitioned."""
     busy.stores[2].merge([(b"own", Entry(busy.wall.now, 3, b""))])
     busy.sync(here, there)
     busy.sync(here, there)
     assert busy.contents(0, 2) == [{b"deleted alone": None, b"kept": b"", b"own": b""}] * 2
 
 
-def test_two_nodes_that_both_forgot_deletes_do_not_both_drop_their_entries() -> None:
+def test_two_nodes_that_both_collected_tombstones_do_not_both_drop_their_entries() -> None:
     cluster = Cluster(2, LIMITS_OF_FEW)
     cluster.stores[0].merge([(b"kept", Entry(NOON, 9, b""))])
     cluster.keep_in_sync(0, 1)
@@ -260,8 +262,8 @@ def test_two_nodes_that_both_forgot_deletes_do_not_both_drop_their_entries() -> 
     assert cluster.contents(0, 1) == [{b"kept": b""}] * 2
 
 
-def test_no_delete_is_forgotten_early_while_a_peer_of_an_earlier_release_is_there() -> None:
-    """Such a peer would send the tombstones again and again, and doesn't know when it is stale."""
+def test_no_delete_is_collected_early_while_a_peer_of_an_earlier_release_is_there() -> None:
+    """A peer of an earlier release would resend the dropped tombstones forever, and can't detect that it is stale."""
     cluster = Cluster(3, LIMITS_OF_FEW)
     old, stores = cluster.exchanges[2], cluster.stores
     cluster.keep_in_sync(0, 1, 2)

@@ -1,4 +1,4 @@
-"""TTL changes that race with other commands at several stores end as they would in Redis."""
+"""TTL changes that race with other commands on several stores end as they would in Redis."""
 
 import itertools
 
@@ -23,7 +23,7 @@ def test_race_with_a_ttl_change_ends_as_in_redis_in_either_order(beginning: str)
         stores.run_in_turn(*BEGINNINGS[beginning])
         stores.move_to(1)
         run(stores.b, other)
-        stores.move_to(2)  # so a new stamp would win
+        stores.move_to(2)  # time advances, so a TTL change that took a new timestamp would wrongly win
         run(stores.a, change)
         stores.converge()
         (after,) = stores.states()

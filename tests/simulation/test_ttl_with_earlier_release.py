@@ -1,4 +1,4 @@
-"""Nodes of release 0.5.0 know no revisions. They still follow each TTL change, and show the same totals."""
+"""Nodes of release 0.5.0 know no revisions. They still follow each TTL change, and show the same counter totals."""
 
 import itertools
 import random
@@ -32,7 +32,7 @@ class MixedCluster:
             store.outbox.start(lambda: None)
 
     def push(self) -> None:
-        """Delivers what the new nodes push, and nothing else."""
+        """Delivers only the entries that the current nodes push, without anti-entropy."""
         for source in self.new:
             items = source.get_all_stored(source.outbox.take())
             for target in self.stores:
@@ -68,7 +68,7 @@ def test_one_push_shows_an_old_node_the_total_with_its_new_ttl(release_0_5: Path
 
 
 def test_all_nodes_follow_ttl_changes_of_new_nodes(release_0_5: Path) -> None:
-    """Old nodes write, delete and increment. Only writes and deletes of theirs race with a TTL change."""
+    """Old nodes write, delete and increment, but only their writes and deletes race with a TTL change."""
     for seed in range(10):
         cluster, expected, now = MixedCluster(release_0_5, seed), None, 0
         rng = cluster.rng

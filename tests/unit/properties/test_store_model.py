@@ -1,4 +1,4 @@
-"""The store against a model: a plain dict, and the rules written once more in the plainest way."""
+"""The store compared with a model: a plain dict with a naive second implementation of the store's rules."""
 
 from collections import defaultdict
 

@@ -14,7 +14,7 @@ acts = st.tuples(st.sampled_from(["add", "add", "add", "discard", "take", "read"
 
 @pytest.fixture(autouse=True, scope="module")
 def small_blocks() -> None:
-    """So that few keys fill several blocks."""
+    """Shrinks the index's blocks, so that a few keys fill several of them."""
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(time_index, "MAX_BLOCK_LENGTH", 4)
         monkeypatch.setattr(time_index, "MAX_UNSORTED", 5)

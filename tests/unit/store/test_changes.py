@@ -9,7 +9,7 @@ from tests.support.fakes import NOON, FakeWallClock, filled, make_store
 
 
 def recording_store(wall: FakeWallClock | None = None, limits: StoreLimits | None = None) -> tuple[Store, list[str]]:
-    """A store that records changes, and the list to which each wake-up is added."""
+    """Returns a store that records changes, and a list that gets one item for each wake-up of watchers."""
     store, woken = make_store(wall=wall, limits=limits), list[str]()
     store.changes.start(lambda: woken.append("woken"))
     return store, woken
@@ -19,7 +19,7 @@ def changes_of(store: Store, number: int = 0, until: int = 1_000_000, limit: int
     return store.changes.since(number, until, limit)
 
 
-def test_changes_are_recorded_once_somebody_watches() -> None:
+def test_changes_are_recorded_once_a_client_watches() -> None:
     store = filled(1, keys=3)
     assert (store.changes.latest, changes_of(store)) == (0, [])
     store.changes.start(lambda: None)

@@ -1,4 +1,4 @@
-"""Clock: times only go up, and follow the wall clock where they can."""
+"""The hybrid logical clock: timestamps only increase, and follow the wall clock where they can."""
 
 import time
 

@@ -76,7 +76,7 @@ def test_malformed_attributes_are_ignored(attributes: bytes) -> None:
 
 
 def test_only_the_first_attributes_are_read() -> None:
-    """Entries with 20,000 of them would take a peer's time otherwise."""
+    """Decoding an entry with 20,000 attributes would stall the node that receives it."""
     unknown, expiry = b"\x09\0\0", encode_attributes(5)
     assert expiry_of(15 * unknown + expiry) == 5
     assert expiry_of(16 * unknown + expiry) == 0

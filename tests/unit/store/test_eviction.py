@@ -1,4 +1,4 @@
-"""Cache entries: what memcached clients wrote, and which of it is evicted."""
+"""Cache entries, as memcached clients write them: their attributes, LRU eviction and flushing."""
 
 import pytest
 
@@ -20,11 +20,11 @@ from tests.support.fakes import NOON, FakeWallClock, exchange_between, items_of,
 EXPIRY = 4_000_000_000_000_000
 FLAGS = encode_attributes(flags=7)
 LIMITS = StoreLimits(store_bytes=100)
-"""Room for 11 cache entries with a key and a value of 1 byte each."""
+"""Limits with capacity for 11 cache entries that each have a 1-byte key and a 1-byte value."""
 
 
 def make_full_store(origin: int = 1, wall: FakeWallClock | None = None, limits: StoreLimits = LIMITS) -> Store:
-    """A store with the cache entries A to K, of 9 bytes each."""
+    """Returns a full store with the cache entries A to K, of 9 bytes each."""
     store = make_store(origin, limits, wall)
     for name in "ABCDEFGHIJK":
         store.write(name.encode(), b"v", FLAGS)
@@ -32,7 +32,7 @@ def make_full_store(origin: int = 1, wall: FakeWallClock | None = None, limits: 
 
 
 def names(store: Store) -> str:
-    """The keys that have a value, in order."""
+    """Returns the sorted keys that have a value, joined into one string."""
     return "".join(sorted(key.decode() for key, value in items_of(store).items() if value is not None))
 
 
@@ -46,13 +46,14 @@ def test_flags_are_an_attribute() -> None:
 def test_version_is_an_attribute_once_the_stamp_no_longer_gives_it() -> None:
     marked = replace_lease_flags(encode_attributes(EXPIRY, flags=7), 1)
     assert marked == encode_attributes(EXPIRY) + b"\x05\x00\x09" + bytes(8) + b"\x01" + FLAGS
-    renewed = Entry(9, 2, b"", marked.replace(bytes(8), (9 ^ 2 ^ 5 ^ 1).to_bytes(8, "big")))  # as 0.5 writes it
+    # A TTL change as release 0.5 writes it.
+    renewed = Entry(9, 2, b"", marked.replace(bytes(8), (9 ^ 2 ^ 5 ^ 1).to_bytes(8, "big")))
     assert (version_of(renewed), lease_flags_of(renewed.attributes)) == (5 ^ 1, 1)
     assert (flags_of(renewed.attributes), expiry_of(renewed.attributes)) == (7, EXPIRY)
 
 
 @pytest.mark.parametrize("before", [b"", FLAGS, encode_attributes(EXPIRY, flags=7), encode_attributes(EXPIRY, b"a/b")])
-def test_more_marks_win_at_all_nodes(before: bytes) -> None:
+def test_more_lease_flags_win_at_all_nodes(before: bytes) -> None:
     a, b = make_store(1), make_store(2)
     a.write(b"k", b"v", before)
     exchange_between(a, b)
@@ -84,7 +85,7 @@ def test_entry_in_use_is_evicted_later() -> None:
     after = store.get(b"A")
     assert before
     assert after
-    assert before[:3] == after[:3]  # so the ETag and the cas ID stay
+    assert before[:3] == after[:3]  # timestamp, origin and value are unchanged, so the ETag and the cas ID are too
     assert names(store) == "ACDEFGHIJK"
 
 
@@ -101,7 +102,7 @@ def test_use_of_a_young_entry_counts_once_it_is_old() -> None:
     assert store.get(b"1001") is None
 
 
-def test_writes_of_http_clients_make_room_and_stay() -> None:
+def test_writes_of_http_clients_evict_cache_entries_and_stay() -> None:
     store = make_full_store()
     store.put(b"x", b"v" * 89)
     assert names(store) == "Kx"
@@ -119,13 +120,13 @@ def test_number_of_entries_is_limited_too() -> None:
     store = make_store(1, StoreLimits(store_bytes=64_000))
     for number in range(1_100):
         store.write(b"%d" % number, b"", FLAGS)
-    assert store.entries == 990  # it makes room for ten at a time
+    assert store.entries == 990  # a full cache evicts ten entries at a time
     assert store.get(b"109") is None
     assert store.get(b"110") is not None
 
 
 def test_small_values_are_evicted_before_the_memory_is_used_up() -> None:
-    """Keys and values alone would leave room for all of them. Each also takes up to 350 bytes besides."""
+    """All keys and values would fit the byte limit, but each entry also takes up to 350 bytes of overhead."""
     store = make_store(1, StoreLimits(store_bytes=2**20))
     for number in range(16_384):
         store.write(b"%05d" % number, bytes(52), FLAGS)
@@ -143,7 +144,7 @@ def test_http_values_of_the_same_size_all_fit() -> None:
 
 
 def test_reads_cost_nothing_once_they_are_noted() -> None:
-    """There is room for all, so nothing is renewed, and nobody looks at the keys again."""
+    """All entries fit, so none is promoted, and the read keys are not processed a second time."""
     store = make_store(1)
     for number in range(300):
         store.write(b"%d" % number, b"", FLAGS)
@@ -261,7 +262,7 @@ def test_flush_is_over_once_clients_have_replaced_all_entries() -> None:
     for number in range(3):
         store.write(b"%d" % number, b"new", FLAGS)
     store.remove_expired()
-    assert not store.cache.is_flushing  # otherwise, each read would look for flushed entries from now on
+    assert not store.cache.is_flushing  # a flush that never ended would slow down every later read
 
 
 def test_peers_read_no_flushed_entry_as_soon_as_they_hear_of_it() -> None:
@@ -289,7 +290,7 @@ def test_flush_is_complete_although_a_node_of_an_earlier_release_arrives() -> No
 
 
 def test_nodes_evict_the_same_entries() -> None:
-    """One of them has less room."""
+    """One of the two nodes has a smaller capacity than the other."""
     wall = FakeWallClock()
     here, there = make_full_store(1, wall), make_store(2, StoreLimits(store_bytes=60), wall)
     exchange_between(here, there)
@@ -326,14 +327,14 @@ def test_counter_keeps_flags_and_expiry_of_its_plain_value() -> None:
     assert (entry.value, flags_of(entry.attributes), expiry_of(entry.attributes)) == (b"7", 7, EXPIRY)
 
 
-def test_addition_to_a_cache_entry_cannot_outlive_it() -> None:
+def test_increment_to_a_cache_entry_cannot_outlive_it() -> None:
     wall = FakeWallClock()
     store = make_store(1, wall=wall)
     store.write(b"visits", b"5", encode_attributes(NOON + 10 * MICROS, flags=7))
     assert store.add(b"visits", 1, encode_attributes(NOON + 60 * MICROS)) == 6
     wall.now += 10 * MICROS
     assert store.get(b"visits") is None
-    assert store.add(b"visits", 1) == 1  # a counter that is no cache entry
+    assert store.add(b"visits", 1) == 1  # the increment starts a new counter, which is not a cache entry
     store.flush_cache()
     assert names(store).endswith("visits")
 
@@ -355,7 +356,7 @@ def test_counter_is_evicted_with_what_was_added_to_it() -> None:
 
 @pytest.mark.parametrize("attributes", [FLAGS, encode_attributes(NOON + 60 * MICROS, flags=7)])
 def test_evicted_value_does_not_uncover_an_older_one_of_an_http_client(attributes: bytes) -> None:
-    """A node that was disconnected for a while still has it."""
+    """A node that was partitioned for a while still has the HTTP client's older value."""
     wall = FakeWallClock()
     here, there = make_store(1, wall=wall), make_store(2, wall=wall)
     here.put(b"k", b"old")
@@ -398,14 +399,14 @@ def test_nodes_stay_in_sync_although_one_of_an_earlier_release_still_has_flushed
     assert names(store) == ""
 
 
-def test_horizon_of_a_node_whose_clock_is_ahead_is_ignored() -> None:
+def test_eviction_watermark_of_a_node_whose_clock_is_ahead_is_ignored() -> None:
     store = make_full_store()
     store.cache.adopt_watermark(NOON + 3600 * MICROS, 0, NOON + 3600 * MICROS)
     store.remove_expired()
     assert names(store) == "ABCDEFGHIJK"
 
 
-def test_horizon_that_no_node_can_have_evicts_no_later_entry() -> None:
+def test_eviction_watermark_that_no_node_can_have_evicts_no_later_entry() -> None:
     store = make_full_store()
     store.cache.adopt_watermark(2**64 - 1, 2**64 - 1, NOON)
     store.cache.adopt_watermark(2**64 - 1, 0, NOON)

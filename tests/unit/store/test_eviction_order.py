@@ -12,7 +12,7 @@ from tests.support.fakes import NOON, FakeWallClock, exchange_between, make_stor
 
 CACHED = encode_attributes(flags=0)
 SMALL = StoreLimits(store_bytes=64_000)
-"""Room for 1,000 entries."""
+"""Limits with capacity for 1,000 entries."""
 
 
 def write(store: Store, prefix: bytes, count: int, value: bytes = b"") -> list[bytes]:
@@ -100,7 +100,7 @@ def test_node_that_writes_keeps_a_key_that_only_its_peer_reads() -> None:
 
 @pytest.mark.parametrize("writes", [1_100, 2_500])
 def test_key_in_use_returns_to_a_peer_that_has_evicted_it(writes: int) -> None:
-    """The peer's cache turns over before it hears of the read."""
+    """The peer replaces its whole cache before it learns that the key was read."""
     reader, writer = make_pair()
     write(writer, b"key", 2)
     exchange_between(writer, reader)
@@ -117,7 +117,7 @@ def test_flush_at_a_peer_removes_keys_in_use() -> None:
     exchange_between(reader, flusher)
     flusher.flush_cache()
     reader.clock.wall.now += MICROS
-    flusher.put(b"flag", b"on")  # so the horizon alone doesn't show the flush
+    flusher.put(b"flag", b"on")  # after a later write, the eviction watermark alone no longer looks like a flush
     reader.cache.reads.update(keys)
     later = write(reader, b"later", 1)
     exchange_between(reader, flusher)
@@ -145,7 +145,7 @@ def test_expired_values_go_before_live_ones_without_waiting_for_the_sweep() -> N
     assert missing(store, sessions) == []
 
 
-def test_accepted_write_that_fills_the_last_room_stays() -> None:
+def test_accepted_write_that_fills_the_last_free_bytes_stays() -> None:
     store = make_store(1, StoreLimits(store_bytes=100))
     store.put(b"x", bytes(90))
     store.write(b"a", b"v", CACHED)
@@ -159,7 +159,7 @@ def test_accepted_write_that_fills_the_last_room_stays() -> None:
 
 def test_messages_of_peers_evict_nothing() -> None:
     store = make_store(1, SMALL)
-    Broker(store)  # attaches itself, and gives pub/sub batches a quota of their own
+    Broker(store)  # the broker attaches itself to the store, and gives pub/sub batches a quota of their own
     sessions = write(store, b"session", 100, bytes(600))
     batch = Entry(store.clock.wall(), 9, bytes(3_000), encode_attributes(NOON + 60 * MICROS))
     assert store.merge((b"\0~%016x:1" % node, batch) for node in range(10)).applied == 10

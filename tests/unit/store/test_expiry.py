@@ -15,7 +15,7 @@ SHORT = StoreLimits(tombstone_micros=10 * MICROS)
 
 
 def expiring(seconds: float) -> bytes:
-    """What is attached to a value that expires so many seconds after noon."""
+    """Returns the attributes of a value that expires this many seconds after `NOON`."""
     return encode_attributes(NOON + round(seconds * MICROS))
 
 
@@ -184,7 +184,7 @@ def test_latest_renewal_wins() -> None:
     for seconds in (50, 60, 70):
         b.renew(b"session", at(seconds))
     a.renew(b"session", at(80))
-    wall.now = at(75)  # only one of the nodes has seen it expire
+    wall.now = at(75)  # only one of the nodes has swept the expired value
     b.remove_expired()
     exchange_between(a, b)
     assert b.get(b"session") == a.get(b"session") == Entry(NOON, 1, b"ann", expiring(80))
@@ -203,7 +203,7 @@ def test_renewal_can_also_shorten_a_life(before: bytes) -> None:
 
 
 def test_expiring_value_in_place_of_a_counter_leaves_a_tombstone() -> None:
-    """A disconnected node may still add to the counter."""
+    """A tombstone is needed, because a partitioned node may still increment the counter."""
     wall = FakeWallClock()
     store = make_store(wall=wall)
     store.add(b"k", 1)
@@ -250,7 +250,7 @@ def test_short_lived_entry_reaches_peers_for_half_a_minute() -> None:
     assert items_of(other) == {b"k": None}
 
 
-def test_delete_is_forgotten_once_the_deleted_value_would_have_expired() -> None:
+def test_delete_is_collected_once_the_deleted_value_would_have_expired() -> None:
     wall = FakeWallClock()
     store = make_store(wall=wall)
     for key, seconds in {b"soon": 40, b"much later": 4000}.items():
@@ -266,7 +266,7 @@ def test_delete_is_forgotten_once_the_deleted_value_would_have_expired() -> None
 
 def test_new_keys_take_the_place_of_deleted_ones() -> None:
     wall = FakeWallClock()
-    limits = StoreLimits(store_bytes=64_000)  # up to 1,000 keys
+    limits = StoreLimits(store_bytes=64_000)  # capacity for 1,000 entries
     here, disconnected = make_store(1, limits, wall), make_store(2, limits, wall)
     for number in range(1000):
         here.put(b"old%d" % number, b"1")
@@ -372,7 +372,7 @@ def test_batch_is_written_all_or_none() -> None:
     assert items_of(store) == {b"a": b"1", b"b": b"1234567"}
 
 
-def test_frozen_store_refuses_deletes_and_batches() -> None:
+def test_draining_store_refuses_deletes_and_batches() -> None:
     store = make_store()
     store.put(b"k", b"v")
     store.freeze()

@@ -1,4 +1,4 @@
-"""Hash tree: where keys belong, how subtrees nest, and what a change touches."""
+"""The Merkle tree: which leaf holds a key, how subtrees nest, and which hashes a change updates."""
 
 from itertools import combinations
 
@@ -38,7 +38,7 @@ def test_last_subtrees_are_leaves(subtree: int, leaf: bool) -> None:
 
 
 def test_fingerprints_never_change_between_versions() -> None:
-    """Nodes of different versions compare them."""
+    """Nodes of different releases compare fingerprints, so the hash function is part of the protocol."""
     assert fingerprint(b"k", Entry(1, 2, b"v")) == 4_149_743_834_740_828_504
     assert fingerprint(b"k", Entry(1, 2, None)) == 1_620_939_469_010_736_848
     assert fingerprint(b"k", Entry(1, 2, b"")) == 15_954_229_971_906_191_793

@@ -60,7 +60,7 @@ def test_hostile_pattern_takes_no_long_time() -> None:
     start = time.process_time()
     assert not pattern.fullmatch(b"a" * 1024)
     assert not compile_pattern(b"*a" * 400 + b"*b").fullmatch(b"a" * 1024)
-    assert time.process_time() - start < 5  # minutes if it tried all possibilities
+    assert time.process_time() - start < 5  # backtracking through all possibilities would take minutes
 
 
 def test_index_finds_the_patterns_that_match_while_they_come_and_go() -> None:

@@ -1,4 +1,4 @@
-"""Counters: parts of counters, totals, and what plain writes and deletes do to them."""
+"""Counters: their shards, their totals, and what plain writes and deletes do to them."""
 
 import gc
 import itertools
@@ -19,7 +19,7 @@ def total(store: Store, key: bytes = b"hits") -> bytes | None:
     return entry and entry.value
 
 
-def test_parts_have_internal_keys() -> None:
+def test_shards_have_internal_keys() -> None:
     key = part_key(COUNTER, 255, b"hits")
     assert key == b"\0+00000000000000ff:hits"
     assert client_key(key) == b"hits"
@@ -31,16 +31,16 @@ MALFORMED = [None, b"", b"5", b"5 6", b"5 6-7", b"x 6-0000000000000007", b"9" * 
 
 
 @pytest.mark.parametrize("value", MALFORMED)
-def test_malformed_parts_are_ignored(value: bytes | None) -> None:
+def test_malformed_shards_are_ignored(value: bytes | None) -> None:
     assert decode_part(KEY, Entry(10, 1, value)) is None
 
 
-def test_base_cannot_be_later_than_the_part() -> None:
+def test_base_cannot_be_later_than_the_shard() -> None:
     assert decode_part(KEY, Entry(5, 1, b"7 5-0000000000000001")) == CounterShard(7, (5, 1, b"+"), 0, (5, 1))
     assert decode_part(KEY, Entry(5, 1, b"7 6-0000000000000001")) is None
 
 
-def test_additions_sum_up() -> None:
+def test_increments_sum_up() -> None:
     store = make_store()
     assert store.get(b"hits") is None
     assert [store.add(b"hits", amount) for amount in (5, -7, 0, 10**17)] == [5, -2, -2, 10**17 - 2]
@@ -50,7 +50,7 @@ def test_additions_sum_up() -> None:
     assert store.entries == 2
 
 
-def test_many_additions_are_one_write() -> None:
+def test_many_increments_are_one_write() -> None:
     store = make_store()
     assert [store.add(b"hits", 1) for _ in range(1000)] == [*range(1, 1001)]
     ((_, entry),) = store.items()
@@ -58,7 +58,7 @@ def test_many_additions_are_one_write() -> None:
     assert store.recent_writes() == [part_key(COUNTER, store.node_id, b"hits")]
 
 
-def test_plain_write_replaces_additions_that_are_not_written_yet() -> None:
+def test_plain_write_replaces_increments_that_are_not_written_yet() -> None:
     store = make_store()
     assert [store.add(b"hits", 1), store.add(b"hits", 1)] == [1, 2]
     store.put(b"hits", b"10")
@@ -68,7 +68,7 @@ def test_plain_write_replaces_additions_that_are_not_written_yet() -> None:
     assert total(peer) == b"11"
 
 
-def test_addition_extends_the_expiry_before_it_is_written() -> None:
+def test_increment_extends_the_expiry_before_it_is_written() -> None:
     wall = FakeWallClock()
     store = make_store(wall=wall)
     for _ in range(5):
@@ -78,7 +78,7 @@ def test_addition_extends_the_expiry_before_it_is_written() -> None:
     assert total(store) == b"5"
 
 
-def test_stopping_node_writes_all_additions() -> None:
+def test_stopping_node_writes_all_increments() -> None:
     store = make_store()
     store.add(b"hits", 1)
     store.add(b"hits", 1)
@@ -88,7 +88,7 @@ def test_stopping_node_writes_all_additions() -> None:
     assert stored.value == b"2 0-0000000000000000"
 
 
-def test_simultaneous_additions_at_many_nodes_all_count() -> None:
+def test_simultaneous_increments_at_many_nodes_all_count() -> None:
     stores = [make_store(origin) for origin in range(1, 9)]
     for number, store in enumerate(stores):
         for _ in range(number + 1):
@@ -103,7 +103,7 @@ def test_simultaneous_additions_at_many_nodes_all_count() -> None:
     assert [total(store) for store in stores] == [b"360"] * 8
 
 
-def test_additions_start_from_a_plain_number() -> None:
+def test_increments_start_from_a_plain_number() -> None:
     store = make_store()
     store.put(b"hits", b"100")
     assert store.add(b"hits", 5) == 105
@@ -128,7 +128,7 @@ def test_plain_write_replaces_a_counter() -> None:
     assert total(store) == b"text"
 
 
-def test_additions_expire_with_the_latest_ttl_of_their_node() -> None:
+def test_increments_expire_with_the_latest_ttl_of_their_node() -> None:
     wall = FakeWallClock()
     store = make_store(wall=wall)
     store.add(b"hits", 5, encode_attributes(NOON + 5 * MICROS))
@@ -148,7 +148,7 @@ def expiring(seconds: int) -> bytes:
 
 
 @pytest.mark.parametrize("begin", ["value", "addition"])
-def test_addition_keeps_the_expiry(begin: str) -> None:
+def test_increment_keeps_the_expiry(begin: str) -> None:
     wall = FakeWallClock()
     here, there = make_store(1, wall=wall), make_store(2, wall=wall)
     if begin == "value":
@@ -171,7 +171,7 @@ def test_addition_keeps_the_expiry(begin: str) -> None:
 
 
 @pytest.mark.parametrize("order", [*itertools.permutations(range(3))])
-def test_addition_keeps_the_expiry_whatever_the_node_knows_of_the_counter(order: tuple[int, ...]) -> None:
+def test_increment_keeps_the_expiry_whatever_the_node_knows_of_the_counter(order: tuple[int, ...]) -> None:
     wall = FakeWallClock()
     one, other, late = (make_store(node_id, wall=wall) for node_id in (1, 2, 3))
     one.write(b"hits", b"5", expiring(100))
@@ -190,7 +190,7 @@ def test_addition_keeps_the_expiry_whatever_the_node_knows_of_the_counter(order:
     assert (total(one), total(late)) == (None, None)
 
 
-def test_addition_lasts_as_long_as_the_counter_does_at_any_node() -> None:
+def test_increment_lasts_as_long_as_the_counter_does_at_any_node() -> None:
     wall = FakeWallClock()
     one, other = make_store(1, wall=wall), make_store(2, wall=wall)
     one.add(b"hits", 1, expiring(100))
@@ -204,7 +204,7 @@ def test_addition_lasts_as_long_as_the_counter_does_at_any_node() -> None:
     assert (total(one), total(other)) == (None, None)
 
 
-def test_addition_to_a_permanent_counter_is_permanent() -> None:
+def test_increment_to_a_permanent_counter_is_permanent() -> None:
     wall = FakeWallClock()
     one, other = make_store(1, wall=wall), make_store(2, wall=wall)
     one.add(b"hits", 1)
@@ -225,9 +225,9 @@ def test_value_without_an_expiry_makes_the_counter_permanent_again() -> None:
     assert total(store) == b"6"
 
 
-def test_addition_that_expires_at_once_counts_nothing() -> None:
+def test_increment_that_expires_at_once_counts_nothing() -> None:
     class Moving(FakeWallClock):
-        """A clock that goes on while something is added."""
+        """A fake wall clock that advances while an increment is running."""
 
         def __call__(self) -> int:
             self.now += MICROS
@@ -247,7 +247,7 @@ def test_counter_survives_the_restart_of_a_node() -> None:
     assert after.add(b"hits", 1) == 6
 
 
-def test_additions_are_refused_when_full_or_stopping() -> None:
+def test_increments_are_refused_when_full_or_stopping() -> None:
     store = make_store(limits=StoreLimits(store_bytes=60))
     store.add(b"hits", 5)
     with pytest.raises(StoreFull):
@@ -258,7 +258,7 @@ def test_additions_are_refused_when_full_or_stopping() -> None:
     assert total(store) == b"5"
 
 
-def test_renewal_that_a_stopping_node_refuses_changes_no_part() -> None:
+def test_renewal_that_a_stopping_node_refuses_changes_no_shard() -> None:
     store = make_store()
     store.write(b"hits", b"5", expiring(60))
     store.add(b"hits", 1)
@@ -269,7 +269,7 @@ def test_renewal_that_a_stopping_node_refuses_changes_no_part() -> None:
     assert store.fingerprint() == before
 
 
-def test_stamp_of_a_total_changes_with_each_part() -> None:
+def test_stamp_of_a_total_changes_with_each_shard() -> None:
     store = make_store()
     seen = set()
     for node_id, time in ((5, NOON + 9), (6, NOON + 3), (7, NOON + 9)):
@@ -296,7 +296,7 @@ def test_deleted_counter_starts_again_from_zero() -> None:
     assert store.add(b"hits", 3) == 3
 
 
-def test_delete_and_later_additions_reach_all_nodes() -> None:
+def test_delete_and_later_increments_reach_all_nodes() -> None:
     here, there = make_store(1), make_store(2)
     here.add(b"hits", 5)
     there.add(b"hits", 7)
@@ -310,7 +310,7 @@ def test_delete_and_later_additions_reach_all_nodes() -> None:
     assert (total(here), total(there)) == (b"3", b"3")
 
 
-def test_addition_concurrent_with_a_plain_write_is_lost() -> None:
+def test_increment_concurrent_with_a_plain_write_is_lost() -> None:
     here, there = make_store(1), make_store(2)
     here.add(b"hits", 5)
     exchange_between(here, there)
@@ -323,7 +323,7 @@ def test_addition_concurrent_with_a_plain_write_is_lost() -> None:
     assert total(here) == b"101"
 
 
-def test_addition_after_a_delete_counts_even_with_a_slow_clock() -> None:
+def test_increment_after_a_delete_counts_even_with_a_slow_clock() -> None:
     here, there = make_store(9), make_store(2, wall=FakeWallClock(NOON - 50 * MICROS))
     there.add(b"hits", 7)
     exchange_between(here, there)
@@ -376,7 +376,7 @@ def test_expired_plain_value_does_not_bring_the_counter_back() -> None:
     assert total(store) is None
 
 
-def test_late_part_gets_the_same_tombstone_everywhere() -> None:
+def test_late_shard_gets_the_same_tombstone_everywhere() -> None:
     here, there, late = make_store(1), make_store(2), make_store(3)
     late.add(b"hits", 7)
     here.add(b"hits", 5)
@@ -393,7 +393,7 @@ def test_late_part_gets_the_same_tombstone_everywhere() -> None:
     assert total(here) == b"1"
 
 
-def test_many_outdated_parts_are_replaced_in_slices() -> None:
+def test_many_superseded_shards_are_replaced_in_batches() -> None:
     store = make_store()
     counts = [(part_key(COUNTER, node, b"hits"), Entry(NOON, node, b"1 0-" + b"0" * 16)) for node in range(1, 1800)]
     store.merge(counts)
@@ -406,7 +406,7 @@ def test_many_outdated_parts_are_replaced_in_slices() -> None:
 
 
 def test_growing_number_of_counters_is_kept_from_the_garbage_collector() -> None:
-    """A full collection over 150,000 of them took 103 ms, during which nothing was served."""
+    """Without `gc.freeze`, a full garbage collection over 150,000 counters stalls the node for about 100 ms."""
     store = make_store()
     before = gc.get_freeze_count()
     for number in range(10_000):
@@ -483,7 +483,7 @@ def test_read_finds_a_value_while_a_write_restarts_the_counter(monkeypatch: pyte
     assert total(store) == b"0"
 
 
-def test_another_type_needs_only_a_mark_and_a_function(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_another_type_needs_only_a_type_tag_and_a_function(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(COMBINE, b">", max)
     here, there = make_store(1), make_store(2)
     here.put(b"most", b"4")
@@ -498,7 +498,7 @@ def test_another_type_needs_only_a_mark_and_a_function(monkeypatch: pytest.Monke
     assert here.add(b"most", 2) == 3
 
 
-def test_no_addition_is_lost_with_very_many_counters() -> None:
+def test_no_increment_is_lost_with_very_many_counters() -> None:
     store = make_store()
     for _ in range(2):
         for number in range(1200):

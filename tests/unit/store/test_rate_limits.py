@@ -1,4 +1,4 @@
-"""Rate limits: which requests are allowed, at one node and over several, and what the store keeps of them."""
+"""Rate limits: which requests are allowed, on one node and across nodes, and which entries the store keeps for them."""
 
 import pytest
 
@@ -11,13 +11,13 @@ from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, exchange_between, make_store
 
 START = NOON - NOON % (60 * MICROS)
-"""The begin of a window of 60 s."""
+"""A time at which a 60-second rate-limit window begins."""
 
 KEY = b"user/42"
 
 
 def allowed(store: Store, requests: int, quota: int = 5, seconds: int = 60) -> int:
-    """Makes some requests, and returns how many are allowed."""
+    """Makes `requests` requests against a rate limit, and returns how many were allowed."""
     return sum(store.count_request(KEY, quota, seconds)[0] for _ in range(requests))
 
 
@@ -117,7 +117,7 @@ def test_node_with_a_slow_clock_counts_in_the_window_of_the_others() -> None:
 
 
 class Machine:
-    """The clocks of a machine whose wall clock can be set."""
+    """The fake wall clock and monotonic clock of one machine. The wall clock can be set."""
 
     def __init__(self, wall: int) -> None:
         self.wall, self.running = FakeWallClock(wall), 1000 * MICROS
@@ -213,7 +213,7 @@ def test_idle_limits_free_their_memory_after_two_windows() -> None:
 
 
 def test_new_limits_take_no_more_than_those_of_two_windows() -> None:
-    """So a million limits per hour, each of a minute, take 3 percent of the entries that a map may have by default."""
+    """A million one-minute limits per hour therefore take 3 % of the default entry limit."""
     wall = FakeWallClock(at(0))
     store = make_store(wall=wall)
     most = 0

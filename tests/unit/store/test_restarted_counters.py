@@ -10,7 +10,7 @@ from tests.unit.store.ttl_cluster import INCR, KEY, Stores, at, run
 
 
 def push(source: Store, *targets: Store) -> None:
-    """Delivers the horizon and the entries of the key, as a push does: the targets don't sweep."""
+    """Delivers the eviction watermark and the key's entries to the targets, without a sweep, as a push does."""
     source.flush_counters()
     for target in targets:
         target.cache.adopt_watermark(source.cache.watermark, 0, source.clock.latest)
@@ -60,7 +60,7 @@ def test_node_that_missed_the_first_ttl_does_not_bring_a_flushed_counter_back() 
 
 
 def shed_after_two_windows() -> Stores:
-    """All stores have the tombstone of a counter's second window, until the first store sheds it."""
+    """Returns stores that all hold the tombstone of a counter's second window, which only the first store has shed."""
     stores = Stores()
     for start in (0, 10):
         stores.run_in_turn(INCR, ("EXPIRE", start + 5))

@@ -94,7 +94,7 @@ def test_full_store_accepts_writes_that_do_not_grow_it() -> None:
     assert items_of(store) == {b"key": b"87654321", b"x": b"1"}
 
 
-def test_frozen_store_still_merges() -> None:
+def test_draining_store_still_merges() -> None:
     store = make_store()
     assert not store.frozen
     store.freeze()
@@ -117,7 +117,7 @@ def test_recent_writes_are_those_of_clients_of_this_node() -> None:
     store.add(b"hits", 1)
     store.delete([b"a"])
     assert store.recent_writes() == [b"a", part_key(COUNTER, store.node_id, b"hits"), b"session", b"a"]
-    for _ in range(100):  # a busy counter leaves room for others
+    for _ in range(100):  # a hot counter must not crowd other keys out of the recent writes
         store.add(b"hits", 1)
         store.flush_counters()
     assert store.recent_writes()[0] == b"a"
@@ -261,7 +261,7 @@ def test_writes_get_through_during_a_long_merge() -> None:
 
     def batch() -> Iterator[tuple[bytes, Entry]]:
         for number in range(3 * SLICE):
-            store.put(b"local", b"%d" % number)  # would wait for ever, were the lock held
+            store.put(b"local", b"%d" % number)  # this would deadlock if the iteration held the lock
             yield b"%d" % number, Entry(NOON, 2, b"")
 
     assert store.merge(batch()).applied == 300
@@ -294,7 +294,8 @@ def test_concurrent_writes_never_get_the_same_time() -> None:
 
 
 def test_number_of_entries_is_limited_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each takes some 300 bytes besides what is counted, so their number is bounded, too."""
+    """Each entry takes about 300 bytes of overhead that the byte limit doesn't count, so entries have their own
+    limit."""
     monkeypatch.setattr("gossip.store.table.MIN_ENTRY_LIMIT", 3)
     store = make_store(limits=StoreLimits(store_bytes=256))
     for key in (b"a", b"b", b"c", b"d"):
@@ -310,7 +311,7 @@ def test_number_of_entries_is_limited_too(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 def test_first_listing_does_not_wait_for_busy_writers(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each time it takes the lock, it may have to wait for them."""
+    """The first listing takes the lock only a few times, because each acquisition may wait for writers."""
     store = make_store()
     for number in range(5_000):
         store.put(b"%04d" % number, b"")
@@ -347,7 +348,7 @@ def test_keys_are_listed_before_and_after_they_are_sorted(monkeypatch: pytest.Mo
 
 
 def test_overwritten_and_deleted_entries_are_kept_from_the_garbage_collector() -> None:
-    """A collection over a million of them took 170 ms, during which nothing was served."""
+    """Without `gc.freeze`, a garbage collection over a million entries stalls the node for about 170 ms."""
     store = make_store()
     keys = [b"%d" % number for number in range(12_000)]
     for value in (b"1", b"2"):

@@ -1,4 +1,4 @@
-"""The expiry queue, and the memory that keys leave behind."""
+"""The expiry queue, and the lazy hashing of changed entries into the Merkle tree."""
 
 import pytest
 
@@ -66,7 +66,7 @@ ENTRY = Entry(1, 1, b"value", b"")
 
 @pytest.fixture
 def hashed(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
-    """The keys of all entries that were hashed."""
+    """Returns a list that collects the key of each entry that the table hashes."""
     keys: list[bytes] = []
 
     def fingerprint(key: bytes, entry: Entry) -> int:

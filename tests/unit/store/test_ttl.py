@@ -213,7 +213,7 @@ def test_expired_counter_leaves_one_tombstone() -> None:
     assert [store.entries for store in stores.all] == [1, 1, 1]
 
 
-def test_renewal_at_each_increment_does_not_send_the_parts_of_other_nodes() -> None:
+def test_renewal_at_each_increment_does_not_send_the_shards_of_other_nodes() -> None:
     stores = Stores()
     stores.move_to(0.1)
     for store in stores.all:
@@ -228,7 +228,7 @@ def test_renewal_at_each_increment_does_not_send_the_parts_of_other_nodes() -> N
     assert {*stores.a.outbox.take()} == {KEY, part_key(COUNTER, stores.a.node_id, KEY)}
 
 
-def test_ttl_change_gives_parts_with_their_own_ttl_one_ttl() -> None:
+def test_ttl_change_gives_shards_with_their_own_ttl_one_ttl() -> None:
     stores = Stores()
     for store, expiry in zip(stores.all, (1, 10, 20), strict=True):
         store.add(KEY, expiry, encode_attributes(at(expiry)))
@@ -249,7 +249,7 @@ def test_expiry_in_the_past_ends_a_counter() -> None:
     assert stores.states() == {None}
 
 
-def test_entry_keys_include_the_parts_of_all_nodes() -> None:
+def test_entry_keys_include_the_shards_of_all_nodes() -> None:
     here, there = make_store(1), make_store(2)
     there.add(KEY, 1)
     here.merge(there.items())
@@ -270,25 +270,26 @@ def test_total_that_is_not_accepted_changes_nothing() -> None:
     assert store.get(KEY) == before
 
 
-def test_reader_sees_the_total_while_parts_are_rebased(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reader_sees_the_total_while_shards_are_rebased(monkeypatch: pytest.MonkeyPatch) -> None:
     stores = Stores()
     for store in stores.all:
         run(store, INCR)
     stores.converge()
     seen = []
-    monkeypatch.setattr(stores.a.clock, "observe", lambda _: seen.append(state(stores.a)))  # before each entry changes
+    # The store observes a timestamp before each entry changes, so this reads between the changes.
+    monkeypatch.setattr(stores.a.clock, "observe", lambda _: seen.append(state(stores.a)))
     run(stores.a, ("EXPIRE", 60))
     assert seen == [(b"3", 0), (b"3", 60), (b"3", 60), (b"3", 60)]
 
 
 @pytest.mark.parametrize("beginning", [("SET", 1), INCR])
 def test_first_ttl_from_a_clock_that_was_ahead_is_corrected(beginning: Command) -> None:
-    wall, steady = FakeWallClock(), FakeWallClock()
-    store, peer = make_store(1, wall=wall, steady=steady), make_store(2, wall=wall)
+    wall, monotonic = FakeWallClock(), FakeWallClock()
+    store, peer = make_store(1, wall=wall, steady=monotonic), make_store(2, wall=wall)
     run(store, beginning)
     wall.now = at(3600)
     run(store, ("EXPIRE", 3660))
-    wall.now = steady.now = at(10)
+    wall.now = monotonic.now = at(10)
     store.clock_repair.correct(wall.now)
     peer.merge(store.items())
     assert (state(store), state(peer)) == ((b"1", 70), (b"1", 70))
@@ -304,7 +305,7 @@ def test_stale_node_keeps_its_own_write_whose_ttl_it_changed() -> None:
     assert state(stores.a) == (b"7", 900)
 
 
-def test_stale_node_keeps_no_part_of_a_counter_that_it_drops() -> None:
+def test_stale_node_keeps_no_shard_of_a_counter_that_it_drops() -> None:
     stores = Stores()
     stores.move_to(1)
     run(stores.a, INCR, ("EXPIRE", 900))

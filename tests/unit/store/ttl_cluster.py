@@ -13,10 +13,10 @@ from tests.support.fakes import NOON, FakeWallClock, make_store
 KEY = b"k"
 
 Command = tuple[str, int]
-"""A name, and a value or an amount. SETEX and EXPIRE have the expiry, in seconds after noon."""
+"""A command's name and its argument: a value, an amount, or for SETEX and EXPIRE the expiry in seconds after noon."""
 
 State = tuple[bytes, int] | None
-"""The value and its expiry in seconds after noon, which is 0 for never; None if the key is absent."""
+"""A key's value and its expiry in seconds after noon, which is 0 for never; None if the key is absent."""
 
 DEL, INCR, PERSIST = ("DEL", 0), ("INCRBY", 1), ("PERSIST", 0)
 
@@ -37,7 +37,7 @@ def expire_at(store: Store, expiry: int) -> None:
 
 
 def run(store: Store, *commands: Command) -> None:
-    """Runs commands. SETEX writes the value 100, and PUT does so over HTTP."""
+    """Runs the commands on one store. SETEX writes the value 100; PUT writes as an HTTP client does."""
     for name, number in commands:
         if name == "SET":
             store.write(KEY, b"%d" % number, NO_EVICT)
@@ -53,7 +53,7 @@ def run(store: Store, *commands: Command) -> None:
 
 
 def in_redis(before: State, *commands: Command) -> State:
-    """What Redis has after these commands."""
+    """Returns the state that a key would have in Redis after these commands."""
     for name, number in commands:
         if name == "SET":
             before = b"%d" % number, 0
@@ -100,7 +100,7 @@ class Stores:
         raise AssertionError("the stores don't converge")
 
     def run_in_turn(self, *commands: Command) -> None:
-        """Runs each command at a random store, after the one before it has reached all stores."""
+        """Runs each command on a random store, after the previous command has reached all stores."""
         for command in commands:
             run(self.rng.choice(self.all), command)
             self.converge()

@@ -1,4 +1,4 @@
-"""Long work gives way to others: between two slices, clients write, and nothing holds the lock for long."""
+"""Long jobs release the store's lock between batches, so that clients can write meanwhile."""
 
 import time
 from collections.abc import Callable, Iterable
@@ -15,7 +15,7 @@ HOUR = 3600 * MICROS
 
 
 class WatchedLock:
-    """Notes how many entries a store looks up at most while it holds its lock."""
+    """A stand-in for a store's lock that records the most entries looked up during one acquisition."""
 
     def __init__(self, store: Store) -> None:
         self.most = self._count = 0
@@ -43,8 +43,8 @@ class WatchedLock:
         self._lock.release()
 
 
-def between_slices(monkeypatch: pytest.MonkeyPatch, act: Callable[[], object]) -> None:
-    """Runs a client's request whenever the store lets others run."""
+def between_batches(monkeypatch: pytest.MonkeyPatch, act: Callable[[], object]) -> None:
+    """Calls `act`, which plays a client's request, whenever the store yields the GIL between two batches."""
 
     def sleep(_: float) -> None:
         monkeypatch.undo()
@@ -55,15 +55,15 @@ def between_slices(monkeypatch: pytest.MonkeyPatch, act: Callable[[], object]) -
 
 
 def test_clients_add_to_counters_while_a_clock_is_corrected(monkeypatch: pytest.MonkeyPatch) -> None:
-    wall, steady = FakeWallClock(), FakeWallClock()
-    store = make_store(1, wall=wall, steady=steady)
+    wall, monotonic = FakeWallClock(), FakeWallClock()
+    store = make_store(1, wall=wall, steady=monotonic)
     wall.now += HOUR
     for number in range(1_000):
         if number % 2:
             store.put(b"%d" % number, b"10")
         store.add(b"%d" % number, 1)
     wall.now -= HOUR
-    for clock in (wall, steady):
+    for clock in (wall, monotonic):
         clock.now += 10 * MICROS
     lock, added = WatchedLock(store), []
 
@@ -72,7 +72,7 @@ def test_clients_add_to_counters_while_a_clock_is_corrected(monkeypatch: pytest.
             assert store.add(b"%d" % number, 1) == (12 if number % 2 else 2)
         added.append(number)
 
-    between_slices(monkeypatch, add)
+    between_batches(monkeypatch, add)
     store.clock_repair.correct(wall.now)
     assert len(added) > 10
     assert lock.most < 1_000
@@ -84,7 +84,7 @@ def test_clients_add_to_counters_while_a_clock_is_corrected(monkeypatch: pytest.
     assert max(entry.stamp for _, entry in store.items()) < wall.now + MICROS
 
 
-def test_tombstones_that_a_peer_has_forgotten_are_looked_at_in_slices() -> None:
+def test_tombstones_that_a_peer_has_collected_are_looked_at_in_batches() -> None:
     wall = FakeWallClock()
     store = make_store(1, StoreLimits(), wall)
     store.put(b"own", b"1")
@@ -99,7 +99,7 @@ def test_tombstones_that_a_peer_has_forgotten_are_looked_at_in_slices() -> None:
 
 
 class BusyLock:
-    """Lets another thread change something whenever the store is about to take its lock."""
+    """A stand-in for a store's lock that calls `act` before each acquisition, as if another thread had come first."""
 
     def __init__(self, store: Store, act: Callable[[], object]) -> None:
         self._table, self._lock, self._act = store._table, store._table.lock, act

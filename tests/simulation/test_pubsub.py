@@ -1,4 +1,4 @@
-"""Messages while the network delays, loses and repeats what nodes send, and while nodes start again."""
+"""Pub/sub delivery while the network delays, loses and duplicates messages, and while nodes restart."""
 
 from collections import defaultdict
 from functools import partial
@@ -9,11 +9,11 @@ from tests.support.simulator.world import Node, World
 
 
 class Subscriber:
-    """A client of a node that subscribes for as long as its process runs."""
+    """A pub/sub client that stays subscribed for as long as its node's process runs."""
 
     def __init__(self, world: World, node: Node) -> None:
         self.received: dict[bytes, list[int]] = defaultdict(list)
-        """The numbers that each publisher has sent."""
+        """The sequence numbers received so far, by publisher."""
         self.broker = Broker(node.store)
         node.pusher.carry_publications(self.broker)
         self.broker.subscribe(b"news", self.receive)
@@ -26,7 +26,8 @@ class Subscriber:
             self.received[publisher].append(int(number))
 
     def _tend(self) -> None:
-        if self._node.up and self._node.store is self._store:  # as the sweep thread does
+        # A real node's sweeper thread ticks the broker each second.
+        if self._node.up and self._node.store is self._store:
             self.broker.tick()
             self._world.schedule(1.0, self._tend)
 
