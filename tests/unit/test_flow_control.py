@@ -10,7 +10,7 @@ from gossip.store.table import StoreLimits
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.support.resp import encode
-from tests.unit.memcached.serving import LruEvictor
+from tests.unit.memcached.serving import Memcached
 from tests.unit.redis.serving import Redis
 
 MIB = 2**20
@@ -90,7 +90,7 @@ def test_client_without_a_token_reserves_nothing() -> None:
         )
 
 
-@pytest.mark.parametrize("port", [Redis, LruEvictor])
+@pytest.mark.parametrize("port", [Redis, Memcached])
 def test_value_that_is_too_long_does_not_run_as_commands_while_a_write_waits(port: type) -> None:
     value = b"x\r\nDEL other\r\ndelete other\r\n" * 10_000
     if port is Redis:
@@ -109,7 +109,7 @@ def test_value_that_is_too_long_does_not_run_as_commands_while_a_write_waits(por
         assert node.api.values() == {b"other": b"1", b"small": b"1"}
 
 
-@pytest.mark.parametrize(("port", "command"), [(Redis, encode("INCR", "n")), (LruEvictor, b"incr n 1\r\n")])
+@pytest.mark.parametrize(("port", "command"), [(Redis, encode("INCR", "n")), (Memcached, b"incr n 1\r\n")])
 def test_command_that_fails_after_its_write_runs_once(port: type, command: bytes, monkeypatch) -> None:
     with port() as node:
         node.store.put(b"n", b"0")
@@ -142,14 +142,14 @@ def test_stopping_node_sends_the_rest_of_a_reply() -> None:
 
 
 def test_memcached_client_gets_an_answer_of_any_size_as_it_reads() -> None:
-    with LruEvictor(**SMALL_LIMIT) as node:
+    with Memcached(**SMALL_LIMIT) as node:
         for number in range(200):
             node.store.put(b"%d" % number, b"%d%b" % (number, VALUE))
         assert node.talk(b"get %b\r\n" % b" ".join(b"%d" % number for number in range(200))).count(VALUE) == 200
 
 
 def test_missed_majority_ends_an_answer_in_parts_between_two_values() -> None:
-    with LruEvictor(wait="majority") as node:
+    with Memcached(wait="majority") as node:
         node.api.services.peers.is_alone = lambda: False
         node.store.put(b"a", VALUE)
         assert node.talk(b"gat 60 a%b\r\n" % (b" x" * 300)).startswith(

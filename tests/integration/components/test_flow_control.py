@@ -10,12 +10,12 @@ import pytest
 from gossip.net.limits import Limits
 from tests.support.nodes import wait_until
 from tests.support.resp import Client, encode
-from tests.unit.memcached.serving import LruEvictor
+from tests.unit.memcached.serving import Memcached
 from tests.unit.redis.serving import Redis, serving
 from tests.unit.test_flow_control import MIB, SMALL_LIMIT, VALUE, set_and_get, slow_reader
 
 
-@pytest.mark.parametrize("port", [Redis, LruEvictor])
+@pytest.mark.parametrize("port", [Redis, Memcached])
 @pytest.mark.parametrize("confirm", [None, lambda _: None], ids=["alone", "with a peer"])
 def test_pipeline_is_answered_although_the_client_sends_all_before_it_reads(port: type, confirm) -> None:
     with port(confirm=confirm) as node:
@@ -24,7 +24,7 @@ def test_pipeline_is_answered_although_the_client_sends_all_before_it_reads(port
         wait_until(lambda: node.memory.total == 0, what="the release of all memory")
 
 
-@pytest.mark.parametrize("port", [Redis, LruEvictor])
+@pytest.mark.parametrize("port", [Redis, Memcached])
 def test_commands_past_the_limit_get_an_error_and_do_not_run(port: type, caplog: pytest.LogCaptureFixture) -> None:
     with port(**SMALL_LIMIT) as node:
         replies = node.talk(*(set_and_get(port, number) for number in range(400)))
@@ -69,8 +69,8 @@ def test_client_that_does_not_read_cannot_keep_the_memory_for_large_commands() -
 
 
 def test_pipeline_with_reads_of_many_memcached_keys_is_answered() -> None:
-    with LruEvictor() as node:
-        pipeline = [set_and_get(LruEvictor, number) + b"get %d%b\r\n" % (number, b" x" * 300) for number in range(150)]
+    with Memcached() as node:
+        pipeline = [set_and_get(Memcached, number) + b"get %d%b\r\n" % (number, b" x" * 300) for number in range(150)]
         assert node.talk(*pipeline).count(VALUE) == 300
 
 

@@ -10,7 +10,7 @@ from tests.unit.command_port import CommandPort
 from tests.unit.http.serving import serve_on_this_thread
 
 
-class LruEvictor(CommandPort):
+class Memcached(CommandPort):
     protocol = "memcached"
 
     def _connections(self, port):
@@ -40,10 +40,10 @@ class _Client(FakeSocket):
 
 def answers_to(pieces: Iterable[bytes], **options: object) -> bytes:
     """Returns what a new node answers to these pieces. Runs everything on this thread."""
-    client, cache = _Client(pieces), LruEvictor(**options)
+    client, cache = _Client(pieces), Memcached(**options)
     cache.server.server_close()
     serve_on_this_thread(cache.connection_class(client, ("127.0.0.1", 1), cache.server))
     return client.received
 
 
-serving = LruEvictor
+serving = Memcached

@@ -7,7 +7,7 @@ import pytest
 
 from gossip.memcached.items import cas_id
 from gossip.store.entry import Entry
-from tests.unit.memcached.serving import LruEvictor, serving
+from tests.unit.memcached.serving import Memcached, serving
 
 ANSWERS = {
     "a negative number": (
@@ -190,12 +190,12 @@ ANSWERS = {
 
 
 @pytest.fixture(scope="module")
-def cache() -> Iterator[LruEvictor]:
+def cache() -> Iterator[Memcached]:
     with serving() as cache:
         yield cache
 
 
-def talk(cache: LruEvictor, commands: str, size: int = 10**9) -> str:
+def talk(cache: Memcached, commands: str, size: int = 10**9) -> str:
     """Sends commands in pieces of this size, and returns the answers, both in the form of `ANSWERS`."""
     raw = commands.replace("|", "\r\n").replace("{longest}", "k" * 250).replace("{huge}", "x" * 2**20)
     raw = raw.replace("{huge-1}", "x" * (2**20 - 1)).encode()
@@ -204,7 +204,7 @@ def talk(cache: LruEvictor, commands: str, size: int = 10**9) -> str:
 
 
 @pytest.mark.parametrize("case", ANSWERS)
-def test_answers_are_those_of_memcached(cache: LruEvictor, case: str) -> None:
+def test_answers_are_those_of_memcached(cache: Memcached, case: str) -> None:
     cache.clear()
     commands, expected = ANSWERS[case]
     assert talk(cache, commands) == expected
@@ -227,7 +227,7 @@ def test_answers_are_those_of_memcached(cache: LruEvictor, case: str) -> None:
         "ms a 15 Tx",
     ],
 )
-def test_value_of_a_refused_command_does_not_run_as_commands(cache: LruEvictor, line: str) -> None:
+def test_value_of_a_refused_command_does_not_run_as_commands(cache: Memcached, line: str) -> None:
     cache.clear()
     answers = talk(cache, f"set other 0 0 1|x|{line}|a|delete other|get other|").split("|")
     assert (answers[0], answers[2:]) == ("STORED", ["VALUE other 0 1", "x", "END", ""])
@@ -240,13 +240,13 @@ def test_value_of_a_refused_command_does_not_run_as_commands(cache: LruEvictor, 
 
 
 @pytest.mark.parametrize("size", [1, 7])
-def test_commands_may_arrive_in_pieces(cache: LruEvictor, size: int) -> None:
+def test_commands_may_arrive_in_pieces(cache: Memcached, size: int) -> None:
     cache.clear()
     commands, expected = ANSWERS["meta commands, modes of ms"]
     assert talk(cache, commands, size) == expected
 
 
-def test_counter_that_is_below_zero_over_http_loses_nothing(cache: LruEvictor) -> None:
+def test_counter_that_is_below_zero_over_http_loses_nothing(cache: Memcached) -> None:
     cache.clear()
     cache.store.add(b"n", -5)
     assert talk(cache, "incr n 2|decr n 1|get n|") == "0|0|VALUE n 0 2|-3|END|"
@@ -255,7 +255,7 @@ def test_counter_that_is_below_zero_over_http_loses_nothing(cache: LruEvictor) -
 @pytest.mark.parametrize(
     "start", [b"set q 0 0 1\r\n5\r\n", b"set q 0 60 1\r\n5\r\n", b"set q 0 0 1\r\n5\r\nincr q 1\r\n"]
 )
-def test_cas_id_stays_if_only_the_expiry_changes(cache: LruEvictor, start: bytes) -> None:
+def test_cas_id_stays_if_only_the_expiry_changes(cache: Memcached, start: bytes) -> None:
     cache.clear()
     cache.talk(start)
 

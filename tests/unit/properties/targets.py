@@ -20,7 +20,7 @@ from gossip.sync.wire import codec
 from gossip.sync.wire.codec import DecompressionError, decompress
 from tests.support.fake_socket import FakeSocket
 from tests.unit.http.serving import serve_on_this_thread
-from tests.unit.memcached.serving import LruEvictor
+from tests.unit.memcached.serving import Memcached
 from tests.unit.redis.serving import Redis
 
 T = TypeVar("T")
@@ -132,7 +132,7 @@ def run_commands(data: bytes) -> None:
 
 
 def _answers_of_memcached(pieces: Iterator[bytes]) -> bytes:
-    client, cache = ScriptedClient(pieces), LruEvictor()
+    client, cache = ScriptedClient(pieces), Memcached()
     cache.server.server_close()
     serve_on_this_thread(cache.connection_class(cast(Any, client), ("127.0.0.1", 1), cache.server))
     assert b"the node failed" not in client.received

@@ -7,7 +7,7 @@ from urllib.parse import quote
 from tests.support.fakes import text_of
 from tests.support.resp import Client
 from tests.unit.api.api import Api
-from tests.unit.memcached.serving import LruEvictor
+from tests.unit.memcached.serving import Memcached
 from tests.unit.redis.serving import Redis
 
 OK, MISSING, INVALID, FULL, NO_MAJORITY = "ok", "missing", "invalid key", "full", "no majority"
@@ -145,5 +145,5 @@ def client_of(protocol: str, api: Api, wait: str = "0") -> Iterator[HttpClient |
         with Redis(api=api, wait=wait) as port, port.client() as client:
             yield RedisClient(client)
     else:
-        with LruEvictor(api=api, wait=wait) as port, port.connect() as client, client.makefile("rwb") as stream:
+        with Memcached(api=api, wait=wait) as port, port.connect() as client, client.makefile("rwb") as stream:
             yield MemcachedClient(stream)
