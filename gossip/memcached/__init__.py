@@ -1,1 +1,1 @@
-"""memcached's text protocol, as a second way to the map: parser, commands, connections."""
+"""The memcached port: a front end that parses memcached's text protocol, and runs the commands on the keyspace."""

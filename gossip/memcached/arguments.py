@@ -1,6 +1,7 @@
-"""The arguments of memcached's commands: from the words of a line to a `Command`.
+"""Validates the arguments of memcached commands.
 
-A wrong line gets the same answer as from memcached, also where that is odd, because clients depend on it.
+Each public function takes a command line split at spaces, with the command's name first, and returns a `Command` or
+raises CommandError. An invalid line gets the error that memcached gives, even an odd one, because clients depend on it.
 """
 
 import re
@@ -13,46 +14,47 @@ from gossip.service.keys import is_internal, is_valid
 from gossip.store.errors import WriteRefused
 
 MAX_KEY_BYTES = 250
-"""The longest key. Clients count on this limit, and hash longer keys."""
+"""The most bytes in a key, as in memcached. Clients rely on this limit, and hash longer keys."""
 
 UNKNOWN = b"ERROR"
-"""The answer to an unknown command, or to one with the wrong number of words."""
+"""The reply to an unknown command, or to a command with the wrong number of arguments."""
 BAD_FORMAT = b"CLIENT_ERROR bad command line format"
 NOT_UTF8 = b"CLIENT_ERROR the key is not valid UTF-8"
 
 _MAX_OPAQUE_BYTES = 32
 _INTEGER = re.compile(rb"[+-]?[0-9]{1,20}")
 MAX_LENGTH = 2**31 - 3
-"""The longest data block that a line may name."""
+"""The greatest length, in bytes, that a command line may declare for the value that follows it."""
 
 
-class Refused(WriteRefused):
-    """A command changed nothing. `answer` is what memcached answers then."""
+class CommandError(WriteRefused):
+    """A command failed and changed nothing. `reply` is memcached's reply line for the failure, without CRLF."""
 
-    def __init__(self, answer: bytes = UNKNOWN) -> None:
-        super().__init__(answer)
-        self.answer = answer
+    def __init__(self, reply: bytes = UNKNOWN) -> None:
+        super().__init__(reply)
+        self.reply = reply
 
 
 class Command(NamedTuple):
-    """A valid command line. Each command uses only some of the fields."""
+    """A validated command line. Each command uses only some of the fields."""
 
     name: bytes
     keys: tuple[bytes, ...] = ()
-    """One key, or several for `get` and its like. For `stats`, the names of what to show."""
+    """The command's keys; several only for `get`, `gets`, `gat` and `gats`. For `stats` and `lru_crawler`, the
+    arguments."""
     flags: int = 0
-    expiry: int = 0
-    """In seconds, as memcached counts them: see `Items`."""
+    exptime: int = 0
+    """memcached's expiration time: 0 for none, a TTL in seconds up to 30 days, and a Unix time above that."""
     cas: int = 0
     delta: int = 0
     options: Mapping[bytes, bytes] = {}
-    """The flags of a meta command by their letter, in order, each with its token."""
-    arguments: Mapping[bytes, int] = {}
-    """The tokens that are numbers, also by letter."""
+    """The flags of a meta command, in the order sent, as letter -> token. `T60` becomes `T` -> `60`."""
+    numeric_options: Mapping[bytes, int] = {}
+    """The parsed tokens of the meta flags that take a number, by the flag's letter."""
 
     @property
     def is_quiet(self) -> bool:
-        """Whether a meta command answers only what the client does not expect."""
+        """Whether a meta command has the `q` flag, which suppresses the reply for its ordinary outcome."""
         return b"q" in self.options
 
     @property
@@ -61,143 +63,156 @@ class Command(NamedTuple):
         return self.keys[0]
 
 
-def _number(word: bytes, least: int, most: int, answer: bytes = BAD_FORMAT) -> int:
-    if not _INTEGER.fullmatch(word) or not least <= int(word) <= most:
-        raise Refused(answer)
-    return int(word)
+def _number(arg: bytes, minimum: int, maximum: int, reply: bytes = BAD_FORMAT) -> int:
+    if not _INTEGER.fullmatch(arg) or not minimum <= int(arg) <= maximum:
+        raise CommandError(reply)
+    return int(arg)
 
 
-def _expiry(word: bytes, answer: bytes = b"CLIENT_ERROR invalid exptime argument") -> int:
-    return _number(word, -(2**63), 2**63 - 1, answer)
+def _exptime(arg: bytes, reply: bytes = b"CLIENT_ERROR invalid exptime argument") -> int:
+    return _number(arg, -(2**63), 2**63 - 1, reply)
 
 
 def _check_key(key: bytes) -> bytes:
     if len(key) > MAX_KEY_BYTES:
-        raise Refused(BAD_FORMAT)
+        raise CommandError(BAD_FORMAT)
     return key
 
 
 def _check_new_key(key: bytes) -> bytes:
-    """Checks the key of a value to write, which others may read over HTTP."""
-    if not is_valid(_check_key(key)):  # the other rules are those of the line's syntax
-        raise Refused(NOT_UTF8)
+    """Returns a key that may be written. Raises CommandError if it is too long, or not UTF-8 as HTTP clients need."""
+    if not is_valid(_check_key(key)):  # empty and internal keys were refused earlier, which leaves UTF-8
+        raise CommandError(NOT_UTF8)
     return key
 
 
-def _check_count(words: list[bytes], least: int, most: int) -> None:
-    if not least <= len(words) <= most:
-        raise Refused
+def _check_count(args: list[bytes], minimum: int, maximum: int) -> None:
+    if not minimum <= len(args) <= maximum:
+        raise CommandError
 
 
-def read(words: list[bytes]) -> Command:
-    if len(words) < 2:
-        raise Refused
-    if max(map(len, words)) > MAX_KEY_BYTES:
-        raise Refused(BAD_FORMAT)
-    return Command(words[0], tuple(words[1:]))
+def read(args: list[bytes]) -> Command:
+    """Parses `get` and `gets`: `<key>...`."""
+    if len(args) < 2:
+        raise CommandError
+    if max(map(len, args)) > MAX_KEY_BYTES:
+        raise CommandError(BAD_FORMAT)
+    return Command(args[0], tuple(args[1:]))
 
 
-def read_and_touch(words: list[bytes]) -> Command:
-    if len(words) < 2:
-        raise Refused
-    expiry = _expiry(words[1])
-    return Command(words[0], tuple(map(_check_key, words[2:])), expiry=expiry)
+def read_and_touch(args: list[bytes]) -> Command:
+    """Parses `gat` and `gats`: `<exptime> <key>...`."""
+    if len(args) < 2:
+        raise CommandError
+    exptime = _exptime(args[1])
+    return Command(args[0], tuple(map(_check_key, args[2:])), exptime=exptime)
 
 
-def write(words: list[bytes]) -> Command:
-    has_cas = words[0] == b"cas"
-    _check_count(words, 5 + has_cas, 6 + has_cas)
-    flags = _number(words[2], 0, 2**64 - 1) % 2**32
-    expiry = _expiry(words[3], BAD_FORMAT)
-    _number(words[4], 0, MAX_LENGTH)
-    cas = _number(words[5], 0, 2**64 - 1) if has_cas else 0
-    return Command(words[0], (_check_new_key(words[1]),), flags, expiry, cas)
+def write(args: list[bytes]) -> Command:
+    """Parses a storage command such as `set`: `<key> <flags> <exptime> <bytes>`, and for `cas` also `<cas ID>`."""
+    has_cas = args[0] == b"cas"
+    required = 6 if has_cas else 5
+    _check_count(args, required, required + 1)
+    flags = _number(args[2], 0, 2**64 - 1) % 2**32
+    exptime = _exptime(args[3], BAD_FORMAT)
+    _number(args[4], 0, MAX_LENGTH)
+    cas = _number(args[5], 0, 2**64 - 1) if has_cas else 0
+    return Command(args[0], (_check_new_key(args[1]),), flags=flags, exptime=exptime, cas=cas)
 
 
-def add(words: list[bytes]) -> Command:
-    _check_count(words, 3, 4)
-    delta = _number(words[2], 0, 2**64 - 1, b"CLIENT_ERROR invalid numeric delta argument")
-    return Command(words[0], (_check_key(words[1]),), delta=delta)
+def add(args: list[bytes]) -> Command:
+    """Parses `incr` and `decr`: `<key> <delta>`."""
+    _check_count(args, 3, 4)
+    delta = _number(args[2], 0, 2**64 - 1, b"CLIENT_ERROR invalid numeric delta argument")
+    return Command(args[0], (_check_key(args[1]),), delta=delta)
 
 
-def touch(words: list[bytes]) -> Command:
-    _check_count(words, 3, 4)
-    return Command(words[0], (_check_key(words[1]),), expiry=_expiry(words[2]))
+def touch(args: list[bytes]) -> Command:
+    """Parses `touch`: `<key> <exptime>`."""
+    _check_count(args, 3, 4)
+    return Command(args[0], (_check_key(args[1]),), exptime=_exptime(args[2]))
 
 
-def delete(words: list[bytes]) -> Command:
-    if len(words) == 3 and words.pop() != b"0":  # old clients name a time
-        raise Refused(BAD_FORMAT + b".  Usage: delete <key> [noreply]")
-    _check_count(words, 2, 2)
-    return Command(words[0], (_check_key(words[1]),))
+def delete(args: list[bytes]) -> Command:
+    """Parses `delete`: `<key>`."""
+    if len(args) == 3 and args.pop() != b"0":  # old clients send a delay after the key; memcached accepts only 0
+        raise CommandError(BAD_FORMAT + b".  Usage: delete <key> [noreply]")
+    _check_count(args, 2, 2)
+    return Command(args[0], (_check_key(args[1]),))
 
 
-def flush(words: list[bytes]) -> Command:
-    _check_count(words, 1, 2)
-    expiry = _expiry(words[1]) if len(words) > 1 else 0
-    return Command(words[0], expiry=expiry)
+def flush(args: list[bytes]) -> Command:
+    """Parses `flush_all`: `[<delay>]`."""
+    _check_count(args, 1, 2)
+    exptime = _exptime(args[1]) if len(args) > 1 else 0
+    return Command(args[0], exptime=exptime)
 
 
-def verbosity(words: list[bytes]) -> Command:
-    _check_count(words, 2, 3)
-    _number(words[1], 0, 2**32 - 1)
-    return Command(words[0])
+def verbosity(args: list[bytes]) -> Command:
+    """Parses `verbosity` and `cache_memlimit`: one number, which is validated and ignored."""
+    _check_count(args, 2, 3)
+    _number(args[1], 0, 2**32 - 1)
+    return Command(args[0])
 
 
-def other(words: list[bytes]) -> Command:
-    return Command(words[0], tuple(words[1:]))
+def other(args: list[bytes]) -> Command:
+    """Parses a command whose arguments need no validation here, such as `stats`, and puts them into `Command.keys`."""
+    return Command(args[0], tuple(args[1:]))
 
 
 # Meta commands
 
 _BAD_TOKEN = b"CLIENT_ERROR bad token in command line format"
 _OPTIONS = b"bcCDfFhIJklLMNOPqRstTuv"
-"""The flags that each meta command accepts. It ignores those that mean nothing to it, such as L and P for proxies."""
+"""The flag letters that all meta commands accept. A command ignores flags that it has no use for, such as L and P,
+which are for proxies."""
 
 
-def meta(words: list[bytes]) -> Command:
-    name, has_data = words[0], words[0] == b"ms"
-    if len(words) < 2:
-        raise Refused
-    if len(words) < 2 + has_data:
-        raise Refused(BAD_FORMAT)
+def meta(args: list[bytes]) -> Command:
+    """Parses `mg`, `md` and `ma`: `<key> <flag>...`; and `ms`: `<key> <bytes> <flag>...`."""
+    name, has_data = args[0], args[0] == b"ms"
+    if len(args) < 2:
+        raise CommandError
+    first_flag = 3 if has_data else 2
+    if len(args) < first_flag:
+        raise CommandError(BAD_FORMAT)
     if has_data:
-        _number(words[2], 0, MAX_LENGTH)
-    options, arguments = _parse_options(name, words[2 + has_data :])
-    key = _check_new_key(_decode_key(words[1]) if b"b" in options else words[1])
-    return Command(name, (key,), options=options, arguments=arguments)
+        _number(args[2], 0, MAX_LENGTH)
+    options, numeric_options = _parse_options(name, args[first_flag:])
+    key = _check_new_key(_decode_key(args[1]) if b"b" in options else args[1])
+    return Command(name, (key,), options=options, numeric_options=numeric_options)
 
 
-def _parse_options(name: bytes, words: list[bytes]) -> tuple[dict[bytes, bytes], dict[bytes, int]]:
+def _parse_options(name: bytes, args: list[bytes]) -> tuple[dict[bytes, bytes], dict[bytes, int]]:
     options: dict[bytes, bytes] = {}
-    arguments: dict[bytes, int] = {}
-    for word in words:
-        letter, token = word[:1], word[1:]
+    numeric_options: dict[bytes, int] = {}
+    for arg in args:
+        letter, token = arg[:1], arg[1:]
         is_known = letter in _OPTIONS
         if name in (b"md", b"ma") and (letter in options or not is_known):
-            raise Refused(b"CLIENT_ERROR invalid or duplicate flag")
+            raise CommandError(b"CLIENT_ERROR invalid or duplicate flag")
         if letter in options:
-            raise Refused(b"CLIENT_ERROR duplicate flag")
+            raise CommandError(b"CLIENT_ERROR duplicate flag")
         if not is_known:
-            raise Refused(b"CLIENT_ERROR invalid flag")
+            raise CommandError(b"CLIENT_ERROR invalid flag")
         if letter in b"TNR":
-            arguments[letter] = _expiry(token, _BAD_TOKEN)
+            numeric_options[letter] = _exptime(token, _BAD_TOKEN)
         elif letter in b"CDFJ":
-            arguments[letter] = _number(token, 0, 2**64 - 1, _BAD_TOKEN)
+            numeric_options[letter] = _number(token, 0, 2**64 - 1, _BAD_TOKEN)
         elif letter == b"M" and len(token) != 1:
-            raise Refused(b"CLIENT_ERROR incorrect length for M token")
+            raise CommandError(b"CLIENT_ERROR incorrect length for M token")
         elif letter == b"O" and len(token) >= _MAX_OPAQUE_BYTES:
-            raise Refused(b"CLIENT_ERROR opaque token too long")
+            raise CommandError(b"CLIENT_ERROR opaque token too long")
         options[letter] = token
-    return options, arguments
+    return options, numeric_options
 
 
 def _decode_key(encoded: bytes) -> bytes:
-    """Decodes a key, which may have spaces and control characters."""
+    """Decodes a base64 key (meta flag `b`), which may contain spaces and control characters. Raises CommandError."""
     try:
         key = b64decode(encoded, validate=True)
     except NotBase64:
         key = b""
     if not key or is_internal(key):
-        raise Refused(b"CLIENT_ERROR error decoding key")
+        raise CommandError(b"CLIENT_ERROR error decoding key")
     return key

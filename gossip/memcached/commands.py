@@ -1,89 +1,97 @@
-"""The commands of memcached's text protocol: a row for each with what a connection must know of it, and what runs them.
+"""The memcached command table, and the handlers of the classic text commands.
 
-To add one, write both here. If it changes the map in a new way, add a method to `Items`. `meta.py` has the meta
-commands, `statistics.py` those for monitoring.
+To add a command, add a handler and an entry in `COMMANDS`. If it changes the map in a new way, add a method to `Items`.
+`meta.py` has the handlers of the meta commands, and `statistics.py` those for monitoring.
 """
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from operator import not_, truth
 from typing import NamedTuple
 
 from gossip.memcached import arguments, meta, statistics
-from gossip.memcached.arguments import Command, Refused
-from gossip.memcached.items import EXISTS, NOT_FOUND, STORED, Answer, Found, Items, cas_id
+from gossip.memcached.arguments import Command, CommandError
+from gossip.memcached.items import EXISTS, NOT_FOUND, STORED, Found, Items, Reply, cas_id
+from gossip.service.keyspace import is_absent, is_present
 from gossip.store.entry import flags_of
 from gossip.store.store import Condition
 
 _OK, _STORED = (b"OK\r\n",), (STORED + b"\r\n",)
 _VERSION = f"VERSION {statistics.VERSION}\r\n".encode()
 
-PIECES_PER_VALUE = 3
-"""How many pieces of an answer by `values` belong to each value."""
+CHUNKS_PER_VALUE = 3
+"""Number of chunks for each value in a reply to `get`: the VALUE line, the value, and CRLF."""
 
 
-def values(found: Found, with_cas: bool) -> Answer:
-    """Returns the answer to `get` that has these values, or to `gets`."""
-    pieces: list[bytes] = []
+def values(found: Found, with_cas: bool) -> Reply:
+    """Returns the reply to `get` for these keys and entries; `with_cas` adds the CAS IDs, as for `gets`."""
+    chunks: list[bytes] = []
     for key, entry in found:
         value = entry.value or b""
-        cas_word = b" %d" % cas_id(entry) if with_cas else b""
-        head = b"VALUE %b %d %d%b\r\n" % (key, flags_of(entry.attributes) or 0, len(value), cas_word)
-        pieces += (head, value, b"\r\n")
-    pieces.append(b"END\r\n")
-    return pieces
+        cas_field = b" %d" % cas_id(entry) if with_cas else b""
+        head = b"VALUE %b %d %d%b\r\n" % (key, flags_of(entry.attributes) or 0, len(value), cas_field)
+        chunks += (head, value, b"\r\n")
+    chunks.append(b"END\r\n")
+    return chunks
 
 
-def read(items: Items, command: Command, _: bytes) -> Answer:
-    """Answers `get` and its like. With an `a`, they also renew the values; with an `s`, they return cas IDs."""
-    renews = b"a" in command.name
-    found = items.read_and_touch(command.keys, command.expiry) if renews else items.read(command.keys)
-    return values(found, with_cas=command.name.endswith(b"s"))
+def read(items: Items, command: Command, _: bytes) -> Reply:
+    """Handles `get`, `gets`, `gat` and `gats`. The last two also set the TTL; `gets` and `gats` return CAS IDs."""
+    sets_ttl = command.name in (b"gat", b"gats")
+    found = items.read_and_touch(command.keys, command.exptime) if sets_ttl else items.read(command.keys)
+    return values(found, with_cas=command.name in (b"gets", b"gats"))
 
 
-def write(items: Items, command: Command, value: bytes, condition: Condition | None = None) -> Answer:
-    items.write(command.key, value, command.flags, command.expiry, condition)
+def write(items: Items, command: Command, value: bytes, condition: Condition | None = None) -> Reply:
+    """Handles `set`, and with a condition `add` and `replace`."""
+    items.write(command.key, value, command.flags, command.exptime, condition)
     return _STORED
 
 
-def cas(items: Items, command: Command, value: bytes) -> Answer:
-    items.cas(command.key, value, command.flags, command.expiry, command.cas)
+def cas(items: Items, command: Command, value: bytes) -> Reply:
+    """Handles `cas`: stores the value only if the key's CAS ID is still the one that the client read."""
+    items.cas(command.key, value, command.flags, command.exptime, command.cas)
     return _STORED
 
 
-def extend(items: Items, command: Command, value: bytes, at_end: bool) -> Answer:
+def extend(items: Items, command: Command, value: bytes, at_end: bool) -> Reply:
+    """Handles `append` (`at_end`) and `prepend`."""
     items.extend(command.key, value, at_end)
     return _STORED
 
 
-def add(items: Items, command: Command, _: bytes, sign: int) -> Answer:
+def add(items: Items, command: Command, _: bytes, sign: int) -> Reply:
+    """Handles `incr` (`sign` 1) and `decr` (`sign` -1), and replies with the new number."""
     return (b"%d\r\n" % items.add(command.key, sign * command.delta),)
 
 
-def touch(items: Items, command: Command, _: bytes) -> Answer:
-    items.touch(command.key, command.expiry)
+def touch(items: Items, command: Command, _: bytes) -> Reply:
+    """Handles `touch`: sets a key's TTL."""
+    items.touch(command.key, command.exptime)
     return (b"TOUCHED\r\n",)
 
 
-def delete(items: Items, command: Command, _: bytes) -> Answer:
+def delete(items: Items, command: Command, _: bytes) -> Reply:
+    """Handles `delete`."""
     items.delete(command.key)
     return (b"DELETED\r\n",)
 
 
-def flush(items: Items, command: Command, _: bytes) -> Answer:
-    if command.expiry > 0:
-        raise Refused(b"SERVER_ERROR flush_all can't be delayed here; send it without a time")
+def flush(items: Items, command: Command, _: bytes) -> Reply:
+    """Handles `flush_all`: deletes all cache entries. A delayed flush is refused."""
+    if command.exptime > 0:
+        raise CommandError(b"SERVER_ERROR flush_all can't be delayed here; send it without a time")
     items.flush()
     return _OK
 
 
-def _always_answering(*answer: bytes) -> "Run":
-    return lambda *_: answer
+def _constant_reply(*reply: bytes) -> "Handler":
+    return lambda *_: reply
 
 
-Test = Callable[[Command], bool]
-Run = Callable[[Items, Command, bytes], Answer | Iterator[bytes]]
-"""An iterator is for long lists. It yields all lines except for END, in pieces."""
+Predicate = Callable[[Command], bool]
+Handler = Callable[[Items, Command, bytes], Reply | Iterator[bytes]]
+"""Runs a command with its value, and returns the reply. A handler of a long listing returns an iterator over the
+reply's lines instead, without the final END."""
 
 
 def _always(_: Command) -> bool:
@@ -102,64 +110,73 @@ def _has_several_keys(command: Command) -> bool:
     return len(command.keys) > 1
 
 
-class CommandType(NamedTuple):
+class CommandSpec(NamedTuple):
+    """The parser and handler of a memcached command, and the properties that the dispatcher needs to know."""
+
     parse: Callable[[list[bytes]], Command]
-    """Parses the words of a line. Raises Refused."""
-    run: Run
-    """Runs the command with its data block. Raises WriteRefused."""
-    length_at: int = 0
-    """Which word is the size of its data block; 0 if it has none."""
-    may_be_silent: bool = False
-    """Whether `noreply` at the end of the line means that the client reads no answer."""
+    """Validates the command line, which is split at spaces. Raises CommandError."""
+    run: Handler
+    """The command's handler. Raises WriteRefused if the command fails and changes nothing."""
+    length_index: int = 0
+    """Index of the argument that gives the length of the value after the command line; 0 if no value follows."""
+    accepts_noreply: bool = False
+    """Whether the command may end with `noreply`, which tells the server to send no reply."""
     always_waits: bool = False
-    """Whether its answer waits for all peers even if the settings say to wait for none."""
-    overwrites: Test = _never
-    """Whether it replaces any value. If there is no room for the new one, the old one must go: it is outdated."""
-    is_slow: Test = _never
-    """Whether it takes long, so that it must not run on the event loop."""
-    needs_map: bool = True
-    """Whether it must wait until a new node has copied the map."""
-    is_last: bool = False
-    """Whether the connection ends after it."""
+    """Whether the command waits for acks from all peers even with MEMCACHED_WAIT=0."""
+    overwrites: Predicate = _never
+    """Whether the command writes unconditionally. If its value is too large, the outdated old value is deleted."""
+    is_blocking: Predicate = _never
+    """Whether the command may be slow, so that it runs on a worker thread instead of the event loop."""
+    needs_bootstrap: bool = True
+    """Whether the reply depends on existing data, so that the command waits until a new node has bootstrapped."""
+    closes_connection: bool = False
+    """Whether the connection is closed after the command, as after `quit`."""
 
 
 _OUTCOMES = {NOT_FOUND: "misses", EXISTS: "badval"}
 
 
-def _counted(run: Run) -> Run:
-    """Returns a function that also counts for `stats` whether there was a value."""
+def _counted(run: Handler) -> Handler:
+    """Wraps a handler so that its hits, misses and CAS mismatches are counted for `stats`."""
 
-    def run_and_count(items: Items, command: Command, value: bytes) -> Answer | Iterator[bytes]:
+    def run_and_count(items: Items, command: Command, value: bytes) -> Reply | Iterator[bytes]:
         try:
-            answer = run(items, command, value)
-        except Refused as error:
-            if outcome := _OUTCOMES.get(error.answer):
+            reply = run(items, command, value)
+        except CommandError as error:
+            if outcome := _OUTCOMES.get(error.reply):
                 items.outcomes.counts.add(f"{command.name.decode()}_{outcome}")
             raise
         items.outcomes.counts.add(f"{command.name.decode()}_hits")
-        return answer
+        return reply
 
     return run_and_count
 
 
-def _store(run: Run, overwrites: Test = _never, needs_map: bool = True) -> CommandType:
-    """Returns the row of a command that stores its data block."""
-    return CommandType(arguments.write, run, 4, may_be_silent=True, overwrites=overwrites, needs_map=needs_map)
+def _store(run: Handler, overwrites: Predicate = _never, needs_bootstrap: bool = True) -> CommandSpec:
+    """Returns the spec of a storage command, whose line is followed by a value."""
+    return CommandSpec(
+        arguments.write,
+        run,
+        length_index=4,
+        accepts_noreply=True,
+        overwrites=overwrites,
+        needs_bootstrap=needs_bootstrap,
+    )
 
 
-def _change(parse: Callable[[list[bytes]], Command], run: Run) -> CommandType:
-    """Returns the row of a command that changes a value, and has no data block."""
-    return CommandType(parse, _counted(run), may_be_silent=True)
+def _change(parse: Callable[[list[bytes]], Command], run: Handler) -> CommandSpec:
+    """Returns the spec of a command that modifies an existing key, and whose line is not followed by a value."""
+    return CommandSpec(parse, _counted(run), accepts_noreply=True)
 
 
-COMMANDS: dict[bytes, CommandType] = {
-    b"get": CommandType(arguments.read, read),
-    b"gets": CommandType(arguments.read, read),
-    b"gat": CommandType(arguments.read_and_touch, read, is_slow=_has_several_keys),
-    b"gats": CommandType(arguments.read_and_touch, read, is_slow=_has_several_keys),
-    b"set": _store(write, overwrites=_always, needs_map=False),
-    b"add": _store(partial(write, condition=not_)),
-    b"replace": _store(partial(write, condition=truth)),
+COMMANDS: dict[bytes, CommandSpec] = {
+    b"get": CommandSpec(arguments.read, read),
+    b"gets": CommandSpec(arguments.read, read),
+    b"gat": CommandSpec(arguments.read_and_touch, read, is_blocking=_has_several_keys),
+    b"gats": CommandSpec(arguments.read_and_touch, read, is_blocking=_has_several_keys),
+    b"set": _store(write, overwrites=_always, needs_bootstrap=False),
+    b"add": _store(partial(write, condition=is_absent)),
+    b"replace": _store(partial(write, condition=is_present)),
     b"append": _store(partial(extend, at_end=True)),
     b"prepend": _store(partial(extend, at_end=False)),
     b"cas": _store(_counted(cas)),
@@ -167,16 +184,19 @@ COMMANDS: dict[bytes, CommandType] = {
     b"decr": _change(arguments.add, partial(add, sign=-1)),
     b"touch": _change(arguments.touch, touch),
     b"delete": _change(arguments.delete, delete),
-    b"flush_all": CommandType(arguments.flush, flush, may_be_silent=True, always_waits=True, is_slow=_always),
-    b"version": CommandType(arguments.other, _always_answering(_VERSION), needs_map=False),
-    b"verbosity": CommandType(arguments.verbosity, _always_answering(*_OK), may_be_silent=True, needs_map=False),
-    b"cache_memlimit": CommandType(arguments.verbosity, _always_answering(*_OK), may_be_silent=True, needs_map=False),
-    b"stats": CommandType(arguments.other, statistics.stats, is_slow=_lists_keys, needs_map=False),
-    b"lru_crawler": CommandType(arguments.other, statistics.metadump, is_slow=_always),
-    b"quit": CommandType(arguments.other, _always_answering(), needs_map=False, is_last=True),
-    b"mg": CommandType(arguments.meta, meta.get),
-    b"ms": CommandType(arguments.meta, meta.change, 2, overwrites=meta.overwrites),
-    b"md": CommandType(arguments.meta, meta.change),
-    b"ma": CommandType(arguments.meta, meta.change),
-    b"mn": CommandType(arguments.other, _always_answering(b"MN\r\n"), needs_map=False),
+    b"flush_all": CommandSpec(arguments.flush, flush, accepts_noreply=True, always_waits=True, is_blocking=_always),
+    b"version": CommandSpec(arguments.other, _constant_reply(_VERSION), needs_bootstrap=False),
+    b"verbosity": CommandSpec(arguments.verbosity, _constant_reply(*_OK), accepts_noreply=True, needs_bootstrap=False),
+    b"cache_memlimit": CommandSpec(
+        arguments.verbosity, _constant_reply(*_OK), accepts_noreply=True, needs_bootstrap=False
+    ),
+    b"stats": CommandSpec(arguments.other, statistics.stats, is_blocking=_lists_keys, needs_bootstrap=False),
+    b"lru_crawler": CommandSpec(arguments.other, statistics.metadump, is_blocking=_always),
+    b"quit": CommandSpec(arguments.other, _constant_reply(), needs_bootstrap=False, closes_connection=True),
+    b"mg": CommandSpec(arguments.meta, meta.get),
+    b"ms": CommandSpec(arguments.meta, meta.change, length_index=2, overwrites=meta.overwrites),
+    b"md": CommandSpec(arguments.meta, meta.change),
+    b"ma": CommandSpec(arguments.meta, meta.change),
+    b"mn": CommandSpec(arguments.other, _constant_reply(b"MN\r\n"), needs_bootstrap=False),
 }
+"""The spec of each supported command, by the command's name."""

@@ -1,21 +1,24 @@
-"""What memcached's commands do to the map.
+"""memcached's operations on items, implemented on the keyspace.
 
-Rule 1: there is one map. A value written here is an entry like any other, with the client's flags as an attribute. That
-        makes it a cache entry, which may be evicted.
-Rule 2: `add`, `replace`, `cas`, `append` and `prepend` decide by this node's copy, as conditions do over HTTP.
-Rule 3: `incr` and `decr` change counters, so that increments at several nodes add up.
+Invariants:
+
+- One map: a memcached value is an ordinary entry, with the client's flags as an attribute. Having flags makes it a
+  cache entry, which LRU may evict.
+- Local conditions: `add`, `replace`, `cas`, `append` and `prepend` check this node's replica only, as conditional
+  writes over HTTP do.
+- Counters: `incr` and `decr` change a PN-counter CRDT, so that increments at several nodes add up.
 """
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from operator import eq, not_
+from operator import eq
 
 from gossip.clock import MICROS
-from gossip.memcached.arguments import Refused
+from gossip.memcached.arguments import CommandError
 from gossip.metrics import LabelledCounter
-from gossip.service.keyspace import Item, Keyspace
+from gossip.service.keyspace import Item, Keyspace, is_absent
 from gossip.service.services import Services
 from gossip.store.entry import (
     MAX_TTL_SECONDS,
@@ -34,7 +37,7 @@ from gossip.store.errors import ConditionFailed, NotANumber, StoreDraining, Writ
 from gossip.store.store import Condition
 
 MAX_RELATIVE_SECONDS = 30 * 24 * 3600
-"""A later expiry is a Unix time."""
+"""The greatest exptime that is a TTL in seconds. memcached takes a greater exptime for a Unix time."""
 
 STORED, NOT_STORED, EXISTS, NOT_FOUND = b"STORED", b"NOT_STORED", b"EXISTS", b"NOT_FOUND"
 TOO_LARGE = b"SERVER_ERROR object too large for cache"
@@ -44,34 +47,35 @@ _REFUSALS = {
     ConditionFailed: NOT_STORED,
     StoreDraining: b"SERVER_ERROR this node is stopping and accepts no more writes",
 }
-"""What memcached answers if the store refuses a write."""
+"""memcached's reply for each exception with which the store refuses a write. Others mean that the store is full."""
 
 CLAIMED, STALE = 1, 2
-"""Marks of a value. Claimed: a client has the task to compute a new one. Stale: it is outdated, and can still be read.
-A claim on a stale value is the greatest of them, so that it wins at all nodes."""
+"""The lease flags of a value. CLAIMED: one client holds the lease to recompute the value. STALE: the value is
+invalidated, but can still be read. Both flags together give the greatest number, so a claim on a stale value wins when
+nodes merge."""
 
 _NUMBER = re.compile(rb"-?[0-9]{1,100} *")
 _MAX_NUMBER = 2**64 - 1
 _MAX_CAS_ID = 2**63 - 1
-"""Some clients read a cas ID as a signed number of 64 bits."""
+"""CAS IDs have only 63 bits, because some clients parse them as signed 64-bit integers."""
 
-Answer = Sequence[bytes]
-"""The bytes to send, in pieces."""
+Reply = Sequence[bytes]
+"""An encoded memcached reply, as chunks of bytes."""
 Found = list[tuple[bytes, Entry]]
-"""The keys of a read that have a value, each with it."""
+"""The hits of a read: (key, entry) for each requested key that has a value."""
 
 _OUTCOMES = [f"{name}_{end}" for name in ("cas", "delete", "incr", "decr", "touch") for end in ("hits", "misses")]
 
 
 def cas_id(entry: Entry) -> int:
-    """A number that changes with each write of the value."""
+    """Returns an entry's CAS ID (compare-and-swap), which changes with each write of the value."""
     return version_of(entry) & _MAX_CAS_ID
 
 
 def _check_cas(entry: Entry, cas: int | None) -> None:
-    """Raises Refused if a client demands another cas ID."""
+    """Raises CommandError if the client has sent a CAS ID and the entry has a different one."""
     if cas is not None and cas_id(entry) != cas:
-        raise Refused(EXISTS)
+        raise CommandError(EXISTS)
 
 
 class Outcomes:
@@ -79,16 +83,17 @@ class Outcomes:
 
     def __init__(self) -> None:
         self.counts = LabelledCounter(*_OUTCOMES, "cas_badval")
-        """By memcached's names."""
+        """The counters, by their names in memcached's `stats`, such as `delete_hits`."""
         self.at_reset: Mapping[str, int] = {}
-        """The counts at the last `stats reset`. Metrics go on counting."""
+        """The counts at the last `stats reset`, which `stats` subtracts. The Prometheus metrics are never reset."""
 
 
 class Items:
-    """The map as one client sees it, with the operations that memcached has.
+    """The map as one memcached client sees it.
 
-    An expiry is a number of seconds: 0 for never, and above `MAX_RELATIVE_SECONDS` a Unix time. A value whose expiry
-    has passed is gone at once. Writes return the new entry, and raise WriteRefused (see `answer_to`).
+    An `exptime` is memcached's expiration time: 0 for none, a TTL in seconds up to `MAX_RELATIVE_SECONDS`, and a Unix
+    time above that. A value with a past exptime expires at once. Writes return the new entry, and raise WriteRefused,
+    which `error_reply` turns into a reply.
     """
 
     def __init__(self, services: Services, keyspace: Keyspace, outcomes: Outcomes) -> None:
@@ -98,10 +103,10 @@ class Items:
         self._count_hits = services.metrics.cache_hits.add
         self.count_miss = services.metrics.cache_misses.add
         self.find = keyspace.peek
-        """Returns the entry of a key if it has a value."""
+        """Returns a key's entry, or None, without counting a hit or miss and without touching the key for LRU."""
 
     def read(self, keys: Sequence[bytes]) -> Found:
-        """Returns the keys that have a value, in this order, and counts hits and misses."""
+        """Returns (key, entry) for each key that has a value, in the order given, and counts hits and misses."""
         found = self._keyspace.get_many(keys)
         if found:
             self._count_hits(len(found))
@@ -109,17 +114,17 @@ class Items:
             self.count_miss(len(keys) - len(found))
         return found
 
-    def read_and_touch(self, keys: Sequence[bytes], expiry: int) -> Found:
-        """Returns what `read` does, and gives each value another expiry afterwards."""
+    def read_and_touch(self, keys: Sequence[bytes], exptime: int) -> Found:
+        """Returns (key, entry) for each key that has a value, and sets each key's TTL after reading it."""
         found: Found = []
         for key in keys:
             found += self.read((key,))
-            with suppress(WriteRefused):  # it has no value
-                self.touch(key, expiry)
+            with suppress(WriteRefused):  # a missing key is a miss, not an error
+                self.touch(key, exptime)
         return found
 
-    def note_read(self, key: bytes, is_hit: bool) -> None:
-        """Counts a value that a client has read by `find`. A value that the read has created counts as a miss."""
+    def count_read(self, key: bytes, is_hit: bool) -> None:
+        """Counts a hit or miss for a key that `mg` has read, and touches the key for LRU."""
         self._keyspace.touch(key)
         (self._count_hits if is_hit else self.count_miss)()
 
@@ -128,40 +133,46 @@ class Items:
         return self._keyspace.was_used(key) or last_use(entry) > entry.stamp
 
     def seconds_unused(self, entry: Entry) -> int:
-        """Returns how long ago a value was written. If the cache is nearly full, later reads count as well."""
-        # as the difference of whole seconds, like memcached: otherwise, a second ago is 0 if clocks differ a little
+        """Returns the seconds since an entry's last recorded use. Reads are recorded only in a nearly full cache."""
+        # Both times are truncated to seconds first, as in memcached. Otherwise slight clock skew turns 1 into 0.
         return max(0, self._keyspace.now() // MICROS - max(entry.stamp, last_use(entry)) // MICROS)
 
     def all(self) -> Iterator[tuple[bytes, Entry]]:
-        """Yields all keys that have a value, in no order."""
+        """Yields (key, entry) for each key that has a value, unordered."""
         return ((key, entry) for key in self._keyspace.all_keys() if (entry := self.find(key)))
 
     def seconds_left(self, entry: Entry) -> int:
-        """Returns the time until a value expires, rounded up; -1 if it never does."""
-        expiry = expiry_of(entry.attributes)
-        return -(min(0, self._keyspace.now() - expiry) // MICROS) if expiry else -1
+        """Returns an entry's remaining TTL in seconds, rounded up; -1 if it has no TTL."""
+        expires_at = expiry_of(entry.attributes)
+        if not expires_at:
+            return -1
+        micros_left = max(0, expires_at - self._keyspace.now())
+        return (micros_left + MICROS - 1) // MICROS
 
-    def write(self, key: bytes, value: bytes, flags: int, expiry: int, condition: Condition | None = None) -> Entry:
-        """Writes a value if the condition holds.
+    def write(self, key: bytes, value: bytes, flags: int, exptime: int, condition: Condition | None = None) -> Entry:
+        """Writes a value if the condition holds, and returns the new entry.
 
-        If an unconditional write finds no room, the old value is deleted, because it is outdated.
+        If an unconditional write is refused, for example by a full store, the outdated old value is deleted.
         """
+        attributes = encode_attributes(self._expires_at(exptime), flags=flags)
         try:
-            return self._keyspace.put(key, value, encode_attributes(self._until(expiry), flags=flags), condition)[0]
+            entry, _ = self._keyspace.put(key, value, attributes, condition)
         except WriteRefused:
             if condition is None:
                 self.discard(key)
             raise
+        return entry
 
-    def cas(self, key: bytes, value: bytes, flags: int, expiry: int, cas: int) -> Entry:
-        """Writes a value if the current one has this cas ID."""
+    def cas(self, key: bytes, value: bytes, flags: int, exptime: int, cas: int) -> Entry:
+        """Writes a value if the key's current CAS ID is `cas`. Otherwise raises CommandError with EXISTS or
+        NOT_FOUND."""
         try:
-            return self.write(key, value, flags, expiry, lambda entry: entry is not None and cas_id(entry) == cas)
+            return self.write(key, value, flags, exptime, lambda entry: entry is not None and cas_id(entry) == cas)
         except ConditionFailed:
-            raise Refused(EXISTS if self.find(key) else NOT_FOUND) from None
+            raise CommandError(EXISTS if self.find(key) else NOT_FOUND) from None
 
     def extend(self, key: bytes, added: bytes, at_end: bool, cas: int | None = None) -> Entry:
-        """Adds bytes to the end of a value, or to its beginning; with `cas`, only if it has this cas ID."""
+        """Appends (`at_end`) or prepends bytes to an existing value; with `cas`, only if the value has this CAS ID."""
 
         def change(old: Entry | None) -> Item | None:
             if old is None:
@@ -169,76 +180,85 @@ class Items:
             _check_cas(old, cas)
             value = (old.value or b"") + added if at_end else added + (old.value or b"")
             fits = len(value) < self._keyspace.max_value_bytes
-            return _like(old, value, expiry_of(old.attributes)) if fits else None
+            return _with_value(old, value, expiry_of(old.attributes)) if fits else None
 
         return self._update(key, change, NOT_STORED)
 
     def add(self, key: bytes, amount: int, cas: int | None = None) -> int:
-        """Adds to a number. Above 64 bits it begins again at 0; below 0 it is 0.
+        """Adds `amount` to a numeric value, and returns the result; with `cas`, only if the value has this CAS ID.
 
-        Returns the result. With `cas`, only if the number has this cas ID.
+        As in memcached, the result wraps around at 2**64, and does not go below 0.
         """
         while True:
             entry = self.find(key)
             if entry is None:
-                raise Refused(NOT_FOUND)
+                raise CommandError(NOT_FOUND)
             _check_cas(entry, cas)
             old = int(entry.value or b"") if _NUMBER.fullmatch(entry.value or b"") else _MAX_NUMBER + 1
             if old > _MAX_NUMBER or (old < 0 and not self._keyspace.is_counter(key)):
-                raise Refused(NOT_A_NUMBER)
-            # Counters may be below 0 if nodes subtract at the same time, or if clients do over HTTP.
+                raise CommandError(NOT_A_NUMBER)
+            # A counter can be negative after concurrent decrements at several nodes, or a decrement over HTTP.
             new = max(old, old + amount) if old < 0 else max(0, old + amount) & _MAX_NUMBER
             try:
                 self._keyspace.add(key, new - old, condition=partial(eq, entry))
             except ConditionFailed:
                 continue
-            except NotANumber:  # it has spaces, as memcached leaves them behind a number that became shorter
+            except NotANumber:  # the number has trailing spaces, which memcached accepts and counters don't
                 try:
-                    self._keyspace.put(key, *_like(entry, b"%d" % new, expiry_of(entry.attributes)), partial(eq, entry))
+                    self._keyspace.put(
+                        key, *_with_value(entry, b"%d" % new, expiry_of(entry.attributes)), partial(eq, entry)
+                    )
                 except ConditionFailed:
                     continue
             return max(0, new)
 
-    def touch(self, key: bytes, expiry: int) -> Entry:
-        """Gives a value another expiry, and returns the new entry. The cas ID stays the same."""
-        until = self._until(expiry)
-        touched = self._keyspace.change_attributes(key, lambda entry: replace_expiry(entry.attributes, until))
+    def touch(self, key: bytes, exptime: int) -> Entry:
+        """Sets a key's TTL, and returns the new entry, whose CAS ID is unchanged. Raises CommandError for a miss."""
+        expires_at = self._expires_at(exptime)
+        touched = self._keyspace.change_attributes(key, lambda entry: replace_expiry(entry.attributes, expires_at))
         if touched is None:
-            raise Refused(NOT_FOUND)
+            raise CommandError(NOT_FOUND)
         return touched
 
     def claim(self, key: bytes, seen: Entry) -> bool:
-        """Gives this client the task to compute a new value, if no other one has it. `seen` is the current entry."""
+        """Tries to take the lease to recompute a value, and returns whether this client has won it.
+
+        `seen` is the entry that the client has read. The claim fails if the entry has changed since.
+        """
         claimed = replace_lease_flags(seen.attributes, lease_flags_of(seen.attributes) | CLAIMED)
         try:
             self._keyspace.change_attributes(key, lambda _: claimed, partial(eq, seen))
         except WriteRefused:
-            return self.find(key) is None  # the value has expired, so nobody else has the task
+            return self.find(key) is None  # if the value has expired meanwhile, no other client holds its lease
         return True
 
-    def add_claimed(self, key: bytes, expiry: int) -> Entry | None:
-        """Writes an empty value if the key has none, and gives this client the task to compute it."""
-        attributes = replace_lease_flags(encode_attributes(self._until(expiry), flags=0), CLAIMED)
+    def add_claimed(self, key: bytes, exptime: int) -> Entry | None:
+        """Creates an empty placeholder for a missing key, with the lease to compute its value for this client.
+
+        Returns the new entry; None if the key has a value or the write is refused.
+        """
+        attributes = replace_lease_flags(encode_attributes(self._expires_at(exptime), flags=0), CLAIMED)
         try:
-            return self._keyspace.put(key, b"", attributes, not_)[0]
+            entry, _ = self._keyspace.put(key, b"", attributes, is_absent)
         except WriteRefused:
             return None
+        return entry
 
-    def make_stale(self, key: bytes, expiry: int | None, cas: int | None) -> None:
-        """Marks a value as stale, so that the next client that reads it by `mg` gets the task to compute a new one."""
+    def make_stale(self, key: bytes, exptime: int | None, cas: int | None) -> None:
+        """Marks a value as stale, so that the next client that reads it with `mg` wins the lease to recompute it."""
 
         def change(old: Entry | None) -> Item | None:
             if old is None:
                 return None
             _check_cas(old, cas)
-            until = expiry_of(old.attributes) if expiry is None else self._until(expiry)
-            return _like(old, old.value or b"", until, STALE)
+            expires_at = expiry_of(old.attributes) if exptime is None else self._expires_at(exptime)
+            return _with_value(old, old.value or b"", expires_at, STALE)
 
         self._update(key, change, NOT_FOUND)
 
-    def set_stale(self, key: bytes, value: bytes, flags: int, expiry: int, cas: int) -> Entry:
-        """Writes a value if there is one. It is stale if the current one no longer has this cas ID."""
-        attributes = encode_attributes(self._until(expiry), flags=flags)
+    def set_stale(self, key: bytes, value: bytes, flags: int, exptime: int, cas: int) -> Entry:
+        """Replaces an existing value, and marks the new value as stale unless the old one has the CAS ID `cas`."""
+        attributes = encode_attributes(self._expires_at(exptime), flags=flags)
 
         def change(old: Entry | None) -> Item | None:
             return Item(value, replace_lease_flags(attributes, 0 if cas_id(old) == cas else STALE)) if old else None
@@ -246,13 +266,14 @@ class Items:
         return self._update(key, change, NOT_FOUND)
 
     def delete(self, key: bytes, cas: int | None = None) -> None:
-        """Deletes a value; with `cas`, only if it has this cas ID."""
+        """Deletes a value; with `cas`, only if the value has this CAS ID. Raises CommandError otherwise, or for a
+        miss."""
         condition = None if cas is None else lambda entry: entry is None or cas_id(entry) == cas
         try:
             if not self._keyspace.delete([key], condition):
-                raise Refused(NOT_FOUND)
+                raise CommandError(NOT_FOUND)
         except ConditionFailed:
-            raise Refused(EXISTS) from None
+            raise CommandError(EXISTS) from None
 
     def discard(self, key: bytes) -> None:
         """Deletes the value that a failed `set` was meant to replace."""
@@ -263,29 +284,30 @@ class Items:
         """Deletes all cache entries."""
         self._keyspace.flush_cache()
 
-    def _update(self, key: bytes, change: Callable[[Entry | None], Item | None], answer: bytes) -> Entry:
-        """Returns the entry that `change` makes. Raises Refused with `answer` if it makes none."""
+    def _update(self, key: bytes, change: Callable[[Entry | None], Item | None], reply: bytes) -> Entry:
+        """Writes the item that `change` returns, and returns the new entry. For None, raises CommandError(reply)."""
         new = self._keyspace.update(key, change).new
         if new is None:
-            raise Refused(answer)
+            raise CommandError(reply)
         return new
 
-    def _until(self, expiry: int) -> int:
-        """Returns the expiry in microseconds since the Unix epoch."""
-        if not expiry:
+    def _expires_at(self, exptime: int) -> int:
+        """Converts a memcached exptime to microseconds since the Unix epoch; 0 for no expiry."""
+        if not exptime:
             return 0
         now = self._keyspace.now()
-        if expiry <= MAX_RELATIVE_SECONDS:
-            return max(now, now + expiry * MICROS)
-        return min(max(now, expiry * MICROS), now + MAX_TTL_SECONDS * MICROS)  # some clients send microseconds
+        if exptime <= MAX_RELATIVE_SECONDS:
+            return max(now, now + exptime * MICROS)
+        # The TTL is capped, because some clients send a Unix time in microseconds instead of seconds.
+        return min(max(now, exptime * MICROS), now + MAX_TTL_SECONDS * MICROS)
 
 
-def _like(old: Entry, value: bytes, until: int, marks: int = 0) -> Item:
-    """Returns another value with the flags and the content type of the old one."""
-    attributes = encode_attributes(until, content_type_of(old.attributes), flags_of(old.attributes))
-    return Item(value, replace_lease_flags(attributes, marks) if marks else attributes)
+def _with_value(old: Entry, value: bytes, expires_at: int, lease_flags: int = 0) -> Item:
+    """Returns an item with a new value and expiry that keeps the client flags and the content type of `old`."""
+    attributes = encode_attributes(expires_at, content_type_of(old.attributes), flags_of(old.attributes))
+    return Item(value, replace_lease_flags(attributes, lease_flags) if lease_flags else attributes)
 
 
-def answer_to(error: WriteRefused) -> bytes:
-    """Returns what memcached answers to a command that changed nothing."""
-    return error.answer if isinstance(error, Refused) else _REFUSALS.get(type(error), _FULL)
+def error_reply(error: WriteRefused) -> bytes:
+    """Returns memcached's reply line, without CRLF, for an exception from the keyspace or a command handler."""
+    return error.reply if isinstance(error, CommandError) else _REFUSALS.get(type(error), _FULL)

@@ -1,4 +1,5 @@
-"""What programs that show a cache ask for: `stats` with memcached's names for what a node counts, and lists of keys."""
+"""The commands of memcached monitoring tools: `stats`, with the node's metrics under memcached's names, and key
+dumps."""
 
 import os
 import threading
@@ -7,19 +8,20 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from urllib.parse import quote
 
 from gossip.clock import MICROS
-from gossip.memcached.arguments import BAD_FORMAT, Command, Refused
-from gossip.memcached.items import Answer, Items, cas_id
+from gossip.memcached.arguments import BAD_FORMAT, Command, CommandError
+from gossip.memcached.items import Items, Reply, cas_id
 from gossip.service.services import Services
 from gossip.store.entry import Entry, entry_size, expiry_of, last_use
 
 VERSION = "1.6.18"
-"""The version of memcached whose protocol this is. Clients look at it to learn which commands they may send."""
+"""The memcached version that this port reports. Clients use it to decide which commands they may send."""
 
 _MAX_CACHEDUMP_BYTES = 2 * 1024 * 1024
-"""memcached also ends this list here."""
+"""The reply to `stats cachedump` is truncated at this many bytes, as in memcached."""
 
 
-def stats(items: Items, command: Command, _: bytes) -> Answer | Iterator[bytes]:
+def stats(items: Items, command: Command, _: bytes) -> Reply | Iterator[bytes]:
+    """Handles `stats` and its subcommands: items, settings, slabs, sizes, reset and cachedump."""
     names = command.keys
     if names[:1] == (b"cachedump",):
         return _cachedump(items, names[1:])
@@ -28,7 +30,7 @@ def stats(items: Items, command: Command, _: bytes) -> Answer | Iterator[bytes]:
         return (b"RESET\r\n",)
     group = _GROUPS.get(names[0] if names else b"")
     if group is None:
-        raise Refused
+        raise CommandError
     counts = {name: count - items.outcomes.at_reset.get(name, 0) for name, count in _counts(items).items()}
     lines = "".join(f"STAT {name} {value}\r\n" for name, value in group(items.services, counts).items())
     return (lines.encode(), b"END\r\n")
@@ -71,16 +73,16 @@ def _general(services: Services, counts: Mapping[str, int]) -> Mapping[str, obje
 
 
 def _items(services: Services, counts: Mapping[str, int]) -> Mapping[str, object]:
-    """Returns the number of items as that of one slab class, because programs add up those of all classes."""
+    """Returns `stats items`. All keys are reported as one slab class, because tools add up the slab classes."""
     number = services.store.key_count
     return {"items:1:number": number, "items:1:evicted": counts["evictions"]}
 
 
 def _slabs(services: Services, counts: Mapping[str, int]) -> Mapping[str, object]:
-    """Returns one slab class for all items, as `_items` does.
+    """Returns `stats slabs`, with all keys in one slab class.
 
-    `memcached-tool` shows no class without pages. Prometheus' exporter reports a server as down if a class has no count
-    of writes.
+    The class has a page, because `memcached-tool` hides classes without pages. It has write counts, because Prometheus'
+    exporter reports the server as down without them.
     """
     store = services.store
     number = store.key_count
@@ -108,9 +110,9 @@ _GROUPS: dict[bytes, Callable[[Services, Mapping[str, int]], Mapping[str, object
 
 
 def metadump(items: Items, command: Command, _: bytes) -> Iterator[bytes]:
-    """Yields a line for each key, because all of them may take more memory than the map."""
+    """Handles `lru_crawler metadump`. Yields one line per key, because the whole dump may be larger than the map."""
     if command.keys[:1] != (b"metadump",) or len(command.keys) == 1:
-        raise Refused
+        raise CommandError
     return (_describe(items, key, entry) for key, entry in items.all())
 
 
@@ -124,18 +126,18 @@ def _describe(items: Items, key: bytes, entry: Entry) -> bytes:
     ).encode()
 
 
-def _cachedump(items: Items, words: Sequence[bytes]) -> Iterator[bytes]:
-    """Yields a line for each key that `stats cachedump` asks for.
+def _cachedump(items: Items, args: Sequence[bytes]) -> Iterator[bytes]:
+    """Handles `stats cachedump <slab class> <limit>`, and yields one line per key.
 
-    The words after it are a slab class, of which there is one, and a limit.
+    All keys are in slab class 1. A limit of 0 means no limit.
     """
-    if len(words) != 2:
-        raise Refused(b"CLIENT_ERROR bad command line")
-    if not (words[0].isdigit() and words[1].isdigit()):
-        raise Refused(BAD_FORMAT)
-    if int(words[0][:20]) != 1:
+    if len(args) != 2:
+        raise CommandError(b"CLIENT_ERROR bad command line")
+    if not (args[0].isdigit() and args[1].isdigit()):
+        raise CommandError(BAD_FORMAT)
+    if int(args[0][:20]) != 1:
         return
-    size, limit = 0, int(words[1][:20])
+    size, limit = 0, int(args[1][:20])
     for number, (key, entry) in enumerate(items.all(), 1):
         line = b"ITEM %b [%d b; %d s]\r\n" % (key, len(entry.value or b""), expiry_of(entry.attributes) // MICROS)
         size += len(line)

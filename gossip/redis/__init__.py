@@ -1,1 +1,1 @@
-"""The port for Redis's clients."""
+"""The Redis port: a front end that parses RESP, runs the commands on the keyspace, and encodes the replies."""

@@ -1,6 +1,6 @@
-"""Redis' commands: one row for each that is served, with everything that the dispatcher must know of it.
+"""The Redis command table: a `CommandSpec` for each supported command, which tells the dispatcher how to run it.
 
-To add one, add a row, and a method to `Database` or `Session`.
+To add a command, add an entry to `_SPECS`, and a method to `Database` or `Session`.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -10,15 +10,18 @@ from typing import NamedTuple
 
 from gossip.command_port.connection import Deferred
 from gossip.redis.database import Database
-from gossip.redis.parser import MAX_ARGUMENTS
+from gossip.redis.parser import MAX_ARGS
 from gossip.redis.replies import Reply
 from gossip.redis.session import Session
 from gossip.service.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES
 
-Arguments = Sequence[bytes]
+Args = Sequence[bytes]
+"""A command's arguments, without its name."""
 
-_ANY = MAX_ARGUMENTS
-_NONE, _FIRST, _ALL, _PAIRS = slice(0), slice(1), slice(None), slice(None, None, 2)
+_ANY = MAX_ARGS
+"""The `max_args` of a variadic command."""
+_NO_KEYS, _FIRST_ARG, _ALL_ARGS, _EVERY_OTHER_ARG = slice(0), slice(1), slice(None), slice(None, None, 2)
+"""Slices that select the keys from a command's arguments."""
 
 
 class InTransaction(Enum):
@@ -29,99 +32,112 @@ class InTransaction(Enum):
     REFUSED = auto()
 
 
-def _always(_: Arguments) -> bool:
+def _always(_: Args) -> bool:
     return True
 
 
-def _never(_: Arguments) -> bool:
+def _never(_: Args) -> bool:
     return False
 
 
-def _no_values(_: Arguments) -> Iterable[tuple[bytes, bytes]]:
+def _no_values(_: Args) -> Iterable[tuple[bytes, bytes]]:
     return ()
 
 
-class CommandType(NamedTuple):
+class CommandSpec(NamedTuple):
+    """The handler of a Redis command, and the properties that the dispatcher and transactions need to know."""
+
     run: Callable[..., Reply | Deferred[Reply]] | None
-    """A method of `Session`, or of `Database`, which takes the arguments. None if the dispatcher runs the command."""
-    min_arguments: int
-    max_arguments: int
+    """The handler: a method of `Session` or `Database`. None if `RedisConnection` itself handles the command."""
+    min_args: int
+    max_args: int
     is_on_database: bool = False
-    """Whether `run` is a method of `Database`."""
-    keys: slice = _NONE
-    """Which arguments are keys."""
+    """Whether the handler is a method of `Database` rather than of `Session`."""
+    keys: slice = _NO_KEYS
+    """Selects the keys from the command's arguments."""
     uses_all_keys: bool = False
-    values: Callable[[Arguments], Iterable[tuple[bytes, bytes]]] = _no_values
-    """Returns the keys that it may store a value under, each with the value, so that EXEC can check the room first."""
+    """Whether the command may access any key, as KEYS does, so that its transaction must lock the whole keyspace."""
+    values: Callable[[Args], Iterable[tuple[bytes, bytes]]] = _no_values
+    """Returns the (key, value) pairs that the command may write, so that EXEC can check the store's capacity first."""
     appends: bool = False
-    """Whether these values are added to the stored ones."""
-    needs_map: Callable[[Arguments], bool] = _never
-    """Whether its result depends on the map, so that it waits until a new node has copied that."""
-    is_slow: bool = False
-    """Whether it always runs on a worker thread."""
-    max_quick_arguments: int = MAX_SHORT_WRITES
-    """With more arguments, it runs on a worker thread."""
-    may_wait: bool = False
-    """Whether `run` may return a `Deferred`."""
+    """Whether the command appends to the stored value instead of replacing it."""
+    needs_bootstrap: Callable[[Args], bool] = _never
+    """Whether the reply depends on existing data, so that the command waits until a new node has bootstrapped."""
+    is_blocking: bool = False
+    """Whether the command may be slow, so that it always runs on a worker thread instead of the event loop."""
+    max_nonblocking_args: int = MAX_SHORT_WRITES
+    """With more arguments than this, the command runs on a worker thread instead of the event loop."""
+    may_defer: bool = False
+    """Whether the handler may return a `Deferred`, which a worker thread has to finish."""
     in_transaction: InTransaction = InTransaction.QUEUED
     label: str = ""
-    """Its name in lower case."""
+    """The command's name in lower case, for metrics, logs and error messages."""
 
 
-def _read(run: Callable[..., Reply], least: int = 1, most: int = 1, keys: slice = _FIRST) -> CommandType:
-    return CommandType(run, least, most, True, keys, needs_map=_always, max_quick_arguments=MAX_SHORT_READS)
+def _read(run: Callable[..., Reply], min_args: int = 1, max_args: int = 1, keys: slice = _FIRST_ARG) -> CommandSpec:
+    """Returns the spec of a command that reads the keys that it names."""
+    return _modify(run, min_args, max_args, keys)._replace(max_nonblocking_args=MAX_SHORT_READS)
 
 
-def _all_keys(run: Callable[..., Reply], least: int = 0, most: int = 0) -> CommandType:
-    """Returns the row of a command that goes through the whole database."""
-    return CommandType(run, least, most, True, uses_all_keys=True, needs_map=_always, is_slow=True)
+def _all_keys(run: Callable[..., Reply], min_args: int = 0, max_args: int = 0) -> CommandSpec:
+    """Returns the spec of a command that iterates over the whole database."""
+    return _modify(run, min_args, max_args, _NO_KEYS)._replace(uses_all_keys=True, is_blocking=True)
 
 
-def _change(run: Callable[..., Reply], least: int, most: int, keys: slice = _FIRST) -> CommandType:
-    """Returns the row of a command that deletes values or changes their TTL."""
-    return CommandType(run, least, most, True, keys, needs_map=_always)
+def _modify(run: Callable[..., Reply], min_args: int, max_args: int, keys: slice = _FIRST_ARG) -> CommandSpec:
+    """Returns the spec of a `Database` command that depends on existing values and stores no new one, such as DEL."""
+    return CommandSpec(run, min_args, max_args, is_on_database=True, keys=keys, needs_bootstrap=_always)
 
 
 def _store(
     run: Callable[..., Reply],
-    least: int,
-    most: int,
+    min_args: int,
+    max_args: int,
     value_at: int = 1,
-    needs_map: Callable[[Arguments], bool] = _always,
-) -> CommandType:
-    """Returns the row of a command that stores one value, whose size is about that of the argument `value_at`."""
-    return CommandType(
-        run, least, most, True, _FIRST, values=lambda given: ((given[0], given[value_at]),), needs_map=needs_map
+    needs_bootstrap: Callable[[Args], bool] = _always,
+) -> CommandSpec:
+    """Returns the spec of a command that stores one value, about as long as the argument at index `value_at`."""
+    return CommandSpec(
+        run,
+        min_args,
+        max_args,
+        is_on_database=True,
+        keys=_FIRST_ARG,
+        values=lambda args: [(args[0], args[value_at])],
+        needs_bootstrap=needs_bootstrap,
     )
 
 
-def _store_pairs(run: Callable[..., Reply], needs_map: Callable[[Arguments], bool]) -> CommandType:
-    return CommandType(run, 2, _ANY, True, _PAIRS, values=_pairs, needs_map=needs_map)
+def _store_pairs(run: Callable[..., Reply], needs_bootstrap: Callable[[Args], bool]) -> CommandSpec:
+    """Returns the spec of a command whose arguments alternate between keys and values, such as MSET."""
+    return _store(run, 2, _ANY, needs_bootstrap=needs_bootstrap)._replace(keys=_EVERY_OTHER_ARG, values=_pairs)
 
 
-def _pairs(arguments: Arguments) -> Iterable[tuple[bytes, bytes]]:
-    return zip(arguments[::2], arguments[1::2], strict=False)
+def _pairs(args: Args) -> Iterable[tuple[bytes, bytes]]:
+    return zip(args[::2], args[1::2], strict=False)
 
 
-def _reads_old_value(arguments: Arguments) -> bool:
-    """Whether SET has an option that depends on the current value."""
-    return any(option.upper() in (b"NX", b"XX", b"GET", b"KEEPTTL") for option in arguments[2:])
+def _reads_old_value(args: Args) -> bool:
+    """Whether the arguments of SET include an option that depends on the key's current value."""
+    return any(option.upper() in (b"NX", b"XX", b"GET", b"KEEPTTL") for option in args[2:])
 
 
-def _subscription(run: Callable[..., Reply], least: int) -> CommandType:
-    return CommandType(run, least, _ANY, needs_map=_always, in_transaction=InTransaction.REFUSED)
+def _subscription(run: Callable[..., Reply], min_args: int) -> CommandSpec:
+    """Returns the spec of a command that subscribes or unsubscribes."""
+    return CommandSpec(run, min_args, _ANY, needs_bootstrap=_always, in_transaction=InTransaction.REFUSED)
 
 
-def _control(run: Callable[..., Reply] | None = None, most: int = 0) -> CommandType:
-    """Returns the row of a command that begins or ends a transaction or the connection."""
-    return CommandType(run, 0, most, in_transaction=InTransaction.RUNS)
+def _control(max_args: int = 0) -> CommandSpec:
+    """Returns the spec of a command that begins or ends a transaction or the connection, and so is never queued."""
+    return CommandSpec(run=None, min_args=0, max_args=max_args, in_transaction=InTransaction.RUNS)
 
 
-_ROWS: dict[bytes, CommandType] = {
+# The two numbers after a handler are the least and the most arguments that the command takes.
+_SPECS: dict[bytes, CommandSpec] = {
     b"GET": _read(Database.get),
-    b"MGET": _read(Database.mget, 1, _ANY, _ALL),
-    b"EXISTS": _read(Database.exists, 1, _ANY, _ALL),
-    b"TOUCH": _read(Database.touch, 1, _ANY, _ALL),
+    b"MGET": _read(Database.mget, 1, _ANY, keys=_ALL_ARGS),
+    b"EXISTS": _read(Database.exists, 1, _ANY, keys=_ALL_ARGS),
+    b"TOUCH": _read(Database.touch, 1, _ANY, keys=_ALL_ARGS),
     b"STRLEN": _read(Database.strlen),
     b"GETRANGE": _read(Database.getrange, 3, 3),
     b"TYPE": _read(Database.type),
@@ -135,52 +151,52 @@ _ROWS: dict[bytes, CommandType] = {
     b"RANDOMKEY": _all_keys(Database.randomkey),
     b"FLUSHDB": _all_keys(Database.flushdb, 0, _ANY),
     b"FLUSHALL": _all_keys(Database.flushall, 0, _ANY),
-    b"SET": _store(Database.set, 2, _ANY, needs_map=_reads_old_value),
-    b"SETEX": _store(Database.setex, 3, 3, value_at=2, needs_map=_never),
-    b"PSETEX": _store(partial(Database.setex, unit=b"PX", command="psetex"), 3, 3, value_at=2, needs_map=_never),
+    b"SET": _store(Database.set, 2, _ANY, needs_bootstrap=_reads_old_value),
+    b"SETEX": _store(Database.setex, 3, 3, value_at=2, needs_bootstrap=_never),
+    b"PSETEX": _store(partial(Database.setex, unit=b"PX", command="psetex"), 3, 3, value_at=2, needs_bootstrap=_never),
     b"SETNX": _store(Database.setnx, 2, 2),
     b"GETSET": _store(Database.getset, 2, 2),
     b"APPEND": _store(Database.append, 2, 2)._replace(appends=True),
-    b"MSET": _store_pairs(Database.mset, needs_map=_never),
-    b"MSETNX": _store_pairs(Database.msetnx, needs_map=_always),
+    b"MSET": _store_pairs(Database.mset, needs_bootstrap=_never),
+    b"MSETNX": _store_pairs(Database.msetnx, needs_bootstrap=_always),
     b"INCR": _store(partial(Database.add, amount=1), 1, 1, value_at=0),
     b"DECR": _store(partial(Database.add, amount=-1), 1, 1, value_at=0),
     b"INCRBY": _store(Database.incrby, 2, 2, value_at=0),
     b"DECRBY": _store(Database.decrby, 2, 2, value_at=0),
-    b"DEL": _change(Database.delete, 1, _ANY, _ALL),
-    b"UNLINK": _change(Database.delete, 1, _ANY, _ALL),
-    b"GETEX": _change(Database.getex, 1, _ANY),
-    b"EXPIRE": _change(Database.expire, 2, _ANY),
-    b"PEXPIRE": _change(partial(Database.expire, unit=b"PX"), 2, _ANY),
-    b"EXPIREAT": _change(partial(Database.expire, unit=b"EXAT"), 2, _ANY),
-    b"PEXPIREAT": _change(partial(Database.expire, unit=b"PXAT"), 2, _ANY),
-    b"PERSIST": _change(Database.persist, 1, 1),
-    b"TIME": CommandType(Database.time, 0, 0, is_on_database=True),
-    b"PUBLISH": CommandType(Session.publish, 2, 2, may_wait=True),
+    b"DEL": _modify(Database.delete, 1, _ANY, keys=_ALL_ARGS),
+    b"UNLINK": _modify(Database.delete, 1, _ANY, keys=_ALL_ARGS),
+    b"GETEX": _modify(Database.getex, 1, _ANY),
+    b"EXPIRE": _modify(Database.expire, 2, _ANY),
+    b"PEXPIRE": _modify(partial(Database.expire, unit=b"PX"), 2, _ANY),
+    b"EXPIREAT": _modify(partial(Database.expire, unit=b"EXAT"), 2, _ANY),
+    b"PEXPIREAT": _modify(partial(Database.expire, unit=b"PXAT"), 2, _ANY),
+    b"PERSIST": _modify(Database.persist, 1, 1),
+    b"TIME": CommandSpec(Database.time, 0, 0, is_on_database=True),
+    b"PUBLISH": CommandSpec(Session.publish, 2, 2, may_defer=True),
     b"SUBSCRIBE": _subscription(Session.subscribe, 1),
-    b"PSUBSCRIBE": _subscription(partial(Session.subscribe, is_pattern=True), 1)._replace(is_slow=True),
+    b"PSUBSCRIBE": _subscription(partial(Session.subscribe, is_pattern=True), 1)._replace(is_blocking=True),
     b"UNSUBSCRIBE": _subscription(Session.unsubscribe, 0),
     b"PUNSUBSCRIBE": _subscription(partial(Session.unsubscribe, is_pattern=True), 0),
-    b"PUBSUB": CommandType(Session.pubsub, 1, _ANY, needs_map=_always, is_slow=True),
+    b"PUBSUB": CommandSpec(Session.pubsub, 1, _ANY, needs_bootstrap=_always, is_blocking=True),
     b"MULTI": _control(),
     b"EXEC": _control(),
     b"DISCARD": _control(),
     b"RESET": _control(),
-    b"QUIT": _control(most=_ANY),
-    b"WAIT": CommandType(None, 2, 2, in_transaction=InTransaction.REFUSED),
-    b"UNWATCH": CommandType(Session.unwatch, 0, 0),
-    b"PING": CommandType(Session.ping, 0, 1),
-    b"ECHO": CommandType(Session.echo, 1, 1),
-    b"SELECT": CommandType(Session.select, 1, 1),
-    b"HELLO": CommandType(Session.hello, 0, _ANY),
-    b"AUTH": CommandType(Session.auth, 1, 2),
-    b"CLIENT": CommandType(Session.client, 1, _ANY),
-    b"INFO": CommandType(Session.info, 0, _ANY),
-    b"CONFIG": CommandType(Session.config, 1, _ANY),
-    b"COMMAND": CommandType(Session.command, 0, _ANY),
+    b"QUIT": _control(max_args=_ANY),
+    b"WAIT": CommandSpec(None, 2, 2, in_transaction=InTransaction.REFUSED),
+    b"UNWATCH": CommandSpec(Session.unwatch, 0, 0),
+    b"PING": CommandSpec(Session.ping, 0, 1),
+    b"ECHO": CommandSpec(Session.echo, 1, 1),
+    b"SELECT": CommandSpec(Session.select, 1, 1),
+    b"HELLO": CommandSpec(Session.hello, 0, _ANY),
+    b"AUTH": CommandSpec(Session.auth, 1, 2),
+    b"CLIENT": CommandSpec(Session.client, 1, _ANY),
+    b"INFO": CommandSpec(Session.info, 0, _ANY),
+    b"CONFIG": CommandSpec(Session.config, 1, _ANY),
+    b"COMMAND": CommandSpec(Session.command, 0, _ANY),
 }
 
-COMMANDS = {name: row._replace(label=name.decode().lower()) for name, row in _ROWS.items()}
-"""The commands by their names in capitals."""
+COMMANDS = {name: spec._replace(label=name.decode().lower()) for name, spec in _SPECS.items()}
+"""The spec of each supported command, by the command's name in upper case."""
 
 SELECT = COMMANDS[b"SELECT"]

@@ -15,16 +15,16 @@ from gossip.command_port.port import Port, open_command_port
 from gossip.net.connection import COPIED_BYTES, Host
 from gossip.net.errors import ClientGone
 from gossip.net.server import Server
-from gossip.redis.commands import COMMANDS, Arguments, CommandType, InTransaction
-from gossip.redis.database import Database, integer
-from gossip.redis.parser import Oversized, RedisParser, Request
+from gossip.redis.commands import COMMANDS, Args, CommandSpec, InTransaction
+from gossip.redis.database import Database, parse_integer
+from gossip.redis.parser import OversizedCommand, RedisParser, Request
 from gossip.redis.replies import (
     OK,
-    Encoded,
+    CommandError,
+    EncodedReply,
     OverLimit,
-    Refused,
     Reply,
-    Status,
+    SimpleString,
     Unsupported,
     encode,
     encode_messages,
@@ -45,11 +45,11 @@ from gossip.store.errors import WriteRefused
 _BEFORE_LOGIN = ("auth", "hello", "quit", "reset")
 _WHILE_SUBSCRIBED = ("subscribe", "psubscribe", "unsubscribe", "punsubscribe", "ping", "quit", "reset")
 
-_RUNS_PER_TURN = 16
+_BATCHES_PER_TURN = 16
 """Runs of pub/sub messages that a subscriber is sent before other connections have their turn."""
 
-_QUEUED = Status(b"QUEUED")
-_SPELLINGS = {spelling: row for name, row in COMMANDS.items() for spelling in (name, name.lower())}
+_QUEUED = SimpleString(b"QUEUED")
+_COMMANDS_BY_SPELLING = {spelling: spec for name, spec in COMMANDS.items() for spelling in (name, name.lower())}
 
 
 class RedisConnection(CommandConnection[Request, Reply]):
@@ -71,66 +71,68 @@ class RedisConnection(CommandConnection[Request, Reply]):
     # Dispatching
 
     def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
-        command, arguments = self._admit(request)
+        command, args = self._admit(request)
         if self._transaction and command.in_transaction is not InTransaction.RUNS:
             if command.in_transaction is InTransaction.REFUSED:
                 raise Unsupported(f"{command.label.upper()} is not allowed in transactions; send it after EXEC")
-            self._transaction.add(command, arguments)
+            self._transaction.add(command, args)
             return _QUEUED
         if command.run is None:
-            return _OWN_COMMANDS[command.label](self, *arguments)
-        needs_map = not self._bootstrap.serves_reads and command.needs_map(arguments)
+            return _CONNECTION_COMMANDS[command.label](self, *args)
+        needs_bootstrap = not self._bootstrap.serves_reads and command.needs_bootstrap(args)
         may_be_locked = command.is_on_database and self._keyspace.long_transactions
-        if needs_map or may_be_locked or command.is_slow or len(arguments) > command.max_quick_arguments:
-            return Deferred(partial(self._run_blocking, command, arguments))
-        return self._run(command, arguments)
+        if needs_bootstrap or may_be_locked or command.is_blocking or len(args) > command.max_nonblocking_args:
+            return Deferred(partial(self._run_blocking, command, args))
+        return self._run(command, args)
 
-    def _admit(self, request: Request) -> tuple[CommandType, Arguments]:
+    def _admit(self, request: Request) -> tuple[CommandSpec, Args]:
         """Returns the row of a command that the client may send now, and its arguments. Raises Refused."""
         name = request[0]
-        command = _SPELLINGS.get(name) or COMMANDS.get(name.upper())
+        command = _COMMANDS_BY_SPELLING.get(name) or COMMANDS.get(name.upper())
         if command:
             self._call.label = command.label
-        if not self._login.is_valid() and (isinstance(request, Oversized) or self._call.label not in _BEFORE_LOGIN):
-            raise Refused("NOAUTH Authentication required.")
-        if isinstance(request, Oversized):
+        if not self._login.is_valid() and (
+            isinstance(request, OversizedCommand) or self._call.label not in _BEFORE_LOGIN
+        ):
+            raise CommandError("NOAUTH Authentication required.")
+        if isinstance(request, OversizedCommand):
             raise OverLimit(request.reason)
         if command is None:
             raise self._unknown(name.upper())
-        arguments = request[1:]
-        if not command.min_arguments <= len(arguments) <= command.max_arguments:
-            raise Refused(f"ERR wrong number of arguments for '{command.label}' command")
+        args = request[1:]
+        if not command.min_args <= len(args) <= command.max_args:
+            raise CommandError(f"ERR wrong number of arguments for '{command.label}' command")
         if self._subscriber.subscriptions and not self._session.is_resp3 and command.label not in _WHILE_SUBSCRIBED:
-            raise Refused(
+            raise CommandError(
                 f"ERR {command.label.upper()} is not allowed while you are subscribed; use HELLO 3 or a second "
                 "connection"
             )
-        self._call.keys = arguments[command.keys]
-        return command, arguments
+        self._call.keys = args[command.keys]
+        return command, args
 
-    def _unknown(self, name: bytes) -> Refused:
+    def _unknown(self, name: bytes) -> CommandError:
         if name not in UNSUPPORTED:
             shown = name[:50].decode("ascii", "backslashreplace")
-            return Refused(f"ERR unknown command '{shown}'", is_reported=name not in PROBES)
+            return CommandError(f"ERR unknown command '{shown}'", is_reported=name not in PROBES)
         self._call.label = name.decode().lower()
         self._session.has_failed_watch |= name == b"WATCH"
         self._is_closing = name in ENDING_THE_CONNECTION
         return Unsupported(UNSUPPORTED[name])
 
-    def _run(self, command: CommandType, arguments: Arguments) -> Reply | Deferred[Reply]:
+    def _run(self, command: CommandSpec, args: Args) -> Reply | Deferred[Reply]:
         assert command.run, "the dispatcher's own commands are never queued"
         session = self._session
-        return command.run(session.database if command.is_on_database else session, *arguments)
+        return command.run(session.database if command.is_on_database else session, *args)
 
-    def _run_blocking(self, command: CommandType, arguments: Arguments) -> Reply:
-        if command.needs_map(arguments):
-            self._require_map()
-        reply = self._run(command, arguments)
+    def _run_blocking(self, command: CommandSpec, args: Args) -> Reply:
+        if command.needs_bootstrap(args):
+            self._require_bootstrap()
+        reply = self._run(command, args)
         return reply.finish() if isinstance(reply, Deferred) else reply
 
-    def _require_map(self) -> None:
+    def _require_bootstrap(self) -> None:
         if missing := self._wait_for_map():
-            raise Refused(f"LOADING {missing}; try again later", 503)
+            raise CommandError(f"LOADING {missing}; try again later", 503)
 
     def _refusal(self, error: WriteRefused) -> Reply:
         if self._call.label == "exec":
@@ -139,7 +141,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
             self._transaction.abort()
         return self._report(error, self._call.label)
 
-    def _report(self, error: WriteRefused, label: str) -> Refused:
+    def _report(self, error: WriteRefused, label: str) -> CommandError:
         """Returns the reply to a refused command. If Redis would have run the command, operators hear of it."""
         refusal = error_for(error)
         if refusal.is_reported:
@@ -160,62 +162,64 @@ class RedisConnection(CommandConnection[Request, Reply]):
 
     def _multi(self) -> Reply:
         if self._transaction:
-            return Refused("ERR MULTI calls can not be nested")  # not raised, because the transaction goes on
+            return CommandError("ERR MULTI calls can not be nested")  # not raised, because the transaction goes on
         self._transaction = Transaction()
         return OK
 
     def _discard(self) -> Reply:
         if not self._transaction:
-            raise Refused("ERR DISCARD without MULTI")
+            raise CommandError("ERR DISCARD without MULTI")
         self._transaction = None
         return self._session.unwatch()
 
     def _exec(self) -> Reply | Deferred[Reply]:
         transaction = self._transaction
         if not transaction:
-            raise Refused("ERR EXEC without MULTI")
+            raise CommandError("ERR EXEC without MULTI")
         has_failed_watch, self._session.has_failed_watch = self._session.has_failed_watch, False
         if has_failed_watch:
-            raise Refused("EXECABORT Transaction discarded, because Gossipcar has refused the WATCH before it.")
+            raise CommandError("EXECABORT Transaction discarded, because Gossipcar has refused the WATCH before it.")
         if transaction.is_aborted:
-            raise Refused("EXECABORT Transaction discarded because of previous errors.")
-        needs_map = transaction.needs_map and not self._bootstrap.serves_reads
-        if needs_map or transaction.is_long or self._keyspace.long_transactions:
-            return Deferred(partial(self._run_transaction, transaction, needs_map))
-        return self._run_transaction(transaction, needs_map=False)
+            raise CommandError("EXECABORT Transaction discarded because of previous errors.")
+        needs_bootstrap = transaction.needs_bootstrap and not self._bootstrap.serves_reads
+        if needs_bootstrap or transaction.is_long or self._keyspace.long_transactions:
+            return Deferred(partial(self._run_transaction, transaction, needs_bootstrap))
+        return self._run_transaction(transaction, needs_bootstrap=False)
 
-    def _run_transaction(self, transaction: Transaction, needs_map: bool) -> Reply:
+    def _run_transaction(self, transaction: Transaction, needs_bootstrap: bool) -> Reply:
         """Runs all commands, or none. One that fails gets an error as its reply, and the others run, as in Redis."""
-        if needs_map:
-            self._require_map()
-        pieces, size = [b"*%d\r\n" % len(transaction.commands)], 0
+        if needs_bootstrap:
+            self._require_bootstrap()
+        chunks, size = [b"*%d\r\n" % len(transaction.commands)], 0
         try:
             plan = transaction.plan(self._session.database)
         except WriteRefused as error:
-            raise Refused(f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True) from None
+            raise CommandError(
+                f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True
+            ) from None
         with self._keyspace.transaction(*plan, transaction.is_long):
-            for number, (command, arguments) in enumerate(transaction.commands, 1):
+            for number, (command, args) in enumerate(transaction.commands, 1):
                 try:
-                    reply = self._run(command, arguments)
+                    reply = self._run(command, args)
                     if isinstance(reply, Deferred):
                         reply = reply.finish()
                 except WriteRefused as error:
                     reply = self._report(error, command.label)
                 encoded = self._encode_within_limits(reply, command.label, size)
                 size += sum(map(len, encoded))
-                pieces += encoded
+                chunks += encoded
                 if not number % MAX_SHORT_WRITES and self._may_block:
                     time.sleep(0)  # lets other clients run
         self._transaction = None
-        return Encoded(coalesce(pieces))
+        return EncodedReply(coalesce(chunks))
 
     # The connection itself
 
     def _wait(self, peers: bytes, milliseconds: bytes) -> Deferred[Reply]:
         """Returns how many peers have all writes of this connection, once so many do or time is up."""
-        wanted, timeout = max(0, integer(peers)), integer(milliseconds)
+        wanted, timeout = max(0, parse_integer(peers)), parse_integer(milliseconds)
         if timeout < 0:
-            raise Refused("ERR timeout is negative")
+            raise CommandError("ERR timeout is negative")
         seconds = min(timeout / 1000 or MAX_WAIT_SECONDS, MAX_WAIT_SECONDS if wanted else WAIT_SECONDS)
 
         def wait() -> Reply:
@@ -238,13 +242,13 @@ class RedisConnection(CommandConnection[Request, Reply]):
 
     # Replies
 
-    def _error(self, status: int, sentence: str) -> Reply:
-        return Refused(f"ERR {sentence}", status)
+    def _error(self, status: int, message: str) -> Reply:
+        return CommandError(f"ERR {message}", status)
 
     def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
         if type(reply) is bytes:  # the fast path for GET
             return (b"$%d\r\n" % len(reply), reply, b"\r\n"), 200
-        status = reply.status if isinstance(reply, Refused) else 200
+        status = reply.status if isinstance(reply, CommandError) else 200
         return self._encode_within_limits(reply, self._call.label), status
 
     def _encode_within_limits(self, reply: Reply, label: str, earlier_bytes: int = 0) -> list[bytes]:
@@ -257,11 +261,11 @@ class RedisConnection(CommandConnection[Request, Reply]):
             if earlier_bytes + size > COPIED_BYTES and (
                 earlier_bytes + size > limit or not self._account.reserve(size)
             ):
-                sentence = f"the command has run, but its reply is too large (limit {limit} bytes); read less at once"
-                reply = self._report(OverLimit(sentence), label)
-        pieces: list[bytes] = []
-        encode(reply, self._session.is_resp3, pieces)
-        return pieces
+                message = f"the command has run, but its reply is too large (limit {limit} bytes); read less at once"
+                reply = self._report(OverLimit(message), label)
+        chunks: list[bytes] = []
+        encode(reply, self._session.is_resp3, chunks)
+        return chunks
 
     # Pub/sub
 
@@ -280,9 +284,9 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return not (self._is_backed_up or self._is_closing or self._replies.held)
 
     def _send_messages(self) -> None:
-        turn = _RUNS_PER_TURN
+        turn = _BATCHES_PER_TURN
         while self._subscriber.waiting and turn and self._may_send_messages():
-            self._send_run()
+            self._send_batch()
             turn -= 1
 
     def _before_reply(self) -> None:
@@ -291,12 +295,12 @@ class RedisConnection(CommandConnection[Request, Reply]):
         Only the reply to SUBSCRIBE must come before the messages.
         """
         while self._subscriber.waiting and self._call.label not in ("subscribe", "psubscribe"):
-            self._send_run()
+            self._send_batch()
 
-    def _send_run(self) -> None:
+    def _send_batch(self) -> None:
         if not self._login.is_valid() and self._subscriber.subscriptions:  # its token was removed
             raise ClientGone
-        self._replies.add(encode_messages(*self._subscriber.take_run(), self._session.is_resp3))
+        self._replies.add(encode_messages(*self._subscriber.take_batch(), self._session.is_resp3))
         if self._output.new_bytes > COPIED_BYTES:
             self._send()
 
@@ -310,7 +314,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         self._transaction = None
 
 
-_OWN_COMMANDS: dict[str, Callable[..., Reply | Deferred[Reply]]] = {
+_CONNECTION_COMMANDS: dict[str, Callable[..., Reply | Deferred[Reply]]] = {
     "multi": RedisConnection._multi,
     "exec": RedisConnection._exec,
     "discard": RedisConnection._discard,

@@ -1,4 +1,4 @@
-"""Inline commands: lines that people type into netcat, or pass to `redis-cli --pipe`. Quoting follows Redis.
+"""Splits inline commands: plain lines, as typed into netcat or passed to `redis-cli --pipe`. Quoting follows Redis.
 
 - Outside quotes, a backslash is an ordinary byte.
 - In double quotes, `\\n`, `\\r`, `\\t`, `\\b`, `\\a` and `\\xHH` are escapes, and a backslash keeps any other byte.
@@ -25,17 +25,17 @@ _ESCAPED = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 
 
 def split_inline(line: bytes) -> list[bytes]:
-    """Returns the arguments in a line. Raises ProtocolError if its quotes are unbalanced."""
+    """Returns the name and the arguments of an inline command. Raises ProtocolError if its quotes are unbalanced."""
     line = line.lstrip()
-    arguments, position = [], 0
+    args, position = [], 0
     while position < len(line):
         match = _ARGUMENT.match(line, position)
         if match is None:
             raise ProtocolError("Protocol error: unbalanced quotes in request")
         double, single = match["double"] or b"", match["single"] or b""
-        arguments.append(match["bare"] + _ESCAPE.sub(_unescape, double) + single.replace(b"\\'", b"'"))
+        args.append(match["bare"] + _ESCAPE.sub(_unescape, double) + single.replace(b"\\'", b"'"))
         position = match.end()
-    return arguments
+    return args
 
 
 def _unescape(match: re.Match[bytes]) -> bytes:

@@ -1,10 +1,10 @@
-"""Replies in Redis's protocol, in its versions 2 and 3.
+"""Reply types, and their encoding in RESP2 and RESP3, the two versions of the Redis protocol.
 
-A reply is a Python object: bytes, a number, None, a list, a dict (a flat list in version 2), or one of the types below.
+Command handlers return a `Reply`, a plain Python object, and `encode` turns it into chunks of bytes.
 """
 
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Mapping, Sequence
+from typing import TypeAlias, cast
 
 from gossip.bounded import BoundedDict
 from gossip.command_port.output import SHARED_BYTES, coalesce
@@ -14,153 +14,169 @@ from gossip.service.keys import InvalidKey, KeyProblem
 from gossip.store.errors import StoreDraining, WriteRefused
 from gossip.store.pn_counter import MAX_NAME_BYTES
 
-Reply = Any
-"""What `encode` takes. A precise type would have to contain itself."""
 
+class CommandError(WriteRefused):
+    """An error reply: the command was refused, and changed nothing.
 
-class Refused(WriteRefused):
-    """A command changed nothing. The text is the reply: a code in capitals that clients look at, and a sentence."""
+    The text is sent to the client. It begins with an upper-case code, such as ERR, that client libraries evaluate.
+    """
 
     def __init__(self, text: str, status: int = 400, is_reported: bool = False) -> None:
-        """`status` is the one that HTTP would have for this. `is_reported` says that Redis would have run the command,
-        so that the refusal belongs in the log and the metrics."""
+        """`status` is the equivalent HTTP status, for metrics and the access log.
+
+        `is_reported` means that real Redis would have run the command, so the refusal is logged and counted.
+        """
         super().__init__(text)
         self.status = status
         self.is_reported = is_reported
 
 
-class Unsupported(Refused):
-    """Gossipcar lacks what a command needs. It has a code of its own, because phpredis turns ERR into `false`."""
+class Unsupported(CommandError):
+    """The error reply for a Redis feature that Gossipcar lacks.
 
-    def __init__(self, sentence: str) -> None:
-        super().__init__(f"UNSUPPORTED {sentence}", is_reported=True)
+    Its code is UNSUPPORTED, because phpredis turns the code ERR into `false` instead of throwing an exception.
+    """
 
-
-class OverLimit(Refused):
-    """A command or its reply is larger than Gossipcar allows."""
-
-    def __init__(self, sentence: str) -> None:
-        super().__init__(f"ERR {sentence}", is_reported=True)
+    def __init__(self, message: str) -> None:
+        super().__init__(f"UNSUPPORTED {message}", is_reported=True)
 
 
-def error_for(error: WriteRefused) -> Refused:
-    """Returns the reply to a command that the keyspace, the broker or the command itself has refused."""
-    if isinstance(error, Refused):
-        return error.with_traceback(None)  # breaks a reference cycle
+class OverLimit(CommandError):
+    """The error reply for a command, or a command's reply, that exceeds one of Gossipcar's size limits."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(f"ERR {message}", is_reported=True)
+
+
+def error_for(error: WriteRefused) -> CommandError:
+    """Returns the error reply for an exception from the keyspace, the pub/sub broker or a command handler."""
+    if isinstance(error, CommandError):
+        return error.with_traceback(None)  # the traceback's frames refer to the error, a reference cycle
     if isinstance(error, InvalidKey):
         if error.problem is KeyProblem.NOT_UTF8:
             return Unsupported("keys must be UTF-8 here; encode binary ones, for example with base64")
         return Unsupported(f"keys have 1 to {MAX_NAME_BYTES} bytes here, and don't begin with a zero byte")
     if isinstance(error, StoreDraining):
-        return Refused("LOADING this node is stopping; try again at another one", 503)
+        return CommandError("LOADING this node is stopping; try again at another one", 503)
     if isinstance(error, MessageTooLong):
         return OverLimit("the message is too long")
     if isinstance(error, TooManyMessages):
         return OverLimit("too many messages were published at once; try again in a second")
-    return Refused("OOM the map is full; delete keys, or raise MAX_STORE_BYTES on all nodes", 507, is_reported=True)
+    return CommandError(
+        "OOM the map is full; delete keys, or raise MAX_STORE_BYTES on all nodes", 507, is_reported=True
+    )
 
 
-class Status(bytes):
-    """A short reply such as OK."""
+Reply: TypeAlias = bytes | int | CommandError | Sequence["Reply"] | Mapping[bytes, "Reply"] | None
+"""A reply before encoding: a bulk string, integer, error, array, map (a flat array in RESP2) or null."""
 
 
-class Push(tuple[Any, ...]):
-    """A message that is no answer to a command. Clients of version 3 tell both apart."""
+class SimpleString(bytes):
+    """A RESP simple string, such as `+OK`. Plain `bytes` are encoded as a bulk string instead."""
 
 
-class Several(tuple[Any, ...]):
-    """Several replies to one command."""
+class Push(tuple[Reply, ...]):
+    """A pub/sub event, such as a subscription's confirmation. Encoded as a push in RESP3, and as an array in RESP2."""
 
 
-class Encoded(tuple[bytes, ...]):
-    """A reply that is encoded already, in pieces."""
+class MultiReply(tuple[Reply, ...]):
+    """Consecutive replies to one command, without an array header. SUBSCRIBE sends one for each channel."""
 
 
-OK = Status(b"OK")
+class EncodedReply(tuple[bytes, ...]):
+    """A reply that is in RESP already, as chunks of bytes that are sent unchanged."""
+
+
+OK = SimpleString(b"OK")
 
 _NO_LINE_BREAKS = {ord("\r"): " ", ord("\n"): " "}
 
-_VALUES_AT_ONCE = 100
-"""Small values are joined, so many at a time: a piece for each would take several times the memory."""
+_VALUES_PER_BATCH = 100
+"""Number of array elements that are encoded and joined at a time. A chunk for each small element would take several
+times the memory."""
 
 
-class _LengthLines(BoundedDict[int, bytes]):
-    """Cache of RESP bulk headers, `$<length>`. A hit costs no Python call."""
+class _BulkHeaders(BoundedDict[int, bytes]):
+    """Cache of RESP bulk string headers, `$<length>`, by length. A hit is a dict lookup without a Python call."""
 
     def __missing__(self, length: int) -> bytes:
         line = self[length] = b"$%d" % length
         return line
 
 
-length_line = _LengthLines(4096).__getitem__
+bulk_header = _BulkHeaders(4096).__getitem__
+"""Returns the RESP header of a bulk string of the given length, such as `$5`, without CRLF."""
 
 
-def encode(reply: Reply, is_resp3: bool, pieces: list[bytes]) -> None:
-    """Appends the bytes of a reply, in pieces."""
-    if isinstance(reply, Status):
-        pieces.append(b"+%b\r\n" % reply)
+def encode(reply: Reply, is_resp3: bool, chunks: list[bytes]) -> None:
+    """Appends a reply's RESP encoding to `chunks`. A large value becomes a chunk of its own, without a copy."""
+    if isinstance(reply, SimpleString):
+        chunks.append(b"+%b\r\n" % reply)
     elif isinstance(reply, bytes):
         if len(reply) < SHARED_BYTES:
-            pieces.append(b"$%d\r\n%b\r\n" % (len(reply), reply))
+            chunks.append(b"$%d\r\n%b\r\n" % (len(reply), reply))
         else:
-            pieces += (b"$%d\r\n" % len(reply), reply, b"\r\n")
+            chunks += (b"$%d\r\n" % len(reply), reply, b"\r\n")
     elif isinstance(reply, int):
-        pieces.append(b":%d\r\n" % reply)
+        chunks.append(b":%d\r\n" % reply)
     elif reply is None:
-        pieces.append(b"_\r\n" if is_resp3 else b"$-1\r\n")
-    elif isinstance(reply, Refused):
-        line = str(reply).translate(_NO_LINE_BREAKS)  # it may quote the client
-        pieces.append(b"-%b\r\n" % line.encode())
-    elif isinstance(reply, dict):
-        pieces.append(b"%%%d\r\n" % len(reply) if is_resp3 else b"*%d\r\n" % (2 * len(reply)))
-        for pair in reply.items():
-            for part in pair:
-                encode(part, is_resp3, pieces)
-    elif isinstance(reply, Encoded):
-        pieces += reply
-    elif isinstance(reply, Several):
-        _encode_all(reply, is_resp3, pieces)
+        chunks.append(b"_\r\n" if is_resp3 else b"$-1\r\n")
+    elif isinstance(reply, CommandError):
+        line = str(reply).translate(_NO_LINE_BREAKS)  # an error may quote a client's input, with line breaks
+        chunks.append(b"-%b\r\n" % line.encode())
+    elif isinstance(reply, Mapping):
+        chunks.append(b"%%%d\r\n" % len(reply) if is_resp3 else b"*%d\r\n" % (2 * len(reply)))
+        for key, value in reply.items():
+            encode(key, is_resp3, chunks)
+            encode(value, is_resp3, chunks)
+    elif isinstance(reply, EncodedReply):
+        chunks += reply
+    elif isinstance(reply, MultiReply):
+        _encode_all(reply, is_resp3, chunks)
     else:
-        pieces.append((b">%d\r\n" if is_resp3 and isinstance(reply, Push) else b"*%d\r\n") % len(reply))
-        _encode_all(reply, is_resp3, pieces)
+        chunks.append((b">%d\r\n" if is_resp3 and isinstance(reply, Push) else b"*%d\r\n") % len(reply))
+        _encode_all(reply, is_resp3, chunks)
 
 
-def _encode_all(replies: Sequence[Reply], is_resp3: bool, pieces: list[bytes]) -> None:
-    for start in range(0, len(replies), _VALUES_AT_ONCE):
-        some = replies[start : start + _VALUES_AT_ONCE]
-        if {*map(type, some)} == {bytes}:
-            pieces += _encode_values(some)
+def _encode_all(replies: Sequence[Reply], is_resp3: bool, chunks: list[bytes]) -> None:
+    for start in range(0, len(replies), _VALUES_PER_BATCH):
+        batch = replies[start : start + _VALUES_PER_BATCH]
+        if {*map(type, batch)} == {bytes}:
+            chunks += _encode_values(cast("Sequence[bytes]", batch))
         else:
             encoded: list[bytes] = []
-            for reply in some:
+            for reply in batch:
                 encode(reply, is_resp3, encoded)
-            pieces += coalesce(encoded)
+            chunks += coalesce(encoded)
 
 
 def _encode_values(values: Sequence[bytes]) -> Sequence[bytes]:
-    """Encodes the values of MGET in columns, because a call for each would take longer."""
+    """Encodes consecutive bulk strings, such as the values of MGET, without a Python call for each.
+
+    Each value takes four chunks: header, CRLF, value, CRLF. Slice assignments fill in all headers and all values.
+    """
     sizes = [*map(len, values)]
-    pieces = [b"\r\n"] * (4 * len(values))
-    pieces[::4] = map(length_line, sizes)
-    pieces[2::4] = values
-    return coalesce(pieces) if sum(sizes) > COPIED_BYTES else (b"".join(pieces),)
+    chunks = [b"\r\n"] * (4 * len(values))
+    chunks[::4] = map(bulk_header, sizes)
+    chunks[2::4] = values
+    return coalesce(chunks) if sum(sizes) > COPIED_BYTES else (b"".join(chunks),)
 
 
 def encode_messages(messages: Sequence[tuple[bytes, bytes]], pattern: bytes | None, is_resp3: bool) -> list[bytes]:
-    """Encodes pub/sub messages, each a channel and its data, for a subscriber of the channel or of a pattern."""
+    """Encodes pub/sub messages, each (channel, data), as `message` events; with a `pattern`, as `pmessage` events."""
     start = b">" if is_resp3 else b"*"
     if pattern is None:
         start += b"3\r\n$7\r\nmessage"
     else:
         start += b"4\r\n$8\r\npmessage\r\n$%d\r\n%b" % (len(pattern), pattern)
-    pieces: list[bytes] = []
+    chunks: list[bytes] = []
     for channel, data in messages:
-        pieces += (b"%b\r\n$%d\r\n%b\r\n$%d\r\n" % (start, len(channel), channel, len(data)), data, b"\r\n")
-    return pieces
+        chunks += (b"%b\r\n$%d\r\n%b\r\n$%d\r\n" % (start, len(channel), channel, len(data)), data, b"\r\n")
+    return chunks
 
 
 def size_of(reply: Reply) -> int:
-    """Returns how many bytes the values in a reply have."""
+    """Returns the total length of the strings in a reply and its nested lists, an estimate of its encoded size."""
     if isinstance(reply, list):
         return sum(len(part) if type(part) is bytes else size_of(part) for part in reply)
     return len(reply) if isinstance(reply, bytes) else 0

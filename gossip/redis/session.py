@@ -1,4 +1,4 @@
-"""What a client has chosen for its connection, and the commands for that."""
+"""The state of a Redis connection (database, RESP version, name), and the commands that do not access keys."""
 
 import logging
 from functools import partial
@@ -8,14 +8,14 @@ from gossip.command_port.login import Login
 from gossip.command_port.port import Port
 from gossip.pubsub.broker import TooManyChannels, TooManySubscriptions
 from gossip.redis.database import Database, check_pattern
-from gossip.redis.replies import OK, OverLimit, Refused, Reply, Several, Status, Unsupported
+from gossip.redis.replies import OK, CommandError, MultiReply, OverLimit, Reply, SimpleString, Unsupported
 from gossip.redis.subscriber import Subscriber
 
 VERSION = "7.2.0"
-"""The version of Redis that clients are told. Some refuse to work with older ones."""
+"""The Redis version that HELLO and INFO report. Some clients refuse to work with older versions."""
 
 MAX_NAME_BYTES = 1024
-"""The longest name of a client."""
+"""The most bytes in a name that CLIENT SETNAME accepts."""
 
 _KEYSPACE_EVENTS = (b"__keyspace@", b"__keyevent@")
 
@@ -23,12 +23,16 @@ log = logging.getLogger("gossipcar.serving")
 
 
 class Session:
-    """The state of one connection. The methods are commands (see `Database`)."""
+    """The state of one Redis connection.
+
+    The public methods are command handlers: they take a command's arguments, and return its reply or raise
+    CommandError.
+    """
 
     def __init__(self, port: Port, client_id: int, database: Database, login: Login, subscriber: Subscriber) -> None:
         self._port = port
         self._services = port.services
-        self._channels = port.services.broker
+        self._broker = port.services.broker
         self._login = login
         self._subscriber = subscriber
         self._id = client_id
@@ -36,24 +40,26 @@ class Session:
         self.database = database
         self.is_resp3 = False
         self.has_failed_watch = False
-        """Whether a WATCH was refused. The next EXEC must fail then, because some clients ignore that error."""
+        """Whether a WATCH was refused. The next EXEC must then fail, because some clients ignore the error of WATCH."""
 
     def unwatch(self) -> Reply:
+        """UNWATCH: clears a refused WATCH, so that the next EXEC may run."""
         self.has_failed_watch = False
         return OK
 
-    def auth(self, *words: bytes) -> Reply:
-        """The token is the password. There are no users, so any name will do."""
-        if not self._login.accept(words[-1]):
-            raise Refused("WRONGPASS invalid username-password pair or user is disabled.")
+    def auth(self, *args: bytes) -> Reply:
+        """AUTH: authenticates with a client token as the password. A user name is ignored, as there are no users."""
+        if not self._login.accept(args[-1]):
+            raise CommandError("WRONGPASS invalid username-password pair or user is disabled.")
         if not self._login.is_required:
             log.warning("a Redis client sent a password, but this node accepts any; set CLIENT_TOKEN_FILE to check it")
         return OK
 
-    def hello(self, *words: bytes) -> Reply:
-        if words and words[0] not in (b"2", b"3"):
-            raise Refused("NOPROTO unsupported protocol version")
-        options, name = words[1:], None
+    def hello(self, *args: bytes) -> Reply:
+        """HELLO: selects RESP2 or RESP3, optionally authenticates and names the client, and describes the server."""
+        if args and args[0] not in (b"2", b"3"):
+            raise CommandError("NOPROTO unsupported protocol version")
+        options, name = args[1:], None
         while options:
             option = options[0].upper()
             if option == b"AUTH" and len(options) >= 3:
@@ -62,13 +68,13 @@ class Session:
             elif option == b"SETNAME" and len(options) >= 2:
                 name, options = options[1], options[2:]
             else:
-                raise Refused(f"ERR Syntax error in HELLO option '{option[:50].decode(errors='replace')}'")
+                raise CommandError(f"ERR Syntax error in HELLO option '{option[:50].decode(errors='replace')}'")
         if not self._login.is_valid():
-            raise Refused("NOAUTH the node wants a token: HELLO 3 AUTH default <token>")
+            raise CommandError("NOAUTH the node wants a token: HELLO 3 AUTH default <token>")
         if name is not None:
             self._set_name(name)
-        if words:
-            self.is_resp3 = words[0] == b"3"
+        if args:
+            self.is_resp3 = args[0] == b"3"
         return {
             b"server": b"redis",
             b"version": VERSION.encode(),
@@ -80,68 +86,85 @@ class Session:
         }
 
     def select(self, number: bytes) -> Reply:
+        """SELECT: switches the connection to another numbered database."""
         self.database = self.database.select(number)
         return OK
 
     # Pub/sub
 
     def publish(self, channel: bytes, data: bytes) -> Reply | Deferred[Reply]:
-        """Slows a fast publisher down, because clients don't expect PUBLISH to fail."""
-        receivers = self._channels.try_publish(channel, data)
-        return Deferred(partial(self._channels.publish, channel, data)) if receivers is None else receivers
+        """PUBLISH: sends a message to a channel, and returns the number of receivers.
+
+        If the broker is at capacity, returns a `Deferred` that waits: clients expect backpressure, not an error.
+        """
+        receivers = self._broker.try_publish(channel, data)
+        return Deferred(partial(self._broker.publish, channel, data)) if receivers is None else receivers
 
     def subscribe(self, *names: bytes, is_pattern: bool = False) -> Reply:
+        """SUBSCRIBE and PSUBSCRIBE: subscribes to channels or patterns, and returns a confirmation for each."""
         if any(name.startswith(_KEYSPACE_EVENTS) for name in names):
-            # An error would end applications that can do without the events.
+            # The subscription succeeds, because an error would crash applications that work without notifications.
             command = "psubscribe" if is_pattern else "subscribe"
             self._port.report_refusal(command, "Gossipcar has no keyspace notifications; this channel stays silent")
         try:
-            return Several(self._subscriber.subscribe(names, is_pattern))
+            return MultiReply(self._subscriber.subscribe(names, is_pattern))
         except TooManySubscriptions as error:
             raise OverLimit(str(error)) from None
 
     def unsubscribe(self, *names: bytes, is_pattern: bool = False) -> Reply:
-        return Several(self._subscriber.unsubscribe(names, is_pattern))
+        """UNSUBSCRIBE and PUNSUBSCRIBE: ends subscriptions, and returns a confirmation for each."""
+        return MultiReply(self._subscriber.unsubscribe(names, is_pattern))
 
     def pubsub(self, action: bytes, *names: bytes) -> Reply:
-        """NUMSUB counts the subscribers in all pods: socket.io waits for so many answers."""
-        channels = self._channels
+        """PUBSUB NUMSUB, CHANNELS and NUMPAT: describes the current subscriptions.
+
+        NUMSUB counts the subscribers on all nodes, because Socket.IO waits for one response from each subscriber.
+        """
+        broker = self._broker
         if action.upper() == b"NUMSUB":
             try:
-                return [part for pair in zip(names, channels.subscribers(*names), strict=True) for part in pair]
+                counts = broker.subscribers(*names)
             except TooManyChannels as error:
                 raise OverLimit(str(error)) from None
+            flat: list[Reply] = []
+            for name, count in zip(names, counts, strict=True):
+                flat += (name, count)
+            return flat
         if action.upper() == b"CHANNELS":
-            return channels.names(check_pattern(names[0])) if names else channels.names()
+            return broker.names(check_pattern(names[0])) if names else broker.names()
         if action.upper() == b"NUMPAT":
-            return channels.pattern_count
-        raise Refused(f"ERR unknown subcommand '{action[:50].decode(errors='replace')}' of PUBSUB")
+            return broker.pattern_count
+        raise CommandError(f"ERR unknown subcommand '{action[:50].decode(errors='replace')}' of PUBSUB")
 
-    # The connection itself
+    # Connection and server commands
 
-    def ping(self, *words: bytes) -> Reply:
+    def ping(self, *args: bytes) -> Reply:
+        """PING: returns PONG or the argument. A RESP2 subscriber gets an array, which looks like a pub/sub event."""
         if self._subscriber.subscriptions and not self.is_resp3:
-            return [b"pong", words[0] if words else b""]
-        return words[0] if words else Status(b"PONG")
+            return [b"pong", args[0] if args else b""]
+        return args[0] if args else SimpleString(b"PONG")
 
-    def echo(self, word: bytes) -> Reply:
-        return word
+    def echo(self, arg: bytes) -> Reply:
+        """ECHO: returns the argument."""
+        return arg
 
     def reset(self) -> Reply:
+        """Handles the session's share of RESET: logs out, clears the name, and returns to RESP2 and database 0."""
         self._login.reset()
         self._name, self.is_resp3, self.has_failed_watch = b"", False, False
         self.database = self.database.select(b"0")
-        return Status(b"RESET")
+        return SimpleString(b"RESET")
 
     def _set_name(self, name: bytes) -> None:
         if len(name) > MAX_NAME_BYTES:
             raise OverLimit(f"the name is too long (limit {MAX_NAME_BYTES} bytes)")
         self._name = name
 
-    def client(self, action: bytes, *words: bytes) -> Reply:
+    def client(self, action: bytes, *args: bytes) -> Reply:
+        """CLIENT: handles SETNAME, GETNAME and ID; accepts and ignores SETINFO, NO-EVICT and NO-TOUCH."""
         action = action.upper()
-        if action == b"SETNAME" and len(words) == 1:
-            self._set_name(words[0])
+        if action == b"SETNAME" and len(args) == 1:
+            self._set_name(args[0])
         elif action == b"GETNAME":
             return self._name or None
         elif action == b"ID":
@@ -149,11 +172,11 @@ class Session:
         elif action in (b"TRACKING", b"CACHING"):
             raise Unsupported("Gossipcar has no client-side caching; turn it off, as each read is local anyway")
         elif action not in (b"SETINFO", b"NO-EVICT", b"NO-TOUCH"):
-            raise Refused(f"ERR unknown subcommand '{action[:50].decode(errors='replace')}' of CLIENT")
+            raise CommandError(f"ERR unknown subcommand '{action[:50].decode(errors='replace')}' of CLIENT")
         return OK
 
     def info(self, *_: bytes) -> Reply:
-        """Tells what clients look at before they begin, and what monitoring shows."""
+        """INFO: returns the fields that client libraries check on connect, and those that monitoring tools show."""
         services, store, metrics = self._services, self._services.store, self._services.metrics
         found = {
             "redis_version": VERSION,
@@ -173,11 +196,15 @@ class Session:
         return "".join(["# Server\r\n", *(f"{name}:{value}\r\n" for name, value in found.items())]).encode()
 
     def config(self, action: bytes, *_: bytes) -> Reply:
-        """Has the code ERR, because libraries try CONFIG SET when they connect, and go on without it."""
+        """CONFIG: returns no settings for GET, and refuses other subcommands.
+
+        The error's code is ERR, not UNSUPPORTED, because libraries try CONFIG SET on connect and go on after ERR.
+        """
         if action.upper() == b"GET":
             return {}
-        raise Refused("ERR Gossipcar has no CONFIG SET, and none of the settings of Redis", is_reported=True)
+        raise CommandError("ERR Gossipcar has no CONFIG SET, and none of the settings of Redis", is_reported=True)
 
-    def command(self, *words: bytes) -> Reply:
-        """Tools ask for descriptions of commands, and work without."""
-        return {b"DOCS": {}, b"COUNT": 0}.get(words[0].upper() if words else b"", [])
+    def command(self, *args: bytes) -> Reply:
+        """COMMAND: returns an empty command table. Tools such as redis-cli ask for it, and work without it."""
+        empty: dict[bytes, Reply] = {b"DOCS": {}, b"COUNT": 0}
+        return empty.get(args[0].upper() if args else b"", [])

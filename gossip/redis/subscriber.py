@@ -10,25 +10,29 @@ from gossip.pubsub.broker import SUBSCRIPTION_BYTES, Broker, Wake
 from gossip.redis.replies import OverLimit, Push
 
 MAX_SUBSCRIPTIONS = 100_000
-"""Channels and patterns of one client."""
+"""The most channels and patterns that one client may subscribe to."""
 
 MAX_WAITING_BYTES = 32 * MIB
-"""A subscriber for whom more messages are waiting is disconnected, so that it knows that it misses some. Redis has the
-same limit."""
+"""A subscriber with more bytes of undelivered messages is disconnected, so that it knows that it has missed messages.
+Redis has the same limit."""
 
 _MESSAGE_OVERHEAD_BYTES = 200
 _OWN_SUBSCRIPTION_BYTES = 200
-"""Bytes that a subscription takes here and in its reply, besides its name and its place in `Broker`."""
+"""Bytes that a subscription takes in `Subscriber` and in its confirmation, excluding its name and the broker's
+entry."""
 
 log = logging.getLogger("gossipcar.serving")
 
 
 class Subscriber:
-    """Only the thread that serves the client uses it, except for `push` and `discard_messages`."""
+    """One client's subscriptions and undelivered pub/sub messages.
 
-    def __init__(self, channels: Broker, account: Account, wake: Wake) -> None:
-        """`wake` has the connection served. Any thread may call it."""
-        self._channels = channels
+    Only the thread that serves the client may use it, except for `push` and `discard_messages`.
+    """
+
+    def __init__(self, broker: Broker, account: Account, wake: Wake) -> None:
+        """`wake` makes the event loop serve the client's connection, and must be thread-safe."""
+        self._broker = broker
         self._account = account
         self._wake = wake
         self.subscriptions: dict[tuple[bytes, bool], None] = {}
@@ -36,12 +40,16 @@ class Subscriber:
         self.size = 0
         """Memory that the subscriptions take, in bytes."""
         self.waiting: deque[tuple[tuple[Publication, ...], bytes | None]] = deque()
-        """Runs of messages that were not sent yet, each with the pattern that matched."""
+        """The undelivered messages, in batches, each with the pattern that matched; None for a channel subscription."""
         self._pushed_bytes = self._taken_bytes = 0
-        """Bytes of all messages so far. Each is changed by one thread at a time, so their difference is exact."""
+        """Running totals of the message bytes queued and dequeued; their difference is the size of the queue. Two
+        totals need no lock, because each has only one writer at a time."""
 
     def subscribe(self, names: Sequence[bytes], is_pattern: bool) -> list[Push]:
-        """Returns a reply for each name. Raises OverLimit or TooManySubscriptions, and subscribes to none then."""
+        """Subscribes to channels or patterns, and returns a confirmation for each name.
+
+        Raises OverLimit or TooManySubscriptions, and then subscribes to none of the names.
+        """
         if max(map(len, names)) > MAX_CHANNEL_BYTES:
             raise OverLimit(f"the name of a channel is too long (limit {MAX_CHANNEL_BYTES} bytes)")
         if len(self.subscriptions) + len(names) > MAX_SUBSCRIPTIONS:
@@ -53,7 +61,7 @@ class Subscriber:
         try:
             for name in names:
                 if (name, is_pattern) not in self.subscriptions:
-                    self._channels.subscribe(name, self.push, is_pattern)
+                    self._broker.subscribe(name, self.push, is_pattern)
                     self.subscriptions[name, is_pattern] = None
                     self.size += _subscription_bytes(name)
                     added.append(name)
@@ -64,7 +72,10 @@ class Subscriber:
         return replies
 
     def unsubscribe(self, names: Sequence[bytes], is_pattern: bool) -> list[Push]:
-        """Returns a reply for each name. Without names, it ends all subscriptions to channels, or to patterns."""
+        """Ends subscriptions, and returns a confirmation for each name.
+
+        Without names, ends all channel subscriptions, or with `is_pattern` all pattern subscriptions.
+        """
         kind = b"punsubscribe" if is_pattern else b"unsubscribe"
         names = names or [name for name, is_own_pattern in self.subscriptions if is_own_pattern == is_pattern]
         replies = []
@@ -78,21 +89,26 @@ class Subscriber:
             if (name, is_pattern) in self.subscriptions:
                 del self.subscriptions[name, is_pattern]
                 self.size -= _subscription_bytes(name)
-                self._channels.unsubscribe(name, self.push, is_pattern)
+                self._broker.unsubscribe(name, self.push, is_pattern)
 
     def unsubscribe_all(self) -> None:
+        """Ends all subscriptions to channels and patterns, without confirmations."""
         if self.subscriptions:
-            self._channels.unsubscribe_all(self.subscriptions, self.push)
+            self._broker.unsubscribe_all(self.subscriptions, self.push)
             self.subscriptions, self.size = {}, 0
 
     def close(self) -> None:
         """Ends all subscriptions of a connection that has ended."""
         self.unsubscribe_all()
         self.discard_messages()
-        self._wake = lambda: None  # breaks a reference cycle, which `gc.freeze` would keep for good
+        self._wake = lambda: None  # breaks the cycle with the connection, which would leak after `gc.freeze`
 
     def push(self, messages: tuple[Publication, ...], pattern: bytes | None) -> Wake | None:
-        """Takes messages that were published. Any thread may call this, one at a time (see `Broker`)."""
+        """Queues published messages for this client, or disconnects the client if its queue is full.
+
+        Returns a function that wakes the connection if the queue was empty. The broker calls this method from any
+        thread, one call at a time.
+        """
         account = self._account
         if account.is_closed:
             return None
@@ -109,11 +125,12 @@ class Subscriber:
         account.enforce_limit()
         return wake
 
-    def take_run(self) -> tuple[tuple[Publication, ...], bytes | None]:
-        """Removes and returns the next messages, with the pattern that matched; no messages if none are waiting."""
+    def take_batch(self) -> tuple[tuple[Publication, ...], bytes | None]:
+        """Dequeues the oldest batch of messages, and returns it with the pattern that matched; empty if there is
+        none."""
         try:
             messages, pattern = self.waiting.popleft()
-        except IndexError:  # another thread has discarded them
+        except IndexError:  # another thread has disconnected the client and emptied the queue
             return (), None
         size = _size(messages)
         self._taken_bytes += size
@@ -121,9 +138,9 @@ class Subscriber:
         return messages, pattern
 
     def discard_messages(self) -> None:
-        """Frees the messages of a connection that has ended. Any thread may call this."""
+        """Frees the undelivered messages of a connection that has ended. Thread-safe."""
         while self.waiting:
-            self.take_run()
+            self.take_batch()
 
 
 def _subscription_bytes(name: bytes) -> int:

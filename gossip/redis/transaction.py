@@ -1,80 +1,86 @@
-"""A transaction: the commands between MULTI and EXEC, and what the keyspace must know before they run."""
+"""Redis transactions: queues the commands between MULTI and EXEC, and works out the keys and capacity they need."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from gossip.redis.commands import SELECT, CommandType
+from gossip.redis.commands import SELECT, CommandSpec
 from gossip.redis.database import Database
-from gossip.redis.parser import ARGUMENT_OVERHEAD_BYTES
-from gossip.redis.replies import OverLimit, Refused
+from gossip.redis.parser import ARG_OVERHEAD_BYTES
+from gossip.redis.replies import CommandError, OverLimit
 from gossip.service.isolation import Keys
 from gossip.service.keys import check_key
 from gossip.service.keyspace import MAX_SHORT_WRITES
 
 MAX_COMMANDS, MAX_BYTES = 100_000, 48 * 2**20
-"""Limits of one transaction. The bytes include the overhead of each argument."""
+"""The most commands, and bytes, in one transaction. The bytes include the memory overhead of each argument."""
 
 _MAX_SHORT_BYTES = 2**20
+"""A transaction with more bytes of commands runs on a worker thread instead of the event loop."""
 _ATTRIBUTES_BYTES = 64
-"""More than the attributes of a value that Redis clients write, and than a counter's part."""
+"""Upper bound for the bytes that the store adds to a Redis value: its attributes, or a counter shard."""
 
 
 class Plan(NamedTuple):
-    """The arguments for `Keyspace.transaction`."""
+    """The keys that a transaction must lock (None for all), and the most bytes that it may write under each key."""
 
     keys: Keys
     sizes: dict[bytes, int]
 
 
 class Transaction:
+    """The commands that a client has queued since MULTI."""
+
     def __init__(self) -> None:
-        self.commands: list[tuple[CommandType, Sequence[bytes]]] = []
+        self.commands: list[tuple[CommandSpec, Sequence[bytes]]] = []
         self.size = 0
         """Memory that the commands take, in bytes."""
         self.is_aborted = False
-        """Whether a command was refused, so that EXEC runs none."""
-        self.needs_map = False
-        self._is_slow = False
-        self._steps = 0
+        """Whether a command was refused while queueing, so that EXEC fails and runs no command."""
+        self.needs_bootstrap = False
+        """Whether a queued command depends on existing data, so that EXEC waits until a new node has bootstrapped."""
+        self._has_blocking_command = False
+        self._key_operations = 0
 
-    def add(self, command: CommandType, arguments: Sequence[bytes]) -> None:
+    def add(self, command: CommandSpec, args: Sequence[bytes]) -> None:
         """Queues a command. Raises OverLimit if there are too many."""
         if self.is_aborted:
             return
-        size = sum(map(len, arguments)) + ARGUMENT_OVERHEAD_BYTES * (2 + len(arguments))
+        size = sum(map(len, args)) + ARG_OVERHEAD_BYTES * (2 + len(args))
         if self.size + size > MAX_BYTES or len(self.commands) == MAX_COMMANDS:
             raise OverLimit(f"the transaction is too large (limit {MAX_COMMANDS} commands, {MAX_BYTES} bytes)")
-        self.commands.append((command, arguments))
+        self.commands.append((command, args))
         self.size += size
-        self.needs_map = self.needs_map or command.needs_map(arguments)
-        self._is_slow = self._is_slow or command.is_slow or command.may_wait
-        self._steps += max(1, len(arguments[command.keys]))
+        self.needs_bootstrap = self.needs_bootstrap or command.needs_bootstrap(args)
+        self._has_blocking_command = self._has_blocking_command or command.is_blocking or command.may_defer
+        self._key_operations += max(1, len(args[command.keys]))
 
     def abort(self) -> None:
+        """Drops the queued commands, and makes EXEC fail."""
         self.commands, self.size, self.is_aborted = [], 0, True
 
     @property
     def is_long(self) -> bool:
-        """Whether running it may block."""
-        return self._is_slow or self._steps > MAX_SHORT_WRITES or self.size > _MAX_SHORT_BYTES
+        """Whether the transaction is too slow for the event loop, and must run on a worker thread."""
+        return self._has_blocking_command or self._key_operations > MAX_SHORT_WRITES or self.size > _MAX_SHORT_BYTES
 
     def plan(self, database: Database) -> Plan:
-        """Returns which keys the commands use, beginning in this database, and how large the values may become.
+        """Returns the keys that the queued commands use, and how large their values may become.
 
-        Raises WriteRefused for a key that Redis would take but Gossipcar doesn't, so that no command runs without it.
+        `database` is the one selected before the first command. Raises WriteRefused for a key that Redis accepts but
+        Gossipcar does not, so that the other commands do not run without that key's command.
         """
         keys: set[bytes] = set()
         sizes: dict[bytes, int] = {}
         uses_all_keys = False
-        for command, arguments in self.commands:
+        for command, args in self.commands:
             if command is SELECT:
                 try:
-                    database = database.select(arguments[0])
-                except Refused:
-                    continue  # the command gets this error when it runs
+                    database = database.select(args[0])
+                except CommandError:
+                    continue  # an invalid SELECT keeps the database, and gets its error reply during EXEC
             uses_all_keys = uses_all_keys or command.uses_all_keys
-            keys.update(map(database.key, arguments[command.keys]))
-            for name, value in command.values(arguments):
+            keys.update(map(database.key, args[command.keys]))
+            for name, value in command.values(args):
                 key = database.key(name)
                 check_key(key)
                 before = sizes.get(key, 0)

@@ -1,6 +1,6 @@
-"""Commands of Redis that Gossipcar does not have, each with what to use instead.
+"""The Redis commands that Gossipcar does not support, each with an error message that names an alternative.
 
-They are refused at the first use, with an error that clients raise (see `Unsupported`).
+They are refused at their first use, with an error that client libraries raise (see `Unsupported`).
 """
 
 _QUEUES = "use a Redis server for queues and shared collections, or store a whole value with SET"
@@ -42,11 +42,12 @@ _KINDS = {
 }
 
 UNSUPPORTED = {name.encode(): f"Gossipcar has no {kind}" for kind, names in _KINDS.items() for name in names.split()}
-"""The reason for the refusal, by the command's name in capitals."""
+"""The error message for each unsupported command, by the command's name in upper case."""
 
 PROBES = frozenset(b"ACL CLUSTER LATENCY MEMORY MODULE READONLY READWRITE ROLE SENTINEL SLOWLOG".split())
-"""Commands with which clients and monitoring tools probe a server. They go on without them, so these are answered as
-unknown commands, and not reported."""
+"""Commands with which clients and monitoring tools probe a server. The tools work without them, so these commands get
+the error for an unknown command, and are not logged or counted as refusals."""
 
 ENDING_THE_CONNECTION = (b"HSCAN", b"SSCAN", b"ZSCAN")
-"""After an error for one of these, phpredis 5 takes each reply for that of the next command."""
+"""Unsupported commands after whose error the connection is closed, because phpredis 5 would match each later reply to
+the wrong command."""
