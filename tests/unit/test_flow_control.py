@@ -1,4 +1,4 @@
-"""Pipelines, slow readers, and the memory that all clients share."""
+"""Flow control on the Redis and memcached ports: pipelining, slow readers, and the clients' shared memory limit."""
 
 import socket
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +16,7 @@ from tests.unit.redis.serving import Redis
 MIB = 2**20
 VALUE = b"v" * 100_000
 SMALL_LIMIT = {"max_reply_bytes": 2 * MIB}
-"""Leaves room for 5 MiB of queued replies, and for 12 MiB in all."""
+"""Port options that limit all clients together to 5 MiB of queued replies, and to 12 MiB of memory."""
 
 
 def set_and_get(port: type, number: int) -> bytes:
@@ -69,8 +69,8 @@ def test_reply_that_is_too_large_is_an_error() -> None:
     with Redis(**SMALL_LIMIT) as node, node.client() as client:
         node.store.put(b"a", VALUE)
         assert client.ask("MGET", *["a"] * 21) == error
-        for words in (["MULTI"], *[["GETRANGE", "a", 0, -2]] * 21, ["INCR", "n"]):
-            client.ask(*words)
+        for args in (["MULTI"], *[["GETRANGE", "a", 0, -2]] * 21, ["INCR", "n"]):
+            client.ask(*args)
         assert client.ask("EXEC") == [*[VALUE[:-1]] * 20, error, 1]
 
 
@@ -141,14 +141,14 @@ def test_stopping_node_sends_the_rest_of_a_reply() -> None:
         assert receive_all(client).count(VALUE) == 200
 
 
-def test_memcached_client_gets_an_answer_of_any_size_as_it_reads() -> None:
+def test_memcached_client_gets_a_reply_of_any_size_as_it_reads() -> None:
     with Memcached(**SMALL_LIMIT) as node:
         for number in range(200):
             node.store.put(b"%d" % number, b"%d%b" % (number, VALUE))
         assert node.talk(b"get %b\r\n" % b" ".join(b"%d" % number for number in range(200))).count(VALUE) == 200
 
 
-def test_missed_majority_ends_an_answer_in_parts_between_two_values() -> None:
+def test_missed_majority_ends_a_streamed_reply_between_two_values() -> None:
     with Memcached(wait="majority") as node:
         node.api.services.peers.is_alone = lambda: False
         node.store.put(b"a", VALUE)

@@ -1,4 +1,4 @@
-"""A port for memcached's clients in this process, and a client that sends bytes."""
+"""An in-process node with a memcached port, and a scripted client for it."""
 
 from collections.abc import Iterable
 from functools import partial
@@ -21,7 +21,7 @@ class Memcached(CommandPort):
 
 
 class _Client(FakeSocket):
-    """A client that sends these pieces, and reads all answers."""
+    """A fake client socket that delivers the given packets, and collects all replies in `received`."""
 
     received = b""
 
@@ -38,9 +38,9 @@ class _Client(FakeSocket):
         pass
 
 
-def answers_to(pieces: Iterable[bytes], **options: object) -> bytes:
-    """Returns what a new node answers to these pieces. Runs everything on this thread."""
-    client, cache = _Client(pieces), Memcached(**options)
+def replies_to(packets: Iterable[bytes], **options: object) -> bytes:
+    """Returns a new node's replies to these packets. Serves the connection on the calling thread."""
+    client, cache = _Client(packets), Memcached(**options)
     cache.server.server_close()
     serve_on_this_thread(cache.connection_class(client, ("127.0.0.1", 1), cache.server))
     return client.received

@@ -1,4 +1,4 @@
-"""The port as the settings open it."""
+"""The settings of the memcached port: whether it opens, its connection limit, and how many acks a write waits for."""
 
 import socket
 from collections.abc import Iterator
@@ -16,14 +16,14 @@ from gossip.security.credentials import Credentials
 from gossip.settings import load_settings
 from tests.unit.api.api import Api
 
-TRUST = Credentials(None, None, tuple)
+NO_CREDENTIALS = Credentials(None, None, tuple)
 
 
 @contextmanager
 def opened(api: Api, **settings: str) -> Iterator[list[Server]]:
     given = load_settings({}, {"CLIENT_PORT": "0", "CLIENT_HOST": "127.0.0.1", **settings})
-    clients = open_client_port(given, api.services, TRUST)
-    servers = open_memcached_port(given, api.services, TRUST, ClientMemory(2**20, Counter()), clients)
+    clients = open_client_port(given, api.services, NO_CREDENTIALS)
+    servers = open_memcached_port(given, api.services, NO_CREDENTIALS, ClientMemory(2**20, Counter()), clients)
     for server in servers:
         server.start()
     try:
@@ -59,7 +59,7 @@ def test_writes_wait_for_as_many_peers_as_the_setting_says() -> None:
     assert api.services.faults.counts == {}
 
 
-def test_write_of_a_node_without_peers_waits_for_nobody() -> None:
+def test_write_of_a_node_without_peers_does_not_wait() -> None:
     api = Api()
     with opened(api, MEMCACHED_PORT="0", MEMCACHED_WAIT="all") as (server,):
         assert ask(server, b"set a 0 0 1\r\n1\r\n") == b"STORED\r\n"

@@ -1,4 +1,4 @@
-"""Commands of memcached clients get the same answers in any packets, and random bytes get some answer."""
+"""Commands and arbitrary bytes on the memcached port get replies that do not depend on the split into packets."""
 
 import re
 from itertools import count
@@ -9,11 +9,11 @@ from hypothesis import strategies as st
 
 from gossip.net.limits import Limits
 from gossip.store.table import StoreLimits
-from tests.unit.memcached.serving import answers_to
+from tests.unit.memcached.serving import replies_to
 from tests.unit.properties.targets import run_commands
 
 VALUE_BYTES = 300
-"""Values must be shorter."""
+"""The size limit of the tested node: a value must have fewer bytes than this."""
 
 KEYS = [b"a", b"b", b"n", b"k" * 250, b"k" * 251, b"cl\xe9", b"a\x08\x7f", b"\t", b"\0a"]
 
@@ -24,9 +24,9 @@ VALID = (
     "set a 0 0 2000000|",
 )  # fmt: skip
 valid = st.sampled_from([line.replace("|", "\r\n").encode() for line in VALID])
-WORDS = b"get set cas incr touch mg ms ma 0 1 -1 2 99999999999 v b noreply YQ== T5 N1 MA q \0 \x80 HTTP/1.1".split(b" ")
-words = st.sampled_from([*WORDS, *KEYS, b"\r", b"\n", b"O" * 40])
-command_like = st.lists(words, max_size=8).map(lambda found: b" ".join(found) + b"\r\n")
+ARGS = b"get set cas incr touch mg ms ma 0 1 -1 2 99999999999 v b noreply YQ== T5 N1 MA q \0 \x80 HTTP/1.1".split(b" ")
+args = st.sampled_from([*ARGS, *KEYS, b"\r", b"\n", b"O" * 40])
+command_like = st.lists(args, max_size=8).map(lambda found: b" ".join(found) + b"\r\n")
 
 keys = st.sampled_from(KEYS)
 expiries = st.integers(-(2**63) - 1, 2**63) | st.sampled_from([0, 1, 60, 2_592_000, 2_592_001, 2**31, 2**63 - 1])
@@ -55,7 +55,7 @@ http = st.sampled_from([b"GET / HTTP/1.1\r\n", b"GET / HTTP/1.1 x\r\n", b"GET /%
 
 
 @given(st.lists(valid | command_like | st.binary(max_size=20), max_size=12).map(b"".join))
-def test_random_bytes_get_the_same_answers_in_pieces(raw: bytes) -> None:
+def test_random_bytes_get_the_same_replies_in_several_packets(raw: bytes) -> None:
     run_commands(raw)
 
 
@@ -64,20 +64,20 @@ def test_random_bytes_get_the_same_answers_in_pieces(raw: bytes) -> None:
     st.lists(st.integers(1, 10_000), max_size=10),
     st.integers(1, 5000),
 )
-def test_answers_do_not_depend_on_the_packets(commands: list[bytes], sizes: list[int], last_size: int) -> None:
+def test_replies_do_not_depend_on_the_packets(commands: list[bytes], sizes: list[int], last_size: int) -> None:
     raw = b"".join(commands)
-    pieces, at = [], 0
+    packets, at = [], 0
     for size in sizes:
-        pieces.append(raw[at : at + size])
+        packets.append(raw[at : at + size])
         at += size
-    # Within long lines and values, they are longer: to cut those into single bytes, too, takes far longer
-    pieces += re.findall(rb"(?s)[^\r]{1000,%d}|.{1,%d}" % (1000 + last_size, last_size), raw[at:])
+    # Long lines and values get longer packets, because cutting them into single bytes would make the test slow.
+    packets += re.findall(rb"(?s)[^\r]{1000,%d}|.{1,%d}" % (1000 + last_size, last_size), raw[at:])
     limits = StoreLimits(value_bytes=VALUE_BYTES)
-    one_by_one = answers_to(commands, store_limits=limits)
-    assert answers_to([raw], store_limits=limits) == one_by_one
-    assert answers_to(filter(None, pieces), store_limits=limits) == one_by_one
+    one_by_one = replies_to(commands, store_limits=limits)
+    assert replies_to([raw], store_limits=limits) == one_by_one
+    assert replies_to(filter(None, packets), store_limits=limits) == one_by_one
     with patch("gossip.command_port.connection.TURN_SECONDS", -1):  # worker threads run all but the first command
-        assert answers_to(filter(None, pieces), store_limits=limits) == one_by_one
+        assert replies_to(filter(None, packets), store_limits=limits) == one_by_one
     with patch("gossip.command_port.connection.time.monotonic", count(1, 0.0015).__next__):  # short turns
-        assert answers_to(filter(None, pieces), store_limits=limits, limits=Limits(request_seconds=1e9)) == one_by_one
+        assert replies_to(filter(None, packets), store_limits=limits, limits=Limits(request_seconds=1e9)) == one_by_one
     assert b"the node failed" not in one_by_one

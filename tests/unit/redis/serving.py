@@ -1,4 +1,4 @@
-"""A port for clients of Redis in this process."""
+"""An in-process node with a Redis port."""
 
 import itertools
 from contextlib import AbstractContextManager

@@ -1,4 +1,4 @@
-"""Connections of Redis clients: log-in, other protocols, values that are too long, transactions, messages."""
+"""Redis connections: authentication, foreign protocols, oversized values, transactions, acks and pub/sub."""
 
 import gc
 import logging
@@ -61,8 +61,8 @@ def test_flush_spares_values_of_http_clients() -> None:
     with serving() as redis, redis.client() as client:
         redis.api.put("/map?k=flag", b"on")
         redis.api.post("/add?k=visits")
-        for words in (("SET", "a", "1"), ("SET", "b", "1", "EX", "60"), ("INCR", "n")):
-            client.ask(*words)
+        for args in (("SET", "a", "1"), ("SET", "b", "1", "EX", "60"), ("INCR", "n")):
+            client.ask(*args)
         assert client.ask("FLUSHALL") == "+OK"
         assert sorted(client.ask("KEYS", "*")) == [b"flag", b"visits"]
 
@@ -80,7 +80,7 @@ def test_increments_of_two_nodes_add_up() -> None:
 
 
 def test_renewed_expiry_keeps_the_increments_of_other_nodes() -> None:
-    """Many rate limits renew the expiry with each request."""
+    """Many rate limiters send EXPIRE with each INCR."""
     with serving() as one, serving(node_id=2) as other:
         one.talk(encode("INCR", "hits"), encode("EXPIRE", "hits", 60))
         other.store.merge(one.store.items())
@@ -113,8 +113,8 @@ def test_client_needs_a_token() -> None:
 def test_long_value_changes_nothing_and_is_skipped(size: int) -> None:
     with serving(store_limits=StoreLimits(value_bytes=100)) as redis:
         long = encode("SET", "a", b"\r\n*1\r\n$4\r\nQUIT\r\n".ljust(size, b"x"))
-        answers = redis.talk(encode("SET", "a", b"x" * 100), long, encode("STRLEN", "a"))
-        assert answers == (b"+OK\r\n-ERR a key or value is too long: %d bytes (limit 100)\r\n:100\r\n" % size)
+        replies = redis.talk(encode("SET", "a", b"x" * 100), long, encode("STRLEN", "a"))
+        assert replies == (b"+OK\r\n-ERR a key or value is too long: %d bytes (limit 100)\r\n:100\r\n" % size)
 
 
 @pytest.mark.parametrize(
@@ -138,7 +138,7 @@ def test_unusual_commands(sent: bytes, reply: bytes) -> None:
         assert redis.talk(sent) == reply
 
 
-def test_wrong_line_that_begins_like_tls_gets_its_error_in_pieces() -> None:
+def test_wrong_line_that_begins_like_tls_gets_its_error_in_several_packets() -> None:
     with serving() as redis, socket.create_connection(("127.0.0.1", redis.server.port), timeout=5) as client:
         client.sendall(encode("PING") + b"*1\r\n\x16" + b"a" * 20)
         assert client.recv(100) == b"+PONG\r\n"
@@ -201,26 +201,26 @@ def test_write_waits_for_peers() -> None:
 
 
 def test_pipeline_waits_once_for_peers() -> None:
-    """Its commands take more than one packet, and none is answered before the peers have all writes."""
+    """The pipeline spans several packets, and gets no reply before the peers have acked all its writes."""
     confirmed: list[Collection[bytes]] = []
-    answered_early: list[bytes] = []
+    early_replies: list[bytes] = []
 
     def confirm(keys: Collection[bytes]) -> None:
         confirmed.append(keys)
         with suppress(BlockingIOError):
-            answered_early.append(client.recv(100, socket.MSG_PEEK | socket.MSG_DONTWAIT))
+            early_replies.append(client.recv(100, socket.MSG_PEEK | socket.MSG_DONTWAIT))
 
     writes = [encode("SET", f"k{number}", b"x" * 100) for number in range(100)]
     others = [encode("GET", "k99"), encode("LPUSH", "k1", "1"), encode("INCR", "n"), encode("GET", "n")]
     with serving(confirm=confirm) as redis, socket.create_connection(("127.0.0.1", redis.server.port)) as client:
         client.sendall(b"".join(writes + others))
-        with client.makefile("rb") as answers:
-            assert [answers.readline() for _ in writes] == [b"+OK\r\n"] * 100
-            assert [answers.readline()[:20] for _ in range(6)] == [
+        with client.makefile("rb") as replies:
+            assert [replies.readline() for _ in writes] == [b"+OK\r\n"] * 100
+            assert [replies.readline()[:20] for _ in range(6)] == [
                 b"$100\r\n", b"x" * 20, b"-UNSUPPORTED Gossipc", b":1\r\n", b"$1\r\n", b"1\r\n",
             ]  # fmt: skip
     assert confirmed == [{b"k%d" % number for number in range(100)} | {b"n"}]
-    assert answered_early == []
+    assert early_replies == []
 
 
 def test_only_the_wait_for_peers_needs_a_thread() -> None:
@@ -234,7 +234,7 @@ def test_only_the_wait_for_peers_needs_a_thread() -> None:
         assert writer.read() == "+OK"
 
 
-def test_client_that_waits_within_a_command_gets_its_answers() -> None:
+def test_client_that_waits_within_a_command_gets_its_replies() -> None:
     with (
         serving(confirm=lambda _: None) as redis,
         socket.create_connection(("127.0.0.1", redis.server.port), timeout=5) as client,
@@ -246,7 +246,7 @@ def test_client_that_waits_within_a_command_gets_its_answers() -> None:
         assert client.recv(100) == b"$1\r\n1\r\n"
 
 
-def test_full_map_refuses_values_that_are_kept() -> None:
+def test_full_map_refuses_values_without_a_ttl() -> None:
     with serving(store_limits=StoreLimits(store_bytes=64_000, value_bytes=10_000)) as redis, redis.client() as client:
         replies = [client.ask("SET", f"kept-{number}", b"x" * 9000) for number in range(8)]
         assert replies[-1] == "-OOM the map is full; delete keys, or raise MAX_STORE_BYTES on all nodes"
@@ -283,7 +283,7 @@ def test_refused_command_runs_once() -> None:
         assert redis.api.services.metrics.redis_commands.counts[("getex", 400)] == 1
 
 
-def test_command_that_writes_many_keys_delays_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_command_that_writes_many_keys_does_not_block_other_clients(monkeypatch: pytest.MonkeyPatch) -> None:
     is_over = threading.Event()
     with serving() as redis, redis.client() as deleting, redis.client() as other:
         monkeypatch.setattr(redis.store, "delete", lambda keys, **_: is_over.wait(10) and len(keys))
@@ -341,7 +341,7 @@ def test_transaction_has_a_limit() -> None:
 def test_command_has_a_limit_for_all_its_values() -> None:
     with serving() as redis:
         values = [b"x" * 1_000_000] * 40
-        reply = redis.talk(encode("MSET", *[word for value in values for word in ("a", value)]), encode("PING"))
+        reply = redis.talk(encode("MSET", *[arg for value in values for arg in ("a", value)]), encode("PING"))
         assert reply.startswith(b"-ERR the command is too long")
         assert reply.endswith(b"+PONG\r\n")
 
@@ -355,7 +355,7 @@ def test_long_names_of_channels_are_harmless() -> None:
 
 
 def test_closed_connection_takes_no_memory() -> None:
-    """The garbage collector ignores what existed when the node last froze the entries of the map."""
+    """A connection must have no reference cycles: after the store's `gc.freeze`, they would never be collected."""
     connections: list[weakref.ref[RedisConnection]] = []
 
     with serving() as redis:
@@ -378,6 +378,6 @@ def test_closed_connection_takes_no_memory() -> None:
 
 def test_each_key_is_listed_once_whether_it_is_a_counter_or_was_one() -> None:
     with serving() as redis, redis.client() as client:
-        for words in (("INCR", "was"), ("SET", "was", 1), ("SET", "is", 1), ("INCR", "is"), ("INCR", "new")):
-            client.ask(*words)
+        for args in (("INCR", "was"), ("SET", "was", 1), ("SET", "is", 1), ("INCR", "is"), ("INCR", "new")):
+            client.ask(*args)
         assert (sorted(client.ask("KEYS", "*")), client.ask("DBSIZE")) == ([b"is", b"new", b"was"], 3)

@@ -1,4 +1,4 @@
-"""Input that Gossipcar can't take as Redis does gets an error that clients raise, and that operators see."""
+"""A command that Redis accepts but Gossipcar can't gets an error that clients raise, and is logged and counted."""
 
 import pytest
 
@@ -10,8 +10,8 @@ from tests.unit.redis.serving import serving
 
 def test_refused_commands_are_logged_and_counted_by_name(caplog: pytest.LogCaptureFixture) -> None:
     with serving() as redis, redis.client() as client:
-        for words in (("EVAL", "return 1", 0), ("hset", "h", "f", "v"), ("HSET",), ("CLIENT", "TRACKING", "ON")):
-            assert str(client.ask(*words)).startswith("-UNSUPPORTED Gossipcar has no ")
+        for args in (("EVAL", "return 1", 0), ("hset", "h", "f", "v"), ("HSET",), ("CLIENT", "TRACKING", "ON")):
+            assert str(client.ask(*args)).startswith("-UNSUPPORTED Gossipcar has no ")
         assert client.ask("JSON.GET", "a") == "-ERR unknown command 'JSON.GET'"
         assert client.ask("SUBSCRIBE", "__keyevent@0__:expired") == [b"subscribe", b"__keyevent@0__:expired", 1]
         assert redis.metrics.refused_commands.totals == {
@@ -25,8 +25,8 @@ def test_refused_commands_are_logged_and_counted_by_name(caplog: pytest.LogCaptu
 
 def test_probes_and_mistakes_that_redis_refuses_too_are_not_reported(caplog: pytest.LogCaptureFixture) -> None:
     with serving() as redis, redis.client() as client:
-        for words in (("CLUSTER", "NODES"), ("CLIENT", "MAINT_NOTIFICATIONS", "ON"), ("GET",), ("INCRBY", "a", "x")):
-            assert str(client.ask(*words)).startswith("-ERR ")
+        for args in (("CLUSTER", "NODES"), ("CLIENT", "MAINT_NOTIFICATIONS", "ON"), ("GET",), ("INCRBY", "a", "x")):
+            assert str(client.ask(*args)).startswith("-ERR ")
         assert (redis.metrics.refused_commands.totals, caplog.text) == ({}, "")
 
 
@@ -38,8 +38,8 @@ def test_refused_scan_of_a_collection_ends_the_connection() -> None:
 def test_database_0_refuses_the_keys_of_other_databases() -> None:
     error = "-UNSUPPORTED keys that begin with 'db1:' are those of database 1 here; use SELECT, or another prefix"
     with serving() as redis, redis.client() as client:
-        for words in (("SET", "db1:k", "v"), ("GET", "db1:k"), ("DEL", "a", "db1:k"), ("MSET", "a", 1, "db1:k", 1)):
-            assert client.ask(*words) == error
+        for args in (("SET", "db1:k", "v"), ("GET", "db1:k"), ("DEL", "a", "db1:k"), ("MSET", "a", 1, "db1:k", 1)):
+            assert client.ask(*args) == error
         assert [client.ask("SET", key, "v") for key in ("db0:k", "db16:k", "db:k")] == ["+OK"] * 3
         client.ask("SELECT", 2)
         assert (client.ask("SET", "db1:k", "v"), client.ask("KEYS", "*")) == ("+OK", [b"db1:k"])
@@ -123,6 +123,6 @@ def test_subscription_ends_when_its_token_is_removed() -> None:
 
 def test_new_node_accepts_plain_writes_at_once() -> None:
     with serving(peers=[Address("10.0.0.2", 46747)]) as redis, redis.client() as client:
-        for words in (("SET", "a", "1"), ("SET", "a", "1", "EX", 9), ("SETEX", "a", 9, "1"), ("MSET", "a", "1")):
-            assert client.ask(*words) == "+OK"
+        for args in (("SET", "a", "1"), ("SET", "a", "1", "EX", 9), ("SETEX", "a", 9, "1"), ("MSET", "a", "1")):
+            assert client.ask(*args) == "+OK"
         assert not redis.api.bootstrap.serves_reads

@@ -1,4 +1,4 @@
-"""MULTI and EXEC: all commands or none, unseen by other clients until all have run."""
+"""MULTI and EXEC are atomic and isolated: all commands run or none, and other clients see no partial result."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -15,7 +15,7 @@ ABORTED = "-EXECABORT Transaction discarded, because Gossipcar has refused the W
 
 
 def transaction(*commands: tuple[object, ...]) -> bytes:
-    return b"".join(encode(*words) for words in (("MULTI",), *commands, ("EXEC",)))
+    return b"".join(encode(*args) for args in (("MULTI",), *commands, ("EXEC",)))
 
 
 @pytest.mark.parametrize("count", [2, 100, 102, 2000])
@@ -31,8 +31,8 @@ def test_transaction_is_isolated_at_any_size(count: int) -> None:
 def test_long_transaction_delays_only_clients_of_its_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     has_begun, may_end = threading.Event(), threading.Event()
     with serving() as redis, redis.client() as same, redis.client() as other, ThreadPoolExecutor() as pool:
-        channels = redis.api.services.broker
-        monkeypatch.setattr(channels, "try_publish", lambda *_: has_begun.set() or may_end.wait(30) * 0)
+        broker = redis.api.services.broker
+        monkeypatch.setattr(broker, "try_publish", lambda *_: has_begun.set() or may_end.wait(30) * 0)
         pool.submit(redis.talk, transaction(("SET", "a", "half"), ("PUBLISH", "c", "x"), ("SET", "a", "whole")))
         assert has_begun.wait(30)
         request = request_of(b"GET /map/a HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -63,7 +63,7 @@ def test_transaction_in_a_full_map_runs_whole_or_not_at_all() -> None:
             b"+QUEUED\r\n-OOM the map is full; delete keys, or raise MAX_STORE_BYTES on all nodes\r\n"
         )
         assert redis.talk(transaction(("DEL", "x"), ("APPEND", "old", bytes(2000)))).count(b"-OOM") == 1
-        assert str(client.ask("MSET", *[word for number in range(500) for word in (number, "value")]))[:4] == "-OOM"
+        assert str(client.ask("MSET", *[arg for number in range(500) for arg in (number, "value")]))[:4] == "-OOM"
         assert client.ask("KEYS", "*") == [b"old"]
         assert redis.talk(transaction(("SET", "old", bytes(9000)), ("DEL", "old"))).endswith(b"*2\r\n+OK\r\n:1\r\n")
 
@@ -102,7 +102,7 @@ def test_missed_majority_fails_the_writes_of_a_pipeline_but_not_its_reads() -> N
 
 def test_listing_in_a_transaction_does_not_deadlock_with_another_listing() -> None:
     with serving() as redis, ThreadPoolExecutor() as pool:
-        redis.talk(encode("MSET", *[word for number in range(5000) for word in (number, "")]))
+        redis.talk(encode("MSET", *[arg for number in range(5000) for arg in (number, "")]))
         listings = [encode("KEYS", "x*") * 10, transaction(("KEYS", "x*")) * 10]
         assert [replies.count(b"*0\r\n") for replies in pool.map(redis.talk, listings)] == [10, 10]
 

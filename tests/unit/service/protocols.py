@@ -11,7 +11,7 @@ from tests.unit.memcached.serving import Memcached
 from tests.unit.redis.serving import Redis
 
 OK, MISSING, INVALID, FULL, NO_MAJORITY = "ok", "missing", "invalid key", "full", "no majority"
-"""What became of a write, whatever its protocol calls that."""
+"""The outcomes of a write, independent of the protocol. Each client translates its replies to one of them."""
 
 
 class HttpClient:
@@ -47,7 +47,7 @@ class HttpClient:
         return self._write("DELETE", "/map", key)
 
     def flush(self, key: bytes) -> str:
-        """Deletes many keys, among them this one."""
+        """Deletes all keys that begin with `key`, HTTP's closest match to a flush."""
         return self._write("DELETE", "/keys", key, f"&prefix={quote(key)}")
 
 
@@ -57,8 +57,8 @@ class RedisClient:
     def __init__(self, client: Client) -> None:
         self._ask = client.ask
 
-    def _write(self, *words: bytes | str | int) -> str:
-        reply = self._ask(*words)
+    def _write(self, *args: bytes | str | int) -> str:
+        reply = self._ask(*args)
         codes = {"0": MISSING, "-UNSUPPORTED": INVALID, "-OOM": FULL, "-NOREPLICAS": NO_MAJORITY, "+OK": OK}
         return OK if isinstance(reply, int) and reply else codes[str(reply).split()[0]]
 
@@ -96,8 +96,8 @@ class MemcachedClient:
         return self._stream.readline().rstrip()
 
     def _write(self, command: bytes) -> str:
-        answer = self._ask(command)
-        if answer.isdigit() or answer in (b"STORED", b"TOUCHED", b"DELETED", b"OK"):
+        reply = self._ask(command)
+        if reply.isdigit() or reply in (b"STORED", b"TOUCHED", b"DELETED", b"OK"):
             return OK
         starts = {
             b"NOT_FOUND": MISSING,
@@ -105,7 +105,7 @@ class MemcachedClient:
             b"SERVER_ERROR out of memory": FULL,
             b"SERVER_ERROR the write is stored in this pod, but a majority": NO_MAJORITY,
         }
-        return next(outcome for start, outcome in starts.items() if answer.startswith(start))
+        return next(outcome for start, outcome in starts.items() if reply.startswith(start))
 
     def get(self, key: bytes) -> bytes | None:
         return next(iter(self.get_many(key)), None)
@@ -138,7 +138,7 @@ PROTOCOLS = ("http", "redis", "memcached")
 
 @contextmanager
 def client_of(protocol: str, api: Api, wait: str = "0") -> Iterator[HttpClient | RedisClient | MemcachedClient]:
-    """Connects a client to the node of `api`. Its writes wait for so many peers."""
+    """Yields a client of a protocol, connected to the node of `api`. `wait` is the acks that its writes wait for."""
     if protocol == "http":
         yield HttpClient(api, wait)
     elif protocol == "redis":

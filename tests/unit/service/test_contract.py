@@ -34,7 +34,7 @@ def cache(api: Api, key: bytes, value: bytes, ttl: int = 600) -> None:
 
 
 def node_with_peers(acks: int, is_enough: bool) -> Api:
-    """Returns a node that has copied the map from its two peers, and has a value under `k`."""
+    """Returns a bootstrapped node with two peers and a value under `k`. Each wait for peers gives this result."""
     api = Api(peers=PEERS, confirmed=(acks, is_enough))
     for _ in range(2):
         api.bootstrap.on_exchange(PEERS[0], SyncResult(NodeMeta("c", 2, 1, 1, 5, 9, leaving=False), in_sync=True))
@@ -55,7 +55,7 @@ def test_every_write_waits_once_for_peers(protocol: str, write: str) -> None:
     assert keys[:1] == ([] if is_flush_without_tombstones else [b"k"])
 
 
-def test_increment_sends_the_part_that_it_has_changed(protocol: str) -> None:
+def test_increment_sends_the_shard_that_it_has_changed(protocol: str) -> None:
     api = node_with_peers(acks=2, is_enough=True)
     with client_of(protocol, api, wait="all") as client:
         client.increment(b"k")
@@ -111,10 +111,10 @@ def test_invalid_key_is_not_written(protocol: str, key: bytes) -> None:
 def test_internal_entries_are_out_of_reach(protocol: str) -> None:
     api = Api()
     api.store.add(b"hits", 5)
-    (part,) = api.values()
+    (shard,) = api.values()
     with client_of(protocol, api) as client:
-        assert (client.get(part), client.get_many(part, part)) == (None, [])
-        assert {client.delete(part), client.expire(part, 1)} <= {MISSING, INVALID}
+        assert (client.get(shard), client.get_many(shard, shard)) == (None, [])
+        assert {client.delete(shard), client.expire(shard, 1)} <= {MISSING, INVALID}
         assert client.get(b"hits") == b"5"
 
 
@@ -122,7 +122,7 @@ def test_expired_value_is_absent_for_every_operation(protocol: str) -> None:
     api = Api()
     with client_of(protocol, api) as client:
         client.set(b"n", b"100", ttl=1)
-        api.wall.now += 1_050_000  # before any sweep
+        api.wall.now += 1_050_000  # the TTL has passed, but no expiry sweep has run
         assert (client.get(b"n"), client.get_many(b"n", b"n")) == (None, [])
         assert (client.expire(b"n", 60), client.delete(b"n")) == (MISSING, MISSING)
         client.increment(b"n")

@@ -1,4 +1,4 @@
-"""The answers of memcached 1.6.18 to right and wrong commands: clients depend on them."""
+"""The exact replies of memcached 1.6.18 to valid and invalid commands, on which clients depend."""
 
 import re
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from gossip.memcached.items import cas_id
 from gossip.store.entry import Entry
 from tests.unit.memcached.serving import Memcached, serving
 
-ANSWERS = {
+REPLIES = {
     "a negative number": (
         "set n 0 0 2|-5|incr n 1|get n|",
         "STORED|CLIENT_ERROR cannot increment or decrement non-numeric value|VALUE n 0 2|-5|END|",
@@ -186,7 +186,7 @@ ANSWERS = {
         "CLIENT_ERROR bad command line format|CLIENT_ERROR invalid flag|CLIENT_ERROR bad data chunk|ERROR|MN|",
     ),
 }
-"""What a client sends, and what it gets. A | stands for a line break. CAS stands for any cas ID."""
+"""Test cases as (commands, expected replies). `|` stands for CRLF, and `CAS` for any CAS ID."""
 
 
 @pytest.fixture(scope="module")
@@ -196,17 +196,17 @@ def cache() -> Iterator[Memcached]:
 
 
 def talk(cache: Memcached, commands: str, size: int = 10**9) -> str:
-    """Sends commands in pieces of this size, and returns the answers, both in the form of `ANSWERS`."""
+    """Sends commands in packets of `size` bytes, and returns the replies. Both use `|` for CRLF, as `REPLIES` does."""
     raw = commands.replace("|", "\r\n").replace("{longest}", "k" * 250).replace("{huge}", "x" * 2**20)
     raw = raw.replace("{huge-1}", "x" * (2**20 - 1)).encode()
-    answers = cache.talk(*[raw[at : at + size] for at in range(0, len(raw), size)])
-    return re.sub(r"(?<=[ c])\d{16,}", "CAS", answers.decode().replace("\r\n", "|"))
+    replies = cache.talk(*[raw[at : at + size] for at in range(0, len(raw), size)])
+    return re.sub(r"(?<=[ c])\d{16,}", "CAS", replies.decode().replace("\r\n", "|"))
 
 
-@pytest.mark.parametrize("case", ANSWERS)
-def test_answers_are_those_of_memcached(cache: Memcached, case: str) -> None:
+@pytest.mark.parametrize("case", REPLIES)
+def test_replies_are_those_of_memcached(cache: Memcached, case: str) -> None:
     cache.clear()
-    commands, expected = ANSWERS[case]
+    commands, expected = REPLIES[case]
     assert talk(cache, commands) == expected
 
 
@@ -229,9 +229,9 @@ def test_answers_are_those_of_memcached(cache: Memcached, case: str) -> None:
 )
 def test_value_of_a_refused_command_does_not_run_as_commands(cache: Memcached, line: str) -> None:
     cache.clear()
-    answers = talk(cache, f"set other 0 0 1|x|{line}|a|delete other|get other|").split("|")
-    assert (answers[0], answers[2:]) == ("STORED", ["VALUE other 0 1", "x", "END", ""])
-    assert answers[1] in {
+    replies = talk(cache, f"set other 0 0 1|x|{line}|a|delete other|get other|").split("|")
+    assert (replies[0], replies[2:]) == ("STORED", ["VALUE other 0 1", "x", "END", ""])
+    assert replies[1] in {
         "ERROR",
         "CLIENT_ERROR bad command line format",
         "CLIENT_ERROR bad token in command line format",
@@ -240,9 +240,9 @@ def test_value_of_a_refused_command_does_not_run_as_commands(cache: Memcached, l
 
 
 @pytest.mark.parametrize("size", [1, 7])
-def test_commands_may_arrive_in_pieces(cache: Memcached, size: int) -> None:
+def test_commands_may_arrive_in_several_packets(cache: Memcached, size: int) -> None:
     cache.clear()
-    commands, expected = ANSWERS["meta commands, modes of ms"]
+    commands, expected = REPLIES["meta commands, modes of ms"]
     assert talk(cache, commands, size) == expected
 
 
