@@ -1,4 +1,10 @@
-"""The memcached port, and the dispatcher that each of its commands goes through."""
+"""The memcached port: the connection class, which dispatches each command, and the function that opens the port.
+
+Invariants:
+
+- `noreply`: a command with `noreply` gets no reply, not even an error, and does not wait for acks.
+- Streaming: a long reply is sent in portions, each of which ends between two values, as the client reads them.
+"""
 
 import math
 import socket
@@ -11,6 +17,7 @@ from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnecti
 from gossip.command_port.login import Login
 from gossip.command_port.memory import ClientMemory
 from gossip.command_port.port import Port, open_command_port
+from gossip.command_port.replies import Call
 from gossip.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, CommandError
 from gossip.memcached.commands import CHUNKS_PER_VALUE, CommandSpec
 from gossip.memcached.items import STORED, TOO_LARGE, Items, Outcomes, Reply, error_reply
@@ -25,10 +32,13 @@ from gossip.settings import Settings
 from gossip.store.errors import StoreDraining, WriteRefused
 
 _MAX_WHOLE_BYTES = 8 * 2**20
-"""A larger answer to a read of several keys is sent in parts, as the client reads them."""
+"""The reply to a multi-key read is streamed, at the pace at which the client reads, if it has more bytes than this."""
 
 
 class MemcachedConnection(CommandConnection[Request, Reply]):
+    """One memcached client's connection: authenticates the client, dispatches its commands, and streams long
+    replies."""
+
     disconnected = "memcached client disconnected"
     no_majority_error = f"SERVER_ERROR {NO_MAJORITY}\r\n".encode()
     backlog_error = f"SERVER_ERROR {BACKLOG}\r\n".encode()
@@ -38,8 +48,8 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         parser = MemcachedParser(port.services.keyspace.max_value_bytes, login.is_valid)
         super().__init__(port, parser, login, client, address, server)
         self._items = Items(port.services, self._keyspace, outcomes)
-        self._noreply_call: object = None
-        """The latest command whose client reads no answer."""
+        self._noreply_call: Call | None = None
+        """The `Call` of the latest command with `noreply`, whose reply `_encode` drops."""
 
     def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
         line, command, value = request
@@ -49,22 +59,24 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         if line.is_noreply:
             self._noreply_call = call
         if (line.length or 0) > MAX_LENGTH:
-            self._is_closing = True  # no client sends so much: the length is wrong, so the next command can't be found
+            # No client sends 2 GiB, so the length is wrong, and the start of the next command can't be found.
+            self._is_closing = True
         if not self._login.is_valid():
             return self._log_in(line, value)
         if line.batches:
             return Deferred(partial(self._read_many, line.batches))
         if isinstance(command, CommandError):
             raise CommandError(command.reply)
-        assert line.spec, "it was parsed"
+        assert line.spec, "a line that was validated has a known command"
         call.keys, call.wants_acks = command.keys, not (line.is_noreply or command.is_quiet)
         needs_bootstrap = line.spec.needs_bootstrap and not self._bootstrap.serves_reads
         if needs_bootstrap or (command.keys and self._keyspace.long_transactions) or line.spec.is_blocking(command):
             return Deferred(partial(self._run_blocking, line.spec, command, value))
-        reply = cast(Reply, self._run(line.spec, command, value))  # only slow commands return iterators
+        reply = cast(Reply, self._run(line.spec, command, value))  # only blocking commands return iterators
         return Deferred(partial(self._stream_reply, _split_values(reply))) if _is_large(command, reply) else reply
 
     def _run(self, spec: CommandSpec, command: Command, value: bytes | None) -> Reply | Iterator[bytes]:
+        """Calls a command's handler. `value` is None if the parser has skipped an oversized value."""
         if value is None:
             if spec.overwrites(command):
                 self._items.discard(command.key)
@@ -83,28 +95,29 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         return self._stream_reply(_split_values(reply)) if _is_large(command, reply) else reply
 
     def _require_bootstrap(self) -> None:
+        """Blocks until the node has bootstrapped. Raises CommandError if the wait times out."""
         if missing := self._wait_for_map():
             raise _NotBootstrapped(f"SERVER_ERROR {missing}; try again later".encode())
 
     def _read_many(self, batches: Callable[[], Iterator[Line]]) -> Reply:
-        """Answers a read of many keys, some keys at a time."""
-        for part in batches():  # a wrong key must be refused before anything is sent
+        """Runs a read of many keys in batches, and streams the values to the client. Blocks."""
+        for part in batches():  # validates all keys first: an error can't follow values that were sent
             keys = part.parse().keys
             self._call.keys = self._call.keys or keys
         self._require_bootstrap()
 
         def values() -> Iterator[Reply]:
             for part in batches():
-                assert part.spec, "it was parsed"
+                assert part.spec, "a line that was validated has a known command"
                 yield from _split_values(cast(Reply, self._run(part.spec, part.parse(), b"")))
 
-        # within a time limit, because other clients may wait for the memory that the line takes
+        # Sending has a time limit, because other clients may be waiting for the memory that this command's line holds.
         return self._stream_reply(values(), self.server.limits.request_seconds)
 
     def _stream_reply(self, items: Iterator[Reply], seconds: float = math.inf) -> Reply:
-        """Sends most of a long answer, and returns the rest. So it never is in memory as a whole.
+        """Sends a long reply as the client reads it, so that the reply is never in memory as a whole. Blocks.
 
-        Raises ClientGone if sending takes more than so many seconds.
+        Returns the unsent tail, with END. Raises ClientGone if sending takes more than `seconds` in total.
         """
         self._await_acks()
         part: list[bytes] = []
@@ -122,7 +135,8 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         return (*part, b"END\r\n")
 
     def _log_in(self, line: Line, value: bytes | None) -> Reply:
-        """Answers a client that has no valid token yet. It sends one as a value: `set <any key> 0 0 <length>`."""
+        """Handles a command of an unauthenticated client. Only a login succeeds: a `set` of the value `<user>
+        <token>`."""
         if not line.is_login or value is None:
             raise CommandError(b"CLIENT_ERROR unauthenticated")
         args = value.split()
@@ -151,7 +165,8 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         status = 200
         if first.startswith((b"ERROR", b"CLIENT_ERROR", b"SERVER_ERROR")):
             status = 500 if first.startswith(b"SERVER_ERROR") else 400
-        return () if self._call is self._noreply_call else reply, status
+        is_noreply = self._call is self._noreply_call
+        return (() if is_noreply else reply), status
 
 
 def _is_large(command: Command, reply: Reply) -> bool:
@@ -159,12 +174,12 @@ def _is_large(command: Command, reply: Reply) -> bool:
 
 
 def _split_values(reply: Reply) -> Iterator[Reply]:
-    """Yields each value of the answer to a read, with its line and its line break, but not END."""
+    """Splits the reply to a read into one reply for each value (VALUE line, value, CRLF), and drops the final END."""
     return (reply[start : start + CHUNKS_PER_VALUE] for start in range(0, len(reply) - 1, CHUNKS_PER_VALUE))
 
 
 class _NotBootstrapped(CommandError):
-    """The node has not copied the map yet."""
+    """A command was refused because the node has not finished copying the map from its peers."""
 
 
 def open_memcached_port(
@@ -174,6 +189,7 @@ def open_memcached_port(
     memory: ClientMemory,
     client_servers: Sequence[Server],
 ) -> list[Server]:
+    """Listens on MEMCACHED_PORT, and returns the servers, not yet started; none if MEMCACHED_PORT is not set."""
     port = Port("memcached", services, memory, credentials.tokens, settings.memcached_wait, bool(settings.access_log))
     connection_class = partial(MemcachedConnection, port, Outcomes())
     requests = services.metrics.commands

@@ -1,4 +1,11 @@
-"""The Redis port, and the dispatcher that each of its commands goes through."""
+"""The Redis port: the connection class, which dispatches each command, and the function that opens the port.
+
+Invariants:
+
+- Atomic transactions: if a command is refused or shed between MULTI and EXEC, no command of the transaction runs.
+- Pub/sub order: a subscriber gets the confirmation of SUBSCRIBE before the channel's messages, and all messages before
+  the confirmation of UNSUBSCRIBE.
+"""
 
 import itertools
 import socket
@@ -46,13 +53,16 @@ _BEFORE_LOGIN = ("auth", "hello", "quit", "reset")
 _WHILE_SUBSCRIBED = ("subscribe", "psubscribe", "unsubscribe", "punsubscribe", "ping", "quit", "reset")
 
 _BATCHES_PER_TURN = 16
-"""Runs of pub/sub messages that a subscriber is sent before other connections have their turn."""
+"""The most batches of pub/sub messages that a subscriber is sent before the event loop serves other connections."""
 
 _QUEUED = SimpleString(b"QUEUED")
 _COMMANDS_BY_SPELLING = {spelling: spec for name, spec in COMMANDS.items() for spelling in (name, name.lower())}
+"""Command specs by upper-case and by lower-case name, so that common spellings need no call of `upper`."""
 
 
 class RedisConnection(CommandConnection[Request, Reply]):
+    """One Redis client's connection: dispatches its commands, runs its transactions, and sends it pub/sub messages."""
+
     disconnected = "Redis client disconnected"
     no_majority_error = f"-NOREPLICAS {NO_MAJORITY}\r\n".encode()
     backlog_error = f"-BACKLOG {BACKLOG}\r\n".encode()
@@ -86,7 +96,10 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return self._run(command, args)
 
     def _admit(self, request: Request) -> tuple[CommandSpec, Args]:
-        """Returns the row of a command that the client may send now, and its arguments. Raises Refused."""
+        """Looks up a request's command, and checks authentication, size, argument count and subscriber mode.
+
+        Returns the command's spec and its arguments. Raises CommandError if a check fails.
+        """
         name = request[0]
         command = _COMMANDS_BY_SPELLING.get(name) or COMMANDS.get(name.upper())
         if command:
@@ -111,6 +124,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return command, args
 
     def _unknown(self, name: bytes) -> CommandError:
+        """Returns the error for a command that is not in the command table, given its name in upper case."""
         if name not in UNSUPPORTED:
             shown = name[:50].decode("ascii", "backslashreplace")
             return CommandError(f"ERR unknown command '{shown}'", is_reported=name not in PROBES)
@@ -120,17 +134,19 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return Unsupported(UNSUPPORTED[name])
 
     def _run(self, command: CommandSpec, args: Args) -> Reply | Deferred[Reply]:
-        assert command.run, "the dispatcher's own commands are never queued"
+        assert command.run, "a command without a handler is in _CONNECTION_COMMANDS, and is never queued"
         session = self._session
         return command.run(session.database if command.is_on_database else session, *args)
 
     def _run_blocking(self, command: CommandSpec, args: Args) -> Reply:
+        """Runs a command to completion on a worker thread, after waiting for bootstrap if the command needs it."""
         if command.needs_bootstrap(args):
             self._require_bootstrap()
         reply = self._run(command, args)
         return reply.finish() if isinstance(reply, Deferred) else reply
 
     def _require_bootstrap(self) -> None:
+        """Blocks until the node has bootstrapped. Raises CommandError with the code LOADING if the wait times out."""
         if missing := self._wait_for_map():
             raise CommandError(f"LOADING {missing}; try again later", 503)
 
@@ -142,7 +158,8 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return self._report(error, self._call.label)
 
     def _report(self, error: WriteRefused, label: str) -> CommandError:
-        """Returns the reply to a refused command. If Redis would have run the command, operators hear of it."""
+        """Returns the error reply for a refused command, and logs and counts the refusal if real Redis would have run
+        it."""
         refusal = error_for(error)
         if refusal.is_reported:
             self._port.report_refusal(label, str(refusal))
@@ -153,7 +170,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         label = self._call.label = command.label if command else self._call.label
         if label in ("exec", "discard"):
             self._transaction = None
-        elif label == "multi" or self._transaction:  # so that none of its commands runs without the others
+        elif label == "multi" or self._transaction:  # a transaction that has lost a command must not run at all
             self._transaction = Transaction()
             self._transaction.abort()
         return True
@@ -162,7 +179,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
 
     def _multi(self) -> Reply:
         if self._transaction:
-            return CommandError("ERR MULTI calls can not be nested")  # not raised, because the transaction goes on
+            return CommandError("ERR MULTI calls can not be nested")  # raising would abort the transaction
         self._transaction = Transaction()
         return OK
 
@@ -187,7 +204,11 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return self._run_transaction(transaction, needs_bootstrap=False)
 
     def _run_transaction(self, transaction: Transaction, needs_bootstrap: bool) -> Reply:
-        """Runs all commands, or none. One that fails gets an error as its reply, and the others run, as in Redis."""
+        """Runs the queued commands in isolation, and returns the array of their replies.
+
+        Runs no command if the store lacks capacity or a key is invalid. Otherwise, as in Redis, a command that fails
+        gets an error as its reply, and the other commands still run.
+        """
         if needs_bootstrap:
             self._require_bootstrap()
         chunks, size = [b"*%d\r\n" % len(transaction.commands)], 0
@@ -197,7 +218,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
             raise CommandError(
                 f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True
             ) from None
-        with self._keyspace.transaction(*plan, transaction.is_long):
+        with self._keyspace.transaction(plan.keys, plan.sizes, is_long=transaction.is_long):
             for number, (command, args) in enumerate(transaction.commands, 1):
                 try:
                     reply = self._run(command, args)
@@ -209,14 +230,17 @@ class RedisConnection(CommandConnection[Request, Reply]):
                 size += sum(map(len, encoded))
                 chunks += encoded
                 if not number % MAX_SHORT_WRITES and self._may_block:
-                    time.sleep(0)  # lets other clients run
+                    time.sleep(0)  # releases the GIL, so that other clients are served
         self._transaction = None
         return EncodedReply(coalesce(chunks))
 
-    # The connection itself
+    # WAIT, RESET and QUIT
 
     def _wait(self, peers: bytes, milliseconds: bytes) -> Deferred[Reply]:
-        """Returns how many peers have all writes of this connection, once so many do or time is up."""
+        """WAIT: blocks until `peers` peers have acked all writes of this connection, or the timeout passes.
+
+        The reply is the number of peers that have acked.
+        """
         wanted, timeout = max(0, parse_integer(peers)), parse_integer(milliseconds)
         if timeout < 0:
             raise CommandError("ERR timeout is negative")
@@ -252,9 +276,9 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return self._encode_within_limits(reply, self._call.label), status
 
     def _encode_within_limits(self, reply: Reply, label: str, earlier_bytes: int = 0) -> list[bytes]:
-        """Returns the bytes of a reply, or those of an error if the reply takes too much memory.
+        """Encodes a reply, or an error in its place if the reply exceeds the clients' memory limits.
 
-        `earlier_bytes` is the size of the replies before it in the same transaction.
+        `earlier_bytes` is the total size of the earlier replies in the same transaction.
         """
         if isinstance(reply, list) or (earlier_bytes > COPIED_BYTES and type(reply) is bytes):
             size, limit = size_of(reply), self._port.memory.max_reply_bytes
@@ -290,15 +314,15 @@ class RedisConnection(CommandConnection[Request, Reply]):
             turn -= 1
 
     def _before_reply(self) -> None:
-        """Sends waiting messages first, because a client takes one that follows UNSUBSCRIBE for its next reply.
+        """Sends undelivered pub/sub messages before a command's reply, except before the reply to SUBSCRIBE.
 
-        Only the reply to SUBSCRIBE must come before the messages.
+        A client would take a message that follows the confirmation of UNSUBSCRIBE for the reply to its next command.
         """
         while self._subscriber.waiting and self._call.label not in ("subscribe", "psubscribe"):
             self._send_batch()
 
     def _send_batch(self) -> None:
-        if not self._login.is_valid() and self._subscriber.subscriptions:  # its token was removed
+        if not self._login.is_valid() and self._subscriber.subscriptions:  # the subscriber's token was revoked
             raise ClientGone
         self._replies.add(encode_messages(*self._subscriber.take_batch(), self._session.is_resp3))
         if self._output.new_bytes > COPIED_BYTES:
@@ -322,7 +346,7 @@ _CONNECTION_COMMANDS: dict[str, Callable[..., Reply | Deferred[Reply]]] = {
     "quit": RedisConnection._quit,
     "wait": RedisConnection._wait,
 }
-"""The commands whose row has no `run`."""
+"""The handlers of the commands that change the connection's own state, by label. Their specs have no `run`."""
 
 
 def open_redis_port(
@@ -332,6 +356,7 @@ def open_redis_port(
     memory: ClientMemory,
     client_servers: Sequence[Server],
 ) -> list[Server]:
+    """Listens on REDIS_PORT, and returns the servers, not yet started; none if REDIS_PORT is not set."""
     port = Port("redis", services, memory, credentials.tokens, settings.redis_wait, bool(settings.access_log))
     requests = services.metrics.redis_commands
     connection_class = partial(RedisConnection, port, itertools.count(1))
