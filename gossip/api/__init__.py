@@ -1,1 +1,1 @@
-"""What may be asked of a node: the map and its statistics by clients, exchanges and health by peers and kubelets."""
+"""The HTTP front end: endpoints for clients (the map, statistics), for peers (exchanges) and for kubelets (health)."""

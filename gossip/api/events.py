@@ -1,10 +1,17 @@
-"""Encodes the changes of the map as server-sent events, once for all watchers."""
+"""Encodes the store's change log as server-sent events for watchers.
+
+- Encode once: each change is encoded once for all watchers, and each page of changes once for all watchers with the
+  same key filter.
+- Same cut-off: within one turn of the streaming thread, all watchers are served up to the same change, so that they can
+  share pages.
+- Single thread: only the streaming thread uses `Events`, except for the method `parse_id`.
+"""
 
 import json
 import re
 from typing import NamedTuple
 
-from gossip.api.serialization import entry_to_json
+from gossip.api.encoding import entry_to_json
 from gossip.bounded import BoundedDict
 from gossip.store.changes import MAX_CHANGE_BYTES, Change
 from gossip.store.entry import Entry, write_of
@@ -12,18 +19,21 @@ from gossip.store.pn_counter import client_key
 from gossip.store.store import Store
 
 PAGE_BYTES = 64 * 1024
-"""How much to send at a time to a watcher that is behind. A single event may be larger."""
+"""Maximum bytes of events in one chunk for a watcher that is catching up. A single event may be larger."""
 
 _PAGE_CHANGES = 500
 _CACHED_PAGES = 128
 _CACHED_EVENT_BYTES = 2 * MAX_CHANGE_BYTES
-"""Enough for all changes in the log, unless their JSON takes more than twice their size."""
+"""Size limit in bytes of the cache of encoded events.
+
+The whole change log fits, unless its JSON takes more than twice the size of the changes.
+"""
 
 _EVENT_ID = re.compile(r"([0-9a-f]{16})-([0-9]{1,18})")
 
 
 class KeyFilter(NamedTuple):
-    """Which keys a client watches. An empty filter includes all."""
+    """The exact keys and the key prefixes that a client watches. An empty filter includes all keys."""
 
     keys: frozenset[bytes] = frozenset()
     prefixes: tuple[bytes, ...] = ()
@@ -36,34 +46,41 @@ _ALL_KEYS = KeyFilter()
 
 
 class Events:
-    """Encodes the changes in a store as events."""
+    """Encodes the changes in a store as server-sent events, and caches the result for all watchers."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._changes = store.changes
         self._until = 0
-        """The last change of this turn."""
+        """The sequence number of the last change that watchers get in the streaming thread's current turn."""
         self._pages: BoundedDict[tuple[int, KeyFilter], tuple[bytes, int] | None] = BoundedDict(_CACHED_PAGES)
-        """Encoded events, and the number that they reach. By the number of the change before them, and the filter."""
+        """Cached pages: (sequence number before the page, filter) -> (encoded events, last sequence number covered).
+
+        The value is None if the change log no longer reaches back to the page.
+        """
         self._encoded: dict[int, bytes] = {}
-        """Events by number."""
+        """Cached encoded events, by the sequence number of their change."""
         self._encoded_bytes = 0
 
     def gather(self) -> None:
-        """Starts a turn, in which the changes so far can be sent."""
+        """Starts a turn of the streaming thread: makes all changes so far available to watchers, and clears the
+        caches.
+        """
         self._store.flush_counters()
         self._until = self._changes.wake_after_latest()
         self._clear_cache()
 
     def parse_id(self, id: str) -> int | None:
-        """Returns the number of the event with this ID, or None if it isn't from this process."""
+        """Returns the change's sequence number in an event ID; None if the ID is malformed or from another process."""
         match = _EVENT_ID.fullmatch(id)
         return int(match[2]) if match and match[1] == f"{self._store.node_id:016x}" else None
 
     def since(self, number: int | None, filter: KeyFilter) -> tuple[bytes, int]:
-        """Returns the next encoded events after this number, and the number that they reach.
+        """Returns the next page of encoded events after the change `number`, and the last sequence number that it
+        covers.
 
-        Returns no bytes if nothing has changed, and a `reset` event if the changes since then are unknown.
+        The page is empty if nothing has changed. It is a `reset` event if `number` is None or too old for the change
+        log.
         """
         while number is not None:
             if (number, filter) not in self._pages:
@@ -78,13 +95,16 @@ class Events:
         return self.encode(self._until, "reset", {}), self._until
 
     def keepalive(self, number: int | None) -> bytes:
-        """Returns a comment, and the ID to continue from if there is one."""
+        """Returns a server-sent events comment as a keep-alive, with the event ID of the change `number` unless it is
+        None.
+        """
         return b": connected\n" + (b"" if number is None else b"id: %b\n" % self._id(number)) + b"\n"
 
     def _encode_page(self, number: int, filter: KeyFilter) -> tuple[bytes, int] | None:
-        """Returns as many events as fit, or None if the change log no longer reaches back so far.
+        """Returns a page of events after the change `number`, and the last sequence number that the page covers.
 
-        Only the last change of each key becomes an event.
+        Returns None if the change log no longer reaches back to `number`. Of several changes of one key in a page, only
+        the last becomes an event.
         """
         changes = self._changes.since(number, self._until, _PAGE_CHANGES)
         if changes is None:
@@ -101,10 +121,13 @@ class Events:
                     break
                 events.append(event)
             number = change.number
-        return b"".join(events), number  # a large event has a page of its own, which is not copied
+        # A large event gets a page of its own, and `join` does not copy a single item.
+        return b"".join(events), number
 
     def _visible(self, key: bytes, change: Change) -> Entry:
-        """Returns what a read of the key returned after the change. The total of a counter is the current one."""
+        """Returns the entry that clients see for a key after a change. For a counter, the entry has the current
+        total.
+        """
         if key == change.key and key not in self._store.counter_keys:
             return change.entry
         return self._store.get(key) or change.entry._replace(value=None)
@@ -127,7 +150,9 @@ class Events:
         return self._encoded[number]
 
     def encode(self, number: int, event: str, data: dict[str, object]) -> bytes:
-        """Returns an event whose ID continues after the change with this number."""
+        """Returns one server-sent event with JSON data. A client that resumes with its ID continues after change
+        `number`.
+        """
         return b"id: %b\nevent: %b\ndata: %b\n\n" % (self._id(number), event.encode(), json.dumps(data).encode())
 
     def _id(self, number: int) -> bytes:

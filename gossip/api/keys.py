@@ -1,13 +1,14 @@
-"""Lists and deletes the keys that begin with a prefix: sorted, page by page."""
+"""The `/keys` endpoints, which list or delete the keys with a prefix, in sorted order and page by page."""
 
 import itertools
 import json
 import threading
 import time
 from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
+from gossip.api.encoding import entry_to_json, json_response, max_json_bytes
 from gossip.api.parameters import all_values, parse_query
-from gossip.api.serialization import entry_to_json, json_response, max_json_bytes
 from gossip.api.services import ApiServices
 from gossip.api.writes import Write, write_error
 from gossip.http.request import Request
@@ -18,44 +19,50 @@ from gossip.store.errors import WriteRefused
 from gossip.store.table import SLICE
 
 DEFAULT_LIMIT, MAX_LIMIT = 1_000, 10_000
-"""Keys on a page."""
+"""The default and the maximum number of keys on one page of a listing."""
 
 PAGE_BYTES = 4 * 2**20
-"""A page ends early when its keys, and its values if requested, reach this size."""
+"""A page of a listing ends early when its keys, and its values if requested, reach this many bytes."""
 
-_SWITCHES = {"": False, "0": False, "false": False, "1": True, "true": True}
+_BOOLEANS = {"": False, "0": False, "false": False, "1": True, "true": True}
 
-_Page = tuple[dict[bytes, Entry], bool]
-"""The entries on a page, by key, and whether more follow."""
+_build_lock = threading.Lock()
+"""Lets one thread at a time build a page of a key listing.
 
-_building = threading.Lock()
-"""Held while building a page: it takes several times its size in memory, and two threads would not be faster than
-one."""
+Building a page takes several times its size in memory, and because of the GIL two threads would not be faster than one.
+"""
+
+
+class _Page(NamedTuple):
+    """One page of a key listing: the entries by key, and whether more keys follow the page."""
+
+    entries: dict[bytes, Entry]
+    has_more: bool
 
 
 def list_keys(services: ApiServices, request: Request) -> Response:
     """Returns a page of keys, with their entries if requested, and the key after which the next page starts."""
     parameters = parse_query(request.head.query).parameters
     limit = _parse_limit(parameters)
-    with_values = _SWITCHES.get(parameters.get("values", "").lower())
+    with_values = _BOOLEANS.get(parameters.get("values", "").lower())
     if with_values is None:
         raise HttpError(422, "values must be 1 or 0: with 1, the response includes the values")
     prefix, after = parameters.get("prefix", "").encode(), parameters.get("after", "").encode()
 
     def read() -> _Page:
-        with _building:
+        with _build_lock:
             return _read_page(services.keyspace, prefix, after, limit or DEFAULT_LIMIT, with_values)
 
     def size(page: _Page) -> int:
-        return max_json_bytes(page[0], page[0].items() if with_values else ())
+        return max_json_bytes(keys=page.entries, entries=page.entries.items() if with_values else ())
 
     page = request.read_within_budget(read, size)
-    with _building:
-        return _page_response(*page, with_values)
+    with _build_lock:
+        return _page_response(page.entries, page.has_more, with_values)
 
 
-def entries_below(keyspace: Keyspace, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, Entry]]:
-    """Yields the entries that have a value and start with the prefix, sorted, from the first key behind `after`."""
+def entries_with_prefix(keyspace: Keyspace, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, Entry]]:
+    """Yields (key, entry) in key order for each key that has a value, starts with `prefix` and sorts after `after`."""
     for key in keyspace.sorted_keys(prefix, after, DEFAULT_LIMIT):
         entry = keyspace.peek(key)
         if entry:
@@ -65,16 +72,18 @@ def entries_below(keyspace: Keyspace, prefix: bytes, after: bytes = b"") -> Iter
 def _read_page(keyspace: Keyspace, prefix: bytes, after: bytes, limit: int, with_values: bool) -> _Page:
     page: dict[bytes, Entry] = {}
     size = 0
-    for key, entry in entries_below(keyspace, prefix, after):
+    for key, entry in entries_with_prefix(keyspace, prefix, after):
         size += entry_size(key, entry) if with_values else len(key)
         if page and (len(page) == limit or size > PAGE_BYTES):
-            return page, True
+            return _Page(page, has_more=True)
         page[key] = entry
-    return page, False
+    return _Page(page, has_more=False)
 
 
 def _parse_limit(parameters: Mapping[str, str]) -> int | None:
-    """Returns how many keys the client wants to have at most, if it says so. Raises HttpError 422."""
+    """Returns the `limit` parameter, a maximum number of keys; None if it is absent. Raises HttpError 422 if
+    invalid.
+    """
     limit = parameters.get("limit")
     if limit is None:
         return None
@@ -84,23 +93,29 @@ def _parse_limit(parameters: Mapping[str, str]) -> int | None:
 
 
 def _page_response(page: Mapping[bytes, Entry], has_more: bool, with_values: bool) -> Response:
-    """Encodes some entries at a time. All at once they would hold up other threads for tens of milliseconds."""
+    """Returns the JSON response for one page of a key listing.
+
+    The entries are encoded in batches, because one large `json.dumps` would hold the GIL for tens of milliseconds.
+    """
     keys = [key.decode() for key in page]
     response = json_response({"keys": keys, "next": keys[-1] if has_more else None})
     if not with_values:
         return response
-    pieces = [response.body[0].removesuffix(b"}\n") + b', "entries": {']
+    chunks = [response.body[0].removesuffix(b"}\n") + b', "entries": {']
     entries = zip(keys, page.values(), strict=True)
-    while part := {key: entry_to_json(entry) for key, entry in itertools.islice(entries, SLICE)}:
-        pieces += (json.dumps(part).encode()[1:-1], b", ")
-    pieces[-1] = b"}}\n" if page else pieces[-1] + b"}}\n"
-    return response._replace(body=pieces)
+    separator = b""
+    while batch := {key: entry_to_json(entry) for key, entry in itertools.islice(entries, SLICE)}:
+        members = json.dumps(batch).encode().removeprefix(b"{").removesuffix(b"}")
+        chunks += (separator, members)
+        separator = b", "
+    chunks.append(b"}}\n")
+    return response._replace(body=chunks)
 
 
 def delete_prefix(services: ApiServices, request: Request) -> Response:
-    """Deletes the keys that start with a prefix, and returns how many there were.
+    """Deletes the keys that start with a prefix, and returns the number of deleted keys as JSON.
 
-    A request with a limit looks at so many keys. It also returns the key after which the next one goes on.
+    With `limit`, the request examines at most that many keys, and returns the cursor `next` for the following request.
     """
     parameters = parse_query(request.head.query).parameters
     prefix, after, limit = parameters.get("prefix", "").encode(), parameters.get("after", ""), _parse_limit(parameters)
@@ -120,5 +135,6 @@ def delete_prefix(services: ApiServices, request: Request) -> Response:
             raise write_error(services.store, error) from None
         seen += len(batch)
         last = batch[-1]
-        time.sleep(0)  # lets other requests run
+        # Yield the GIL between batches, so that other requests are served during a long delete.
+        time.sleep(0)
     return write.respond(json_response({"deleted": deleted, "next": last.decode() if seen == limit else None}))

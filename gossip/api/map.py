@@ -1,26 +1,24 @@
-"""Reads and writes of the map: many keys at `/map?k=<key>`, one value with its headers at `/map/<key>`.
-
-GET /map and PUT /map are the hot paths: an extra Python call costs about 1 percent of their speed.
+"""The endpoints that read and write the map: many keys at `/map?k=<key>`, and one value with headers at
+`/map/<key>`.
 """
 
 import threading
 from collections.abc import Collection, Mapping
 
-from gossip.api.conditions import has_condition, is_known, write_condition
-from gossip.api.parameters import parse_path_key, parse_query, parse_seconds
-from gossip.api.serialization import (
-    MAX_ITEMS,
+from gossip.api.conditions import has_condition, is_not_modified, write_condition
+from gossip.api.encoding import (
     SAME_ORIGIN_HEADER,
-    asks_for_json,
     entries_response,
     entry_headers,
     etag,
     json_response,
     max_json_bytes,
-    parse_items,
     validate_content_type,
     value_response,
 )
+from gossip.api.json_input import MAX_ITEMS, parse_items
+from gossip.api.negotiation import asks_for_json
+from gossip.api.parameters import parse_path_key, parse_query, parse_seconds
 from gossip.api.services import ApiServices
 from gossip.api.updates import add, renew
 from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes, write_error
@@ -32,18 +30,25 @@ from gossip.store.entry import REVISED_SEED_TIME, Entry, entry_size
 from gossip.store.errors import StoreDraining, WriteRefused
 
 SMALL_VALUE_BYTES = 1024
-"""Smaller values are copied into their line of the response. Larger ones are sent as they are."""
+"""Values under this many bytes are copied into their `key=value` response line. Larger values are sent without a copy.
+"""
 _FEW_KEYS = COPIED_BYTES // SMALL_VALUE_BYTES
-"""A response with more keys has no copies of values, so it needs no memory budget: the values are in the map anyway. If
-a slow reader of one held budget for it, all large request bodies would have to wait."""
+"""The maximum number of keys in a read for which small values are copied into the response lines.
+
+A response for more keys only references the stored values, so it needs no memory budget. If a slow reader held budget
+for such a response, all large request bodies would have to wait.
+"""
 MAX_JSON_VALUES = 16 * 2**20
-"""Limit in bytes for the values in one JSON response, which is built before any of it is sent."""
+"""Maximum total size in bytes of the values in one JSON response, which is built in memory before it is sent."""
 
 _CREATED = Response(201)
 _OVERWRITTEN = Response(204)
 
-_parsing = threading.Lock()
-"""Held while parsing JSON: 1 MB may take 30 MB of memory, and two threads would not be faster than one."""
+_json_parse_lock = threading.Lock()
+"""Lets one thread at a time parse the JSON of a bulk write.
+
+Parsing 1 MB may take 30 MB of memory, and because of the GIL two threads would not be faster than one.
+"""
 
 
 def read_values(services: ApiServices, request: Request) -> Response:
@@ -59,7 +64,7 @@ def read_values(services: ApiServices, request: Request) -> Response:
 
 
 def _lines(keyspace: Keyspace, keys: tuple[bytes, ...]) -> list[bytes]:
-    """Returns the lines in pieces. Keys without a value are left out."""
+    """Returns the `key=value` lines for the keys that have a value, as chunks of a response body."""
     lines: list[bytes] = []
     copied_bytes = SMALL_VALUE_BYTES if len(keys) <= _FEW_KEYS else 0
     for key, entry in keyspace.get_many(keys):
@@ -77,14 +82,19 @@ def _read_json(keyspace: Keyspace, request: Request, keys: tuple[bytes, ...]) ->
 
 
 def _json_bytes(entries: dict[bytes, Entry]) -> int:
-    """Returns how long the JSON is at most. Raises HttpError 422 if there are too many values."""
+    """Returns an upper bound in bytes for the JSON of the entries. Raises HttpError 422 if their values are too
+    large.
+    """
     if sum(entry_size(key, entry) for key, entry in entries.items()) > MAX_JSON_VALUES:
         raise HttpError(422, f"the values take over {MAX_JSON_VALUES} bytes together; read fewer keys at once")
     return max_json_bytes(entries=entries.items())
 
 
 def write_key(services: ApiServices, request: Request) -> Response:
-    """Stores the body under one key: 201 if the key had no value, 204 if it was overwritten."""
+    """Stores the body under the key in `?k=`: 201 if the key had no value, 204 if a value was overwritten.
+
+    A write without parameters and conditions takes a fast path, whose response has no ETag.
+    """
     keys, parameters = parse_query(request.head.query)
     if len(keys) != 1:
         raise HttpError(422, "name exactly one key to write: PUT /map?k=<key>")
@@ -101,7 +111,7 @@ def write_key(services: ApiServices, request: Request) -> Response:
 
 
 def delete_keys(services: ApiServices, request: Request) -> Response:
-    """Deletes the keys: 204 if any of them had a value, 404 otherwise."""
+    """Deletes the keys named in the query: 204 if any of them had a value, 404 otherwise."""
     keys, parameters = parse_query(request.head.query)
     if not keys:
         raise HttpError(422, "no key given; name the keys to delete: DELETE /map?k=<key>&k=<key>")
@@ -109,7 +119,9 @@ def delete_keys(services: ApiServices, request: Request) -> Response:
 
 
 def write_many(services: ApiServices, request: Request) -> Response:
-    """Adds to a counter, renews a value, or stores the values of a JSON object: all of them or none."""
+    """Handles `POST /map`: adds to a counter, renews a value's TTL, or atomically stores the entries of a JSON
+    object.
+    """
     keys, parameters = parse_query(request.head.query)
     if "add" in parameters:
         return add(services, request, "add")
@@ -124,7 +136,7 @@ def write_many(services: ApiServices, request: Request) -> Response:
     store = services.store
     expiry = expiry_after(store, parse_seconds(parameters["ttl"])) if "ttl" in parameters else 0
     body = request.body
-    with _parsing:
+    with _json_parse_lock:
         items = parse_items(body, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), expiry)
     del body
     if not 1 <= len(items) <= MAX_ITEMS:
@@ -133,12 +145,13 @@ def write_many(services: ApiServices, request: Request) -> Response:
         created = write.keyspace.put_all(items, condition)
     except WriteRefused as error:
         raise write_error(store, error) from None
-    request.reserve_memory(0)  # the values are in the map, and peers may take long
+    # Release the body's memory budget now: the values are stored, and the wait for acks may be long.
+    request.reserve_memory(0)
     return write.respond(json_response({"created": created, "overwritten": len(items) - created}))
 
 
 def read_value(services: ApiServices, request: Request) -> Response:
-    """Returns the bytes of one value, or 304 if the client has them already."""
+    """Returns the raw value of the key in the path: 404 if it has none, or 304 if the client already has the value."""
     key, keyspace = _path_key(request), services.keyspace
     entry = keyspace.get(key)
     if entry is None:
@@ -147,12 +160,13 @@ def read_value(services: ApiServices, request: Request) -> Response:
     if has_condition(headers) or b"if-modified-since" in headers:
         # A value changes without a new date when a counter's shard expires, or when the seed file is edited.
         has_date = not keyspace.is_counter(key) and entry.stamp > REVISED_SEED_TIME
-        if is_known(headers, entry, has_date):
+        if is_not_modified(headers, entry, has_date):
             return Response(304, headers=entry_headers(entry))
     return value_response(entry)
 
 
 def write_value(services: ApiServices, request: Request) -> Response:
+    """Stores the body, with its content type, under the key in the path: 201 for a new key, 204 for an overwrite."""
     content_type = validate_content_type(request.head.headers.get(b"content-type", b""))
     return _write(services, request, _path_key(request), parse_query(request.head.query).parameters, content_type)
 
@@ -169,7 +183,7 @@ def _path_key(request: Request) -> bytes:
 def _write(
     services: ApiServices, request: Request, key: bytes, parameters: Mapping[str, str], content_type: bytes = b""
 ) -> Response:
-    """Stores the body, if the request's condition holds, and returns the new ETag."""
+    """Stores the request body under `key` if the request's condition holds. Returns a response with the new ETag."""
     store, write = services.store, Write(services, parameters)
     if store.frozen:
         raise write_error(store, StoreDraining())
@@ -180,7 +194,8 @@ def _write(
     except WriteRefused as error:
         raise write_error(store, error) from None
     if write.waits:
-        request.reserve_memory(0)  # the value is in the map, and peers may take long
+        # Release the body's memory budget now: the value is stored, and the wait for acks may be long.
+        request.reserve_memory(0)
     return write.respond(Response(201 if created else 204, headers=(("ETag", etag(entry)),)))
 
 

@@ -1,23 +1,23 @@
-"""The OpenAPI 3.1 document for the client port: `docs/api.md` for machines.
+"""The OpenAPI 3.1 document for the client port, which is the machine-readable form of `docs/api.md`.
 
 `_paths` has an entry for each endpoint in `routes.CLIENT_ROUTES`; a test compares the two. `_plain_get` is enough for
-an endpoint without parameters.
+an endpoint without parameters. Users generate clients from the document, so it keeps to features that code generators
+understand:
 
-Programs generate clients from the document, so it keeps to what their generators understand:
-
-1. Generated code is named after operations, parameters and schemas, so these names stay.
-2. An object has no alternatives, only optional fields. A response has one content type.
-3. Errors are JSON, because the clients ask for it with `FORMAT`. Left out are errors that only broken clients get, and
-   HEAD.
+- Stable names: generated code is named after operations, parameters and schemas, so these names never change.
+- No alternatives: an object has optional fields instead of `oneOf`, and a response has one content type.
+- JSON errors: generated clients ask for JSON with the `FORMAT` parameter. The document omits HEAD, and errors that only
+  broken clients get.
 """
 
 from collections.abc import Collection, Mapping
 from typing import Any
 
 from gossip import __version__
+from gossip.api.encoding import JSON, json_response
 from gossip.api.flags import EVENTS_PATH, FLAGS_PATH
+from gossip.api.json_input import MAX_EXPIRY, MIN_EXPIRY
 from gossip.api.keys import DEFAULT_LIMIT, MAX_LIMIT
-from gossip.api.serialization import JSON, MAX_EXPIRY, MIN_EXPIRY, json_response
 from gossip.api.services import ApiServices
 from gossip.api.status import HTML
 from gossip.http.request import Request
@@ -27,7 +27,7 @@ from gossip.settings import FALLBACK_CLIENT_PORT
 from gossip.store.rate_limits import MAX_WINDOW_SECONDS
 
 Spec = dict[str, Any]
-"""A piece of the document."""
+"""A JSON object within the OpenAPI document, such as a schema, a parameter or an operation."""
 
 EVENTS = "text/event-stream"
 
@@ -36,7 +36,7 @@ BYTES: Spec = {"type": "string", "format": "binary"}
 COUNT: Spec = {"type": "integer", "minimum": 0}
 KEY: Spec = {"type": "string", "minLength": 1, "maxLength": 65_535, "pattern": "^[^\\u0000]"}
 CHANNEL: Spec = {"type": "string", "minLength": 1, "maxLength": MAX_CHANNEL_BYTES // 4}
-"""A character takes up to four bytes."""
+"""The schema of a channel name. `maxLength` counts characters, and a character takes up to four bytes in UTF-8."""
 MICROS: Spec = {"type": "integer", "minimum": 0, "description": "microseconds since 1970"}
 ORIGIN: Spec = {
     "type": "string",
@@ -96,7 +96,7 @@ IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE = (
 )
 CONDITIONS = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE]
 VALUE = {OCTETS: BYTES}
-"""A value. If it was written with another content type, the response has that."""
+"""The OpenAPI content of a raw value. The actual response has the content type that the value was written with."""
 BODY = {"required": True, "content": {OCTETS: {"schema": BYTES}}}
 CONTEXT: Spec = {"type": "object", "description": "who asks; all get the same values"}
 EVALUATION = {"content": {JSON: {"schema": {"type": "object", "properties": {"context": CONTEXT}}}}}
@@ -123,15 +123,17 @@ ERRORS = {
     507: "The map is full. You can still overwrite values with shorter ones.",
 }
 _COMMON_ERRORS = (401, 403, 421, 503)
-"""Any request may get these."""
+"""The error statuses that every operation can return."""
 _BODY_ERRORS = (411, 413, 415, 507)
 
 
 def openapi_document(services: ApiServices, request: Request) -> Response:
+    """Returns the OpenAPI document of the client port as a JSON response."""
     return json_response(document())
 
 
 def document() -> Spec:
+    """Builds the OpenAPI document of the client port."""
     return {
         "openapi": "3.1.0",
         "info": {
@@ -185,7 +187,7 @@ def _paths() -> dict[str, Spec]:
 
 
 def _plain_get(id: str, summary: str, content_type: str, schema: Spec) -> Spec:
-    """Describes an endpoint without parameters, whose response is always 200."""
+    """Returns the OpenAPI operation for a GET endpoint that has no parameters, and whose only success status is 200."""
     return _operation(id, summary, [], {200: _response(summary, {content_type: schema})})
 
 
@@ -347,7 +349,7 @@ def _evaluate_flags() -> Spec:
 def _operation(
     id: str, summary: str, parameters: list[Spec], responses: dict[int, Spec], *errors: int, body: Spec | None = None
 ) -> Spec:
-    """Describes an endpoint. `errors` are the statuses in `ERRORS` that it may return beside the common ones."""
+    """Returns an OpenAPI operation. `errors` are the statuses that it can return in addition to `_COMMON_ERRORS`."""
     refs = {status: {"$ref": f"#/components/responses/{status}"} for status in sorted((*_COMMON_ERRORS, *errors))}
     return {
         "operationId": id,
@@ -367,7 +369,10 @@ def _write(
     content: Spec | None = None,
     headers: Spec | None = None,
 ) -> Spec:
-    """Describes a write: it can have conditions, and wait for peers. `done` says what each status means."""
+    """Returns the OpenAPI operation for a write, with the parameters for conditions and for waiting for acks.
+
+    `done` maps each success status to its description.
+    """
 
     def response(meaning: str, has_waited: bool) -> Spec:
         count = {**COUNT, "description": "number of peers that confirmed the write; sent if you used `wait`"}
@@ -379,7 +384,9 @@ def _write(
 
 
 def _response(description: str, content: Mapping[str, Spec], headers: Spec | None = None) -> Spec:
-    """Describes a response. `content` has its content type with a schema, if there is a body."""
+    """Returns an OpenAPI response. `content` maps the body's content type to its schema, and is empty without a
+    body.
+    """
     return {
         "description": description,
         **({"headers": headers} if headers else {}),
@@ -464,13 +471,13 @@ def _ref(schema: str) -> Spec:
 
 
 def _object(properties: Spec, optional: Collection[str] = ()) -> Spec:
-    """Describes an object with these properties. Later versions may add others."""
+    """Returns the schema of a JSON object with the given properties. It allows others, which later releases may add."""
     required = [name for name in properties if name not in optional]
     return {"type": "object", "properties": properties, **({"required": required} if required else {})}
 
 
 def _by_key(schema: Spec) -> Spec:
-    """Describes an object that has the keys of the map as its names."""
+    """Returns the schema of a JSON object whose property names are keys of the map, and whose values match `schema`."""
     return {"type": "object", "propertyNames": KEY, "additionalProperties": schema}
 
 

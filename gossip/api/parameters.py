@@ -1,6 +1,7 @@
-"""Reads keys and parameters from paths and queries.
+"""Parses keys and parameters from the path and the query of a request.
 
-Results are cached by the bytes that they were read from, because clients tend to ask for the same things again.
+Parsed queries are cached by their raw bytes, because clients repeat queries such as `ttl=60` or the name of a hot key.
+Callers share the cached results, and must not modify them.
 """
 
 import re
@@ -15,7 +16,7 @@ from gossip.store.entry import MAX_KEY_BYTES
 T = TypeVar("T")
 
 _CACHED_BYTES = 128 * 1024
-"""Limit for the queries in a cache. Their results take up to a hundred times as much memory."""
+"""Maximum total length in bytes of the raw queries in the cache. The parsed results take up to 100 times as much."""
 
 _PERCENT = ord("%")
 """The percent sign as an integer, for which `in` searches bytes several times as fast as for `b"%"`."""
@@ -32,14 +33,20 @@ _KEY_PROBLEMS = {
 
 
 class Query(NamedTuple):
+    """A parsed query string: the keys that it names, and its other parameters."""
+
     keys: tuple[bytes, ...]
     """All values of the parameter `k`, in order, as UTF-8 bytes."""
     parameters: dict[str, str]
-    """The other parameters. The last one counts where a name is repeated."""
+    """All parameters except `k`, decoded, by name. If a name is repeated, its last value counts."""
 
 
 class ParseCache(dict[bytes, T]):
-    """Results of `parse`. A hit costs no Python call. A full cache starts over."""
+    """A dict that computes a missing value by calling `parse` on the key. It is cleared when its keys exceed a total
+    size.
+
+    `functools.lru_cache` would bound only the number of entries, not their size.
+    """
 
     def __init__(self, parse: Callable[[bytes], T]) -> None:
         self._parse = parse
@@ -68,6 +75,7 @@ def _parse_query(query: bytes) -> Query:
 
 
 def parse_path_key(text: bytes) -> bytes:
+    """Returns the key for the percent-encoded `text` from a URL. Raises HttpError 422 if the key is invalid."""
     if _PERCENT in text:
         if _BAD_PERCENT.search(text):
             raise HttpError(422, "a key has a % without two hexadecimal digits after it; write % itself as %25")
@@ -76,11 +84,11 @@ def parse_path_key(text: bytes) -> bytes:
 
 
 parse_query: Callable[[bytes], Query] = ParseCache(_parse_query).__getitem__
-"""Parses a query. Raises HttpError 422 for an invalid key; other parameters are decoded as well as possible."""
+"""Parses a query string, with caching. Raises HttpError 422 for an invalid key, but not for other parameters."""
 
 
 def validate_key(key: bytes) -> bytes:
-    """Returns the key. Raises HttpError 422 if it is invalid."""
+    """Returns a key unchanged if clients may use it. Raises HttpError 422 with the reason otherwise."""
     try:
         check_key(key)
     except InvalidKey as error:
@@ -89,13 +97,15 @@ def validate_key(key: bytes) -> bytes:
 
 
 def all_values(query: bytes, name: str) -> tuple[str, ...]:
+    """Returns the decoded values of all parameters in a query that are called `name`, in order."""
     parameters = (parameter.partition(b"=") for parameter in query.split(b"&"))
     return tuple(_decode(value) for encoded, _, value in parameters if _decode(encoded) == name)
 
 
 def has_parameter(query: bytes, name: str) -> bool:
-    """Returns whether a query has a parameter with this name. Raises nothing, also for invalid queries."""
-    if _PERCENT in query:  # The name may be percent-encoded.
+    """Returns whether a query has a parameter called `name`. Never raises, even if the query is invalid."""
+    # A query with a percent sign is decoded first, because the parameter's name may be percent-encoded.
+    if _PERCENT in query:
         return bool(all_values(query, name))
     if query.find(name.encode()) < 0:
         return False
@@ -103,7 +113,7 @@ def has_parameter(query: bytes, name: str) -> bool:
 
 
 def parse_seconds(text: str) -> float | None:
-    """Parses a number of seconds. Returns None for anything else."""
+    """Parses a non-negative decimal number of seconds. Returns None if the text is no such number."""
     return float(text) if _SECONDS.fullmatch(text) else None
 
 

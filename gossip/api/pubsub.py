@@ -1,10 +1,10 @@
-"""Messages: `POST /publish` sends one to all pods, `GET /subscribe` streams them as server-sent events.
+"""Pub/sub over HTTP: `POST /publish` sends a message to all pods, and `GET /subscribe` streams server-sent events.
 
-Events are text, and their only line break is `\\n`. So a browser gets a message as it was sent, or else in base64 as an
-event of another type. With `format=json`, each event also names the channel.
+Server-sent events are text whose only line break is `\\n`. A message that would not survive this format unchanged is
+sent in base64, as an event of another type. With `format=json`, each event also names the channel.
 
-Rule 1: a client is subscribed before it reads that it is connected.
-Rule 2: an event is encoded and stored once, however many clients get it (see `gossip.http.backlog`).
+- Subscribed before connected: a client's subscriptions are active before the client reads the `connected` comment.
+- Encode once: an event is encoded and stored once, however many clients get it (see `gossip.http.backlog`).
 """
 
 import base64
@@ -13,8 +13,8 @@ import logging
 from collections.abc import Callable
 from functools import lru_cache
 
+from gossip.api.negotiation import asks_for_json
 from gossip.api.parameters import all_values
-from gossip.api.serialization import asks_for_json
 from gossip.api.services import ApiServices
 from gossip.api.watch import KEEPALIVE_SECONDS, STREAM
 from gossip.api.writes import write_error
@@ -26,13 +26,13 @@ from gossip.pubsub.broker import MAX_UNREAD_BYTES, SUBSCRIPTION_BYTES, TooManySu
 from gossip.pubsub.errors import MessageTooLong, TooManyMessages
 from gossip.store.errors import WriteRefused
 
-_FIRST_SYNC_CHECK_SECONDS = 0.1
+_BOOTSTRAP_POLL_SECONDS = 0.1
 
-_COLLECT_SECONDS = 0.005
-"""After each piece, a subscriber gets the next one after this time. So a burst of messages costs few sends."""
+_BATCH_SECONDS = 0.005
+"""Minimum seconds between two chunks for one subscriber, so that a burst of messages is batched into few sends."""
 
 _NAME_BYTES = SUBSCRIPTION_BYTES + 100
-"""Memory for a channel or pattern of a stream, besides the name: in the broker, and in the feed."""
+"""Estimated memory overhead in bytes of one subscribed channel or pattern, in the broker and in the feed together."""
 
 _TOO_LONG = "the message is too long (limit {} bytes); write it to the map, and publish its key"
 _TOO_MANY = (
@@ -40,11 +40,11 @@ _TOO_MANY = (
     "it on all nodes"
 )
 _CONNECTED = b": connected\n\n"
-"""A comment that says that the client is subscribed from now on."""
+"""The server-sent events comment that tells a client that its subscriptions are active."""
 _KEEPALIVE = b":\n\n"
-"""An empty one, which keeps proxies from closing the connection."""
+"""An empty server-sent events comment, which keeps proxies from closing an idle stream."""
 _TOO_SLOW = b'event: disconnect\ndata: "too many messages were waiting for you; connect again, and read faster"\n\n'
-"""The data is a text in JSON, for clients that expect JSON."""
+"""The last event for a subscriber that reads too slowly. Its data is a JSON string, for clients that expect JSON."""
 
 _SENT = Response(204)
 
@@ -52,20 +52,26 @@ log = logging.getLogger("gossipcar.streams")
 
 
 def message_limit(services: ApiServices) -> BodyLimit:
+    """Returns the size limit for the body of `POST /publish`."""
     return BodyLimit(services.broker.bridge.max_message_bytes, _TOO_LONG)
 
 
 def publisher_must_wait(services: ApiServices, request: Request) -> bool:
+    """Returns whether publishing the request's message would block on backpressure, and so needs a worker thread."""
     try:
         return services.broker.must_wait(_parse_channel(request.head.query), request.body)
     except WriteRefused:
-        return False  # the endpoint says why
+        # A refused message does not block. The endpoint meets the same error, and reports it to the client.
+        return False
 
 
 def publish(services: ApiServices, request: Request) -> Response:
-    """Sends the body to the subscribers of a channel, in all pods. Waits for room, except on the event loop."""
-    store, channels, channel = services.store, services.broker, _parse_channel(request.head.query)
-    send = channels.publish if request.may_block else channels.publish_now
+    """Publishes the request body to a channel's subscribers in all pods.
+
+    On a worker thread, the request waits if the broker applies backpressure. On the event loop it never waits.
+    """
+    store, broker, channel = services.store, services.broker, _parse_channel(request.head.query)
+    send = broker.publish if request.may_block else broker.publish_now
     try:
         send(channel, request.body)
     except MessageTooLong:
@@ -78,7 +84,7 @@ def publish(services: ApiServices, request: Request) -> Response:
 
 
 def subscribe(services: ApiServices, request: Request) -> Response:
-    """Hands the connection to the streaming thread, by raising StreamResponse."""
+    """Subscribes the client to channels and patterns, and raises the StreamResponse that streams their messages."""
     names = {(name, False): None for name in _parse_names(request.head.query, "channel")}
     names |= {(pattern, True): None for pattern in _parse_names(request.head.query, "pattern")}
     if not names:
@@ -88,7 +94,8 @@ def subscribe(services: ApiServices, request: Request) -> Response:
     feed_bytes = sum(_NAME_BYTES + len(name) for name, _ in names)
     try:
         if request.head.method != "HEAD":
-            subscription.subscribe()  # here, because a refusal needs a status, and compiling patterns takes long
+            # Subscribe on this worker thread, because a refusal needs an HTTP status, and compiling patterns is slow.
+            subscription.subscribe()
         stream = services.streamer.open(request.head, STREAM, subscription, feed_bytes, subscription.queue)
     except TooManySubscriptions as error:
         subscription.close()
@@ -101,7 +108,7 @@ def subscribe(services: ApiServices, request: Request) -> Response:
 
 @lru_cache(maxsize=128)
 def _parse_channel(query: bytes) -> bytes:
-    """Returns the channel to publish to. Raises HttpError 422."""
+    """Returns the one channel that the query of `POST /publish` names. Raises HttpError 422 otherwise."""
     names = _parse_names(query, "channel")
     if len(names) != 1:
         raise HttpError(422, "name one channel: POST /publish?channel=<name>")
@@ -109,7 +116,9 @@ def _parse_channel(query: bytes) -> bytes:
 
 
 def _parse_names(query: bytes, parameter: str) -> tuple[bytes, ...]:
-    """Returns all values of a parameter. Raises HttpError 422."""
+    """Returns the channel names or patterns in a repeatable query parameter. Raises HttpError 422 for an
+    invalid name.
+    """
     names = all_values(query, parameter)
     for name in names:
         if not name or len(name.encode()) > MAX_CHANNEL_BYTES or "\ufffd" in name:
@@ -118,73 +127,87 @@ def _parse_names(query: bytes, parameter: str) -> tuple[bytes, ...]:
 
 
 class Subscription:
-    """The feed of one client's stream."""
+    """The feed of one subscriber's stream: queues the broker's messages, and yields them as server-sent events."""
 
     def __init__(
         self, services: ApiServices, names: list[tuple[bytes, bool]], encode: Callable[[tuple[Publication, ...]], bytes]
     ) -> None:
-        """`names` are the subscriptions as (name, is_pattern)."""
-        self._channels = services.broker
+        """Creates the feed for the subscriptions `names`, given as (name, is_pattern). `encode` turns messages into
+        events.
+        """
+        self._broker = services.broker
         self._bootstrap = services.bootstrap
         self._backlog = services.streamer.backlog
-        self._wake = services.streamer.look
+        self._wake = services.streamer.reschedule
         self._names = names
         self._encode = encode
         self.queue = SendQueue()
         self._is_connected = False
-        """Whether the client was told that it is subscribed. Earlier messages are ignored."""
+        """Whether the client has been sent the `connected` comment. Messages that arrive earlier are dropped."""
         self._is_too_slow = False
         self._is_awake = False
-        """Whether the streaming thread is going to ask for a piece."""
-        self._comment_at = 0.0
-        """When to send a comment if there are no messages until then."""
+        """Whether the streaming thread is already due to call `next_chunk`, so that a new message need not wake it."""
+        self._keepalive_at = 0.0
+        """The monotonic time at which to send a keep-alive comment, unless a message is sent earlier."""
         self._next_at = 0.0
-        """When to send the next messages."""
+        """The monotonic time at which the next batch of messages is due to be sent."""
         self.ended = False
 
     @property
     def deadline(self) -> float:
-        return self._next_at if self._is_awake else self._comment_at
+        return self._next_at if self._is_awake else self._keepalive_at
 
     def subscribe(self) -> None:
-        """Raises TooManySubscriptions. Call `close` in any case."""
-        receive = self._receive  # one object for all names
+        """Registers the subscriptions with the broker. Raises TooManySubscriptions; `close` must be called even
+        then.
+        """
+        # Each access creates a new bound method, so one is created here and shared by all subscriptions.
+        receive = self._receive
         for name, is_pattern in self._names:
-            self._channels.subscribe(name, receive, is_pattern)
+            self._broker.subscribe(name, receive, is_pattern)
 
-    def next_piece(self, now: float) -> bytes:
-        """Returns the next events. There are none before the end of the first sync, which brings old messages."""
+    def next_chunk(self, now: float) -> bytes:
+        """Returns the next events for the subscriber, a keep-alive comment, or empty bytes.
+
+        Nothing is sent until the node's bootstrap is complete, because the bootstrap also copies old messages.
+        """
         if not self._is_connected:
             return self._connect(now)
         if now >= self._next_at:
-            self._is_awake = False  # before it looks for messages, so that none is overlooked
+            # The flag is cleared before the queue is read, so that a message that arrives meanwhile wakes the thread.
+            self._is_awake = False
         if self._is_too_slow:
             log.warning("subscriber disconnected, because too many messages were waiting for it")
             self._backlog.close(self.queue)
             self.ended = True
             return _TOO_SLOW
-        piece = self._backlog.take(self.queue) or (_KEEPALIVE if now >= self._comment_at else b"")
-        if piece:
-            self._is_awake = now < self._next_at + _COLLECT_SECONDS  # more will come, so it looks without being woken
-            self._comment_at, self._next_at = now + KEEPALIVE_SECONDS, now + _COLLECT_SECONDS
-        return piece
+        chunk = self._backlog.take(self.queue) or (_KEEPALIVE if now >= self._keepalive_at else b"")
+        if chunk:
+            # During a burst more messages are likely, so the thread polls again after the batching delay without a
+            # wake-up.
+            self._is_awake = now < self._next_at + _BATCH_SECONDS
+            self._keepalive_at, self._next_at = now + KEEPALIVE_SECONDS, now + _BATCH_SECONDS
+        return chunk
 
     def _connect(self, now: float) -> bytes:
         if self._bootstrap.read_delay_reason():
-            self._comment_at = now + _FIRST_SYNC_CHECK_SECONDS
+            self._keepalive_at = now + _BOOTSTRAP_POLL_SECONDS
             return b""
         self._backlog.open(self.queue)
         self._is_connected = True
-        self._comment_at = now + KEEPALIVE_SECONDS
+        self._keepalive_at = now + KEEPALIVE_SECONDS
         return _CONNECTED
 
     def close(self) -> None:
         """Ends the subscriptions, and frees the unread messages."""
-        self._channels.unsubscribe_all(self._names, self._receive)
+        self._broker.unsubscribe_all(self._names, self._receive)
         self._backlog.close(self.queue)
 
     def _receive(self, messages: tuple[Publication, ...], _: bytes | None) -> Wake | None:
-        """Adds messages to the queue. `Broker` calls this on any thread, but never twice at the same time."""
+        """Appends messages to the send queue. Returns a callback that wakes the streaming thread, if it needs waking.
+
+        The broker calls this method on any thread, but never concurrently.
+        """
         if not self._is_connected or self._is_too_slow:
             return None
         if self.queue.size > MAX_UNREAD_BYTES:

@@ -16,13 +16,13 @@ from gossip.store.errors import WriteRefused
 from gossip.store.rate_limits import MAX_LIMIT_BYTES, MAX_WINDOW_SECONDS
 
 _NUMBER = re.compile(r"[0-9]{1,15}")
-"""The draft's numbers have up to 15 digits."""
+"""Matches an integer of up to 15 digits, the most that the IETF draft's RateLimit headers allow."""
 
 _REFUSED = (b"the limit is reached; try again after the time in Retry-After\n",)
 
 
 def limit_rate(services: ApiServices, request: Request) -> Response:
-    """Counts a request if it is within the limit: 200 if it is, 429 otherwise."""
+    """Counts a request against a key's rate limit: 200 if the request is within the limit, 429 otherwise."""
     keys, parameters = parse_query(request.head.query)
     if len(keys) != 1 or len(keys[0]) > MAX_LIMIT_BYTES:
         raise HttpError(422, f"name one key, with up to {MAX_LIMIT_BYTES} bytes: POST /limit?k=<key>&max=5&per=60")
@@ -41,7 +41,7 @@ def limit_rate(services: ApiServices, request: Request) -> Response:
 
 @lru_cache(maxsize=128)
 def _parse_policy(quota: str, seconds: str, cost: str) -> tuple[int, int, int, tuple[str, str]]:
-    """Returns the same as numbers, and the header that describes them."""
+    """Validates the parameters `max`, `per` and `cost`. Returns them as integers, and the RateLimit-Policy header."""
     if not _NUMBER.fullmatch(quota) or not int(quota):
         raise HttpError(422, "max must be a whole number of up to 15 digits, at least 1, for example max=5")
     if not _NUMBER.fullmatch(seconds) or not 1 <= int(seconds) <= MAX_WINDOW_SECONDS:

@@ -22,14 +22,14 @@ from gossip.api.flags import (
 from gossip.api.keys import delete_prefix, list_keys
 from gossip.api.map import delete_keys, delete_value, read_value, read_values, write_key, write_many, write_value
 from gossip.api.metrics import prometheus_metrics
+from gossip.api.negotiation import asks_for_json
 from gossip.api.openapi import openapi_document
 from gossip.api.parameters import has_parameter
 from gossip.api.pubsub import message_limit, publish, publisher_must_wait, subscribe
 from gossip.api.rate_limit import limit_rate
-from gossip.api.serialization import asks_for_json
 from gossip.api.services import ApiServices
 from gossip.api.status import alive, peers, ready, stats, status_page
-from gossip.api.updates import add_to_counter, is_bulk, is_update, renew_value, take_value, takes_much
+from gossip.api.updates import add_to_counter, is_bulk, is_update, renew_value, take_value, takes_large_value
 from gossip.api.watch import watch
 from gossip.api.writes import json_limit, value_limit
 from gossip.http.parser import RequestHead
@@ -43,57 +43,70 @@ _CODINGS = re.compile(
     rb"\b(gzip|deflate|compress|br|brotli|zstd|zlib|zip|bzip2|xz|lzma|lz4|snappy|dcb|dcz|exi|aes128gcm|aws-chunked)\b",
     re.IGNORECASE,
 )
-"""Content codings that change the body. Other names are ignored, because clients put charsets into Content-Encoding."""
+"""Matches the Content-Encoding names that transform the body, such as gzip.
+
+Other names are ignored, because some clients put a charset into that header.
+"""
 
 _RANGE_FROM_START = re.compile(rb"bytes[ =](?:0-([0-9]{1,18})|\*)/([0-9]{1,18})", re.IGNORECASE)
 
 
 class Route(NamedTuple):
-    """One endpoint. It returns a response or raises HttpError.
+    """One row of a port's routing table: a method and a path, their handler, and the conditions for running it.
 
-    What depends on the request is a function of its head.
+    The fields `blocks` and `reads_map` are either constant, or a function of the request head.
     """
 
     method: str
     path: str
-    """A path that ends with / includes all paths below it, except for / itself."""
+    """The request path. A path that ends with `/` matches all paths below it, except that the root `/` matches only
+    itself.
+    """
     endpoint: Callable[[ApiServices, Request], Response]
+    """The handler, which returns a response or raises HttpError."""
     blocks: bool | Callable[[RequestHead], bool] = False
-    """Whether the endpoint takes more than a millisecond, waits for something or streams its response. It then runs on
-    a worker thread, because it would hold up all other requests on the event loop. Requests with `wait=` always do."""
+    """Whether the handler takes more than a millisecond, waits, or streams its response.
+
+    Such a handler runs on a worker thread, because it would delay all other requests on the event loop. Requests with
+    `wait=` always run on a worker thread.
+    """
     blocks_now: Callable[[ApiServices, Request], bool] | None = None
-    """Says so if it depends on the body or on what the map contains. Called for each request that has arrived."""
+    """An optional check of whether one particular request needs a worker thread, given its body or the map's content.
+    """
     body: Callable[[ApiServices], BodyLimit] | None = None
-    """Returns the limit for the body. Without this, the endpoint gets none."""
+    """Returns the size limit for the request body. If this field is None, the route accepts no body."""
     reads_map: bool | Callable[[RequestHead], bool] = False
-    """Whether the response depends on what the map contains. After a start it then waits until the node has synced, so
-    that no client gets a wrong 404. Requests with a condition always wait."""
+    """Whether the response depends on the map's content.
+
+    Such a request waits until the node's bootstrap is complete, so that no client gets a wrong 404. Conditional
+    requests always wait.
+    """
     has_etags: bool = False
-    """Whether the endpoint checks conditions (`conditions.py`). Elsewhere, `If-Match` has no ETag to match."""
+    """Whether the handler evaluates conditional headers. On other routes, a request with If-Match gets 412."""
     decodes: bool = False
-    """Whether the endpoint takes compressed bodies."""
+    """Whether the handler decompresses request bodies. On other routes, a compressed body gets 415."""
 
 
-def _reads_much(head: RequestHead) -> bool:
+def _is_large_read(head: RequestHead) -> bool:
     return head.query.count(b"&") >= 100 or asks_for_json(head)
 
 
-def _deletes_much(head: RequestHead) -> bool:
+def _is_large_delete(head: RequestHead) -> bool:
     return head.query.count(b"&") >= 20
 
 
 CLIENT_ROUTES = (
     Route("GET", "/", status_page, blocks=True),
-    Route("GET", "/map", read_values, blocks=_reads_much, reads_map=True),
+    Route("GET", "/map", read_values, blocks=_is_large_read, reads_map=True),
     Route("PUT", "/map", write_key, body=value_limit, has_etags=True),
-    Route("DELETE", "/map", delete_keys, blocks=_deletes_much, has_etags=True),
+    Route("DELETE", "/map", delete_keys, blocks=_is_large_delete, has_etags=True),
     Route("POST", "/map", write_many, blocks=is_bulk, body=json_limit, reads_map=is_update, has_etags=True),
     Route("GET", "/map/", read_value, reads_map=True, has_etags=True),
     Route("PUT", "/map/", write_value, body=value_limit, has_etags=True),
     Route("DELETE", "/map/", delete_value, has_etags=True),
     Route("POST", "/add", add_to_counter, reads_map=True, has_etags=True),
     Route("POST", "/renew", renew_value, reads_map=True, has_etags=True),
-    Route("POST", "/take", take_value, blocks_now=takes_much, reads_map=True, has_etags=True),
+    Route("POST", "/take", take_value, blocks_now=takes_large_value, reads_map=True, has_etags=True),
     Route("POST", "/limit", limit_rate),
     Route("GET", "/keys", list_keys, blocks=True, reads_map=True),
     Route("DELETE", "/keys", delete_prefix, blocks=True, reads_map=True),
@@ -125,7 +138,7 @@ _PORTS = {
     **dict.fromkeys((route.path for route in CLIENT_ROUTES), "clients: CLIENT_PORT"),
     **dict.fromkeys((route.path for route in HEALTH_ROUTES), _HEALTH_PORT),
 }
-"""Where each path is, for users who ask another port."""
+"""For each path, a description of the port that serves it, for the 404 message to users who ask the wrong port."""
 
 
 class Router:
@@ -181,17 +194,19 @@ class Router:
 
 
 def _refuse_body(head: RequestHead) -> Endpoint | None:
-    """Returns the response to a body that would be stored as something else than the client means."""
+    """Returns a failing endpoint if the body is compressed or partial, and so must not be stored as a value;
+    else None.
+    """
     if b"content-encoding" in head.headers and _CODINGS.search(head.headers[b"content-encoding"]):
         message = "compressed bodies are not supported, because readers would get them as they are; send the plain data"
         return failing_endpoint(415, message, (("Accept-Encoding", "identity"),))
-    if b"content-range" in head.headers and not _is_whole(head.headers[b"content-range"], head.framing.length):
+    if b"content-range" in head.headers and not _covers_whole_body(head.headers[b"content-range"], head.framing.length):
         return failing_endpoint(400, "a part of a value can't be written; send all of it, without Content-Range")
     return None
 
 
-def _is_whole(content_range: bytes, body_length: int | None) -> bool:
-    """Returns whether a Content-Range covers the whole value. The length of a chunked body is None."""
+def _covers_whole_body(content_range: bytes, body_length: int | None) -> bool:
+    """Returns whether a Content-Range header covers the whole value. `body_length` is None for a chunked body."""
     match = _RANGE_FROM_START.fullmatch(content_range)
     if not match:
         return False
@@ -200,40 +215,48 @@ def _is_whole(content_range: bytes, body_length: int | None) -> bool:
 
 
 def _blocks_now(route: Route, services: ApiServices) -> Callable[[Request], bool] | None:
-    """Returns the test for whether a request that has arrived needs a worker thread; None if its head tells."""
+    """Returns a route's per-request check of whether a worker thread is needed; None if the route needs no such
+    check.
+    """
     rule, long_transactions = route.blocks_now, services.keyspace.long_transactions
     uses_keys = route.has_etags or route.reads_map
     if not (rule or uses_keys):
         return None
 
     def blocks_now(request: Request) -> bool:
-        if uses_keys and long_transactions:  # it may have to wait for one
+        # A request for keys may have to wait for a running long transaction, which the event loop must not do.
+        if uses_keys and long_transactions:
             return True
         try:
             return rule is not None and rule(services, request)
         except HttpError:
-            return False  # the endpoint raises it again
+            # An invalid request does not block. The handler raises the same error, which becomes the response.
+            return False
 
     return blocks_now
 
 
 def _applies(rule: bool | Callable[[RequestHead], bool], head: RequestHead) -> bool:
+    """Evaluates a field of a `Route` that is either a constant or a function of the request head."""
     return rule if isinstance(rule, bool) else rule(head)
 
 
 def _after_bootstrap(services: ApiServices, endpoint: Endpoint) -> Endpoint:
-    """Holds requests back until the end of the first sync. Correct after it, too, because the server may cache it."""
+    """Returns a copy of an endpoint that first waits until the node serves reads, and answers 503 on a timeout.
+
+    The copy also works after the bootstrap, which matters because the server may keep it in the request cache.
+    """
 
     def answer(request: Request) -> Response:
-        if missing := services.bootstrap.wait():
-            raise HttpError(503, f"{missing}; try again later", (("Retry-After", "1"),))
+        if reason := services.bootstrap.wait():
+            raise HttpError(503, f"{reason}; try again later", (("Retry-After", "1"),))
         return endpoint.answer(request)
 
     return endpoint._replace(answer=answer, blocks=True)
 
 
 def failing_endpoint(status: int, message: str, headers: Headers = ()) -> Endpoint:
-    """Returns an endpoint that always raises this HttpError."""
+    """Returns an endpoint that answers every request by raising an HttpError with the given status and message."""
 
     def fail(_: Request) -> Response:
         raise HttpError(status, message, headers)

@@ -1,13 +1,13 @@
-"""Changes that start from the current value: adding to a counter, renewing a value, and taking one out of the map.
+"""The read-modify-write endpoints: `/add` adds to a counter, `/renew` sets a new TTL, and `/take` gets and deletes.
 
-`POST /map` adds and renews as well, with other names for the parameters.
+`POST /map` can also add and renew, with other names for the parameters.
 """
 
 import re
 
 from gossip.api.conditions import write_condition
+from gossip.api.encoding import JSON, etag, value_response
 from gossip.api.parameters import has_parameter, parse_query, parse_seconds
-from gossip.api.serialization import JSON, etag, value_response
 from gossip.api.services import ApiServices
 from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes, write_error
 from gossip.http.parser import RequestHead
@@ -22,21 +22,25 @@ _AMOUNT = re.compile(r"-?[0-9]{1,18}")
 
 
 def is_update(head: RequestHead) -> bool:
+    """Returns whether a `POST /map` request adds to a counter or renews a value, and so is no bulk write."""
     return has_parameter(head.query, "add") or has_parameter(head.query, "renew")
 
 
 def is_bulk(head: RequestHead) -> bool:
+    """Returns whether a `POST /map` request is a bulk write of JSON entries."""
     return not is_update(head)
 
 
 def add_to_counter(services: ApiServices, request: Request) -> Response:
-    """Adds `n` to a counter, 1 by default, and returns its total at this node as JSON."""
+    """Adds the query parameter `n`, 1 by default, to a counter. Returns the counter's total at this node as JSON."""
     _refuse_body(request)
     return add(services, request, "n")._replace(content_type=JSON)
 
 
 def add(services: ApiServices, request: Request, parameter: str) -> Response:
-    """Adds the number in this parameter to a counter, and returns its total at this node."""
+    """Adds the amount in the query parameter named `parameter` to a counter. Returns the counter's total at
+    this node.
+    """
     store = services.store
     keys, parameters = parse_query(request.head.query)
     write, condition = Write(services, parameters), write_condition(request.head.headers)
@@ -55,7 +59,8 @@ def add(services: ApiServices, request: Request, parameter: str) -> Response:
     if not write.waits:
         return response
     response = write.respond(response)
-    latest = write.keyspace.peek(keys[0])  # peers may have added to it in the meantime
+    # The total is read again, because peers may have added to the counter during the wait for acks.
+    latest = write.keyspace.peek(keys[0])
     return response._replace(body=(latest.value or b"", b"\n")) if latest else response
 
 
@@ -66,7 +71,7 @@ def renew_value(services: ApiServices, request: Request) -> Response:
 
 
 def renew(services: ApiServices, request: Request, parameter: str) -> Response:
-    """Makes a value expire after the seconds in this parameter: 204, or 404 if there is no value."""
+    """Sets a value's TTL to the seconds in the query parameter named `parameter`: 204, or 404 if there is no value."""
     store = services.store
     keys, parameters = parse_query(request.head.query)
     write, condition = Write(services, parameters), write_condition(request.head.headers)
@@ -80,14 +85,17 @@ def renew(services: ApiServices, request: Request, parameter: str) -> Response:
     return write.respond(Response(204, headers=(("ETag", etag(entry)),))) if entry else ABSENT
 
 
-def takes_much(services: ApiServices, request: Request) -> bool:
-    """Whether the response of `take_value` needs memory budget, because once a value is taken, nobody else holds it."""
+def takes_large_value(services: ApiServices, request: Request) -> bool:
+    """Returns whether `POST /take` would return a large value, and so needs a worker thread to reserve memory budget.
+
+    A taken value has left the store, so the response alone keeps it in memory.
+    """
     entries = map(services.keyspace.peek, parse_query(request.head.query).keys)
     return any(entry and len(entry.value or b"") > SMALL_BODY_BYTES for entry in entries)
 
 
 def take_value(services: ApiServices, request: Request) -> Response:
-    """Deletes one key and returns its value, or 404 if there is none. Of several clients of this node, one gets it."""
+    """Deletes one key and returns its value, or 404 if it has none. Only one client of this node can get the value."""
     _refuse_body(request)
     store = services.store
     keys, parameters = parse_query(request.head.query)
@@ -100,7 +108,8 @@ def take_value(services: ApiServices, request: Request) -> Response:
     taken: list[Entry | None] = []
 
     def take(entry: Entry | None) -> bool:
-        taken.append(entry)  # under the lock of the store, so that no other client gets the same value
+        # The store calls this condition under its lock, just before the delete, so no other client gets the same value.
+        taken.append(entry)
         return condition is None or condition(entry)
 
     try:
@@ -112,7 +121,7 @@ def take_value(services: ApiServices, request: Request) -> Response:
 
 
 def _refuse_body(request: Request) -> None:
-    """Raises HttpError 422 if the parameters may be in the body, where `curl -d` puts them."""
+    """Raises HttpError 422 if the request has a body, which probably holds parameters that `curl -d` put there."""
     if request.has_body:
         raise HttpError(
             422, f"leave the body empty, and put all parameters into the URL: POST {_path(request)}?k=<key>"

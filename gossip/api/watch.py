@@ -1,8 +1,6 @@
-"""Sends changes to watchers as server-sent events (HTML, section 9.2), or as the answer to a long poll.
+"""The `/watch` endpoint: sends changes of the map as server-sent events (HTML, section 9.2), or answers a long poll.
 
-Rule 1: each change is encoded once for all watchers, and each page of changes once for all watchers of the same keys.
-Rule 2: within a turn of the streaming thread all watchers are served up to the same change, so that they stay in step.
-Rule 3: only the streaming thread uses `Events`, except for `parse_id`.
+`gossip.api.events` encodes the events, and `gossip.http.streaming` sends them.
 """
 
 from gossip.api.events import Events, KeyFilter
@@ -10,24 +8,24 @@ from gossip.api.parameters import all_values, parse_query, parse_seconds
 from gossip.api.services import ApiServices
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response
-from gossip.http.streaming import Messages
+from gossip.http.streaming import StreamMessages
 from gossip.sync.bootstrap import Bootstrap
 
 KEEPALIVE_SECONDS = 15.0
-"""After so long without events a watcher gets a comment, which keeps proxies from closing the connection."""
+"""Seconds without events after which a stream gets a comment, which keeps proxies from closing the connection."""
 
 MAX_POLL_SECONDS = 300.0
 
-_FIRST_SYNC_CHECK_SECONDS = 0.1
+_BOOTSTRAP_POLL_SECONDS = 0.1
 
 _FILTER_BYTES = 120
-"""Memory for a watched key or prefix, besides its content."""
+"""Estimated memory overhead in bytes of one watched key or prefix, in addition to its length."""
 
 STREAM = Response(200, (), "text/event-stream", (("Cache-Control", "no-store"), ("X-Accel-Buffering", "no")))
-"""X-Accel-Buffering tells nginx, and proxies that follow it, to forward events at once."""
+"""The head of a server-sent events response. X-Accel-Buffering tells proxies such as nginx not to buffer events."""
 
 
-STREAM_MESSAGES = Messages(
+STREAM_MESSAGES = StreamMessages(
     too_many="too many watchers (limit {}); try again later",
     read_nothing="watcher disconnected, because it read nothing for too long",
     read_slowly="watcher disconnected, because too much data was waiting for slow watchers",
@@ -39,46 +37,54 @@ STREAM_MESSAGES = Messages(
 
 
 class Watcher:
-    """The feed of one client's stream."""
+    """The feed of one client that watches keys: yields the changes that match the client's filter as server-sent
+    events.
+    """
 
     def __init__(
         self, events: Events, filter: KeyFilter, last: int | None, poll_until: float | None, bootstrap: Bootstrap
     ) -> None:
-        """`last` is the number of the last event that the client knows, or None if it is from another process.
-        `poll_until` is when a long poll ends without events, or None for a stream."""
+        """Creates a feed that continues after the change with the sequence number `last`.
+
+        If `last` is None, the client's position is unknown, and the feed begins with a `reset` event. `poll_until` is
+        the monotonic time at which a long poll ends without events, or None for an endless stream.
+        """
         self.events = events
         self._filter = filter
         self.last = last
-        """The number of the last change that the client has heard of."""
+        """The sequence number of the last change that the client has been brought up to; None if it is unknown."""
         self._polls = poll_until is not None
-        self._comment_at = poll_until or 0.0
-        """When to send a comment if there are no events until then."""
+        self._keepalive_at = poll_until or 0.0
+        """The monotonic time at which to send a keep-alive comment, unless an event is sent earlier."""
         self._bootstrap = bootstrap
-        self.deadline = self._comment_at
+        self.deadline = self._keepalive_at
         self.ended = False
 
-    def next_piece(self, now: float) -> bytes:
-        """Returns new events. A new watcher, and one without events for long, gets the ID to continue from.
+    def next_chunk(self, now: float) -> bytes:
+        """Returns the watcher's new events. A new or long idle watcher gets a comment with the event ID to resume from.
 
-        There are no events before the end of the first sync, because a `reset` makes clients read the whole map.
+        No events are sent until the node's bootstrap is complete, because a `reset` event makes clients read the whole
+        map.
         """
-        encoded, waits = b"", self._bootstrap.read_delay_reason() is not None
-        if not waits:
+        encoded, is_bootstrapping = b"", self._bootstrap.read_delay_reason() is not None
+        if not is_bootstrapping:
             encoded, self.last = self.events.since(self.last, self._filter)
-        if not encoded and now >= self._comment_at:
+        if not encoded and now >= self._keepalive_at:
             encoded = self.events.keepalive(self.last)
         if encoded:
-            self._comment_at = now + KEEPALIVE_SECONDS
+            self._keepalive_at = now + KEEPALIVE_SECONDS
             self.ended = self._polls
-        self.deadline = min(self._comment_at, now + _FIRST_SYNC_CHECK_SECONDS) if waits else self._comment_at
+        self.deadline = (
+            min(self._keepalive_at, now + _BOOTSTRAP_POLL_SECONDS) if is_bootstrapping else self._keepalive_at
+        )
         return encoded
 
     def close(self) -> None:
-        """Watchers leave nothing behind."""
+        """Does nothing, because a watcher holds no resources that need releasing."""
 
 
 def watch(services: ApiServices, request: Request) -> Response:
-    """Hands the connection to the streaming thread, by raising StreamResponse."""
+    """Starts a stream or a long poll of changes, by raising the StreamResponse that hands over the connection."""
     head, events = request.head, services.events
     keys, parameters = parse_query(head.query)
     prefixes = tuple(prefix.encode() for prefix in all_values(head.query, "prefix"))

@@ -1,4 +1,4 @@
-"""An HTTP/1.1 server on top of `ThreadingHTTPServer`. It knows nothing about the map.
+"""An HTTP/1.1 server on top of `ThreadingHTTPServer`.
 
-Only some errors name keys, to say what clients should change.
+The package knows nothing about the map. Only some error messages mention keys, to tell clients what to change.
 """

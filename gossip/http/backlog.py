@@ -1,9 +1,11 @@
-"""Send queues of streams that get the same events, with one memory limit for all of them.
+"""The send queues of streaming clients that receive the same events, with one memory limit for all queues.
 
-Rule 1: an event is stored and counted once, however many queues have it. It counts until its last client has read it.
-Rule 2: beyond the limit, the queues with the oldest unread events are evicted. The newest event is spared, because it
-        alone may exceed the limit.
-Rule 3: small events are copied into pieces, which are smaller the more queues there are. Large ones are never copied.
+- Shared events: an event is stored and counted once, however many queues hold it. The event counts towards the limit
+  until its last client has read it.
+- Slowest first: when the limit is exceeded, the queues with the oldest unread events are evicted. The newest event
+  never causes an eviction of its own readers, because a single event may exceed the limit.
+- Bounded copies: small events are joined into chunks, whose size shrinks as the number of queues grows. Large events
+  are never copied.
 """
 
 import threading
@@ -14,18 +16,20 @@ from typing import TypeVar
 T = TypeVar("T")
 
 MAX_QUEUED_BYTES = 12 * 2**20
-"""Memory for the events of all queues."""
+"""Memory limit in bytes for the unread events of all send queues together."""
 
-_PIECES_BYTES = 4 * 2**20
-"""Memory for the pieces of all queues."""
+_ALL_CHUNKS_BYTES = 4 * 2**20
+"""Memory in bytes for the chunks that are being sent. It is divided evenly among the open send queues."""
 
-_MIN_PIECE_BYTES, _MAX_PIECE_BYTES = 4 * 1024, 64 * 1024
+_MIN_CHUNK_BYTES, _MAX_CHUNK_BYTES = 4 * 1024, 64 * 1024
 
 _EVENT_BYTES, _REFERENCE_BYTES = 140, 9
-"""Memory of an event besides its content, and of its place in a queue."""
+"""Estimated memory overhead in bytes of one event object, and of one queue's reference to an event."""
 
 
 class _Event:
+    """An encoded event, with its sequence number and the number of send queues that still hold it."""
+
     __slots__ = ("content", "number", "readers")
 
     def __init__(self, content: bytes, number: int) -> None:
@@ -40,11 +44,11 @@ class SendQueue:
     def __init__(self) -> None:
         self.events: deque[_Event] = deque()
         self.sending: list[_Event] = []
-        """The events in the piece that is being sent."""
+        """The events that make up the chunk that is currently being sent to the client."""
         self.size = 0
-        """Bytes of content in `events`."""
+        """Total size in bytes of the events that wait in the queue, without those that are being sent."""
         self.is_evicted = False
-        """Whether the client must be disconnected at once, to free the piece that is being sent."""
+        """Whether the queue was evicted. Its client must then be disconnected at once, to free the chunk in flight."""
         self.last_number = 0
         """The sequence number of the last event added, so that the queue gets no event twice."""
 
@@ -53,30 +57,33 @@ class Backlog:
     """The send queues of all streams. Thread-safe."""
 
     def __init__(self, on_eviction: Callable[[], None]) -> None:
-        """`on_eviction` is called when a queue was evicted. It must not block."""
+        """Creates an empty backlog. `on_eviction` is called after a queue was evicted, and must not block."""
         self._on_eviction = on_eviction
         self._lock = threading.Lock()
         self._queues: set[SendQueue] = set()
         self._size = 0
         self._source: object = None
-        """The object last passed to `add`. Queues that get the same object share its encoded bytes."""
+        """The source object of the latest `add` call. Queues that are given the same object share its encoded event."""
         self._number = 0
-        """The sequence number of `_source`."""
+        """The sequence number of the newest event. It grows whenever `add` is given another source object."""
         self._newest: dict[Hashable, _Event] = {}
-        """The unread events encoded from `_source`, by encoding function."""
+        """The unread encodings of the newest source object, by the function that encoded them."""
 
     def open(self, queue: SendQueue) -> None:
-        """Lets a queue take events."""
+        """Registers a send queue, so that `add` accepts events for it."""
         with self._lock:
             self._queues.add(queue)
 
     def close(self, queue: SendQueue) -> None:
-        """Frees all events of a queue. It takes no more."""
+        """Frees all events of a send queue and unregisters the queue, so that later events for it are ignored."""
         with self._lock:
             self._close(queue)
 
     def add(self, queue: SendQueue, source: T, encode: Callable[[T], bytes]) -> None:
-        """Adds an event, unless the queue has just got the same source object. Queues share it if `encode` is equal."""
+        """Appends `encode(source)` to a send queue, unless the queue's latest event is from the same source object.
+
+        Queues that are given the same `source` and `encode` in a row share one encoded event.
+        """
         with self._lock:
             if source is not self._source:
                 self._source, self._number, self._newest = source, self._number + 1, {}
@@ -95,10 +102,13 @@ class Backlog:
                 self._evict()
 
     def take(self, queue: SendQueue) -> bytes:
-        """Returns the next piece, which may be empty. The previous piece must be sent."""
+        """Removes the next events from a send queue, and returns them as one chunk; empty if the queue is empty.
+
+        Call this method only after the previous chunk has been sent completely.
+        """
         with self._lock:
             self._release(queue.sending)
-            limit = min(_MAX_PIECE_BYTES, max(_MIN_PIECE_BYTES, _PIECES_BYTES // (len(self._queues) or 1)))
+            limit = min(_MAX_CHUNK_BYTES, max(_MIN_CHUNK_BYTES, _ALL_CHUNKS_BYTES // (len(self._queues) or 1)))
             events, size = queue.events, 0
             queue.sending = []
             sending = queue.sending
@@ -106,14 +116,16 @@ class Backlog:
                 size += len(events[0].content)
                 sending.append(events.popleft())
             queue.size -= size
-            return b"".join([event.content for event in sending])  # which doesn't copy a single one
+            # `join` returns a single event as it is, so a large event is not copied.
+            return b"".join([event.content for event in sending])
 
     def discard_waiting(self, queue: SendQueue) -> None:
-        """Frees the events of a queue, except those that are being sent."""
+        """Frees the events that wait in a send queue. The events of the chunk that is being sent stay."""
         with self._lock:
             self._discard_waiting(queue)
 
     def _evict(self) -> None:
+        """Evicts the send queues with the oldest unread events, until the backlog is within its memory limit."""
         while self._size > MAX_QUEUED_BYTES:
             slowest = min(self._queues, key=self._oldest_number)
             if self._oldest_number(slowest) == self._number:

@@ -1,10 +1,13 @@
-"""One client's connection, from the first request to the last response.
+"""One HTTP client's connection: turns requests into calls of endpoints, and their results into responses.
 
-The event loop answers small requests itself, with one receive and one send. A request whose head is cached is not even
-parsed. One that arrives in pieces is kept until the rest is there. If anything else must be waited for, NeedsThread
-moves the connection to a worker thread: a large body, an endpoint that takes long, or a client that reads slowly.
+The fast path (`_serve_at_once`) answers small, complete requests on the event loop, straight from the received bytes.
+The general path (`_serve_next_request`) uses a `Reader`, and handles all other requests and all malformed ones. Both
+paths share the parser, the router and the request cache.
 
-An endpoint starts once for each request. So whether it needs a thread is known before (`Connection._prepare`).
+- Non-blocking event loop: a request that arrives in several chunks is kept until it is complete. For any other wait,
+  NeedsThread moves the connection to a worker thread: a large body, a slow endpoint, or a client that reads slowly.
+- Endpoints run once: an endpoint is never interrupted and restarted, so the connection decides beforehand whether the
+  request needs a worker thread.
 """
 
 import logging
@@ -15,7 +18,7 @@ from typing import Any, Protocol
 from gossip.address import Address
 from gossip.http.parser import RequestHead, parse_head
 from gossip.http.pipelining import PipelinedConnection
-from gossip.http.reader import Incomplete, too_slow
+from gossip.http.reader import IncompleteRequest, request_timeout
 from gossip.http.request import Endpoint, Request, Router
 from gossip.http.request_cache import RequestCache, RoutedHead
 from gossip.http.response import HttpError, Response, StreamResponse, encode_head, text_response
@@ -24,14 +27,14 @@ from gossip.net.connection import COPIED_BYTES, TURN_SECONDS, Host
 from gossip.net.errors import ClientGone, NeedsThread
 
 _MAX_LOGGED_CHARACTERS = 200
-"""Path and query are truncated in the access log. Most fit."""
+"""The access log truncates a request's path, and its query, to this many characters."""
 
 log = logging.getLogger("gossipcar.serving")
 access_log = logging.getLogger("gossipcar.access")
 
 
 class HttpHost(Host, Protocol):
-    """The part of an HTTP server that its connections use."""
+    """The attributes of an HTTP server that its connections use."""
 
     route: Router
     request_cache: RequestCache
@@ -60,7 +63,7 @@ class Connection(PipelinedConnection):
             if end > len(received):
                 if self.partial:
                     break
-                self._keep(Incomplete(received[start:], end - start, "body"))
+                self._keep_partial(IncompleteRequest(received[start:], size=end - start, part="body"))
                 return b""
             head, endpoint = routed.head, routed.endpoint
             body = None if head.framing.length is None else received[body_start:end]
@@ -93,29 +96,37 @@ class Connection(PipelinedConnection):
         if blank_line < 0:
             return None
         body_start = blank_line + 4
-        raw, cache = received[start:body_start], self.server.request_cache
-        routed = cache.get(raw)
-        if routed is None:
-            version = cache.version
-            try:
-                routed = self._parse_and_route(raw)
-            except Exception:
-                return None  # The general path parses the head again, and turns the exception into a response.
-            # A request that cannot be answered right now is looked up again, so its head is cached at first sight.
-            is_deferred = not routed.is_simple or body_start + routed.body_length > len(received)
-            if is_deferred or cache.record_miss(raw):
-                cache.add(raw, routed, version)
+        raw = received[start:body_start]
+        try:
+            routed = self.server.request_cache.get(raw) or self._parse_and_route(raw, len(received) - body_start)
+        except Exception:
+            return None  # The general path parses the head again, and turns the exception into a response.
         return (routed, body_start) if routed.is_simple else None
 
-    def _parse_and_route(self, raw: bytes) -> RoutedHead:
-        head = parse_head(raw, self.server.limits)
-        return RoutedHead(head, self.server.route(head))
+    def _parse_and_route(self, raw: bytes, bytes_after_head: int) -> RoutedHead:
+        """Parses and routes a request head that missed the request cache. Raises HttpError if the head is invalid.
 
-    def _serve_one(self) -> None:
+        The result is cached if the head repeats. `bytes_after_head` says how many further bytes have arrived.
+        """
+        cache = self.server.request_cache
+        version = cache.version
+        head = parse_head(raw, self.server.limits)
+        routed = RoutedHead(head, self.server.route(head))
+        # A request that cannot be answered right now will be looked up again, so its head is cached at first sight.
+        is_deferred = not routed.is_simple or routed.body_length > bytes_after_head
+        if is_deferred or cache.record_miss(raw):
+            cache.add(raw, routed, version)
+        return routed
+
+    def _serve_next_request(self) -> None:
+        """Reads the next request from the reader and answers it. This is the general path, for any kind of request.
+
+        Raises IncompleteRequest, NeedsThread, StreamResponse or OSError.
+        """
         raw, request, method_label = b"", None, OTHER_METHOD
         try:
             raw = self.reader.read_head()
-            routed = self.server.request_cache.get(raw) or self._parse_and_route(raw)
+            routed = self.server.request_cache.get(raw) or self._parse_and_route(raw, self.reader.unread_bytes)
             method_label = routed.method_label
             request = Request(routed.head, self.reader, self._send_continue, routed.endpoint.limit)
             if not self.reader.may_block:
@@ -123,10 +134,10 @@ class Connection(PipelinedConnection):
             response, close = routed.endpoint.answer(request), False
         except HttpError as error:
             response, close = error.response, error.close
-        except Incomplete as rest:
+        except IncompleteRequest as incomplete:
             if not (self.partial and self.partial.is_late):
                 raise
-            response, close = too_slow(rest.what).response, True
+            response, close = request_timeout(incomplete.part).response, True
         except (ClientGone, NeedsThread):
             raise
         except StreamResponse as stream:
@@ -142,15 +153,18 @@ class Connection(PipelinedConnection):
             self.partial = None
         may_continue = request is not None and request.head.framing.keep_alive and not request.has_unread_body
         self.lingering = close or not may_continue or self.server.stopping
-        # a client that reads slowly keeps no more of the budget than its response needs
+        # Release the rest of the memory reservation now, so that a slow reader holds only its response's size.
         self.reader.release_memory(keep=sum(map(len, response.body)))
-        connection = "close" if self.lingering else "keep-alive" if b" HTTP/1.0\r\n" in raw else ""
+        # An HTTP/1.0 client assumes that the connection closes, unless the response says otherwise.
+        kept_open = "keep-alive" if request and request.head.minor == 0 else ""
+        connection = "close" if self.lingering else kept_open
         self._send(response, request.head if request else None, connection, without_body=raw.startswith(b"HEAD "))
 
     def _prepare(self, endpoint: Endpoint, request: Request) -> None:
-        """Receive a small body, and find out whether the endpoint may start on the event loop.
+        """Receives a small request body, and checks that the endpoint can run on the event loop without blocking.
 
-        Raises Incomplete or NeedsThread if the request has to be read again, later or on a worker thread.
+        Raises IncompleteRequest if more bytes must arrive first, and NeedsThread if a worker thread must serve the
+        request. In both cases the request is later read again from its start.
         """
         framing, limit = request.head.framing, endpoint.limit
         length = framing.length or 0
@@ -162,7 +176,11 @@ class Connection(PipelinedConnection):
             self.reader.restart_in_thread()
 
     def _begin_stream(self, stream: StreamResponse, request: Request, method_label: str) -> None:
-        """Complete and raise `stream`, so that the server passes the connection on. Answers HEAD requests itself."""
+        """Encodes the head of a streamed response and raises `stream`, so that the streaming thread gets the
+        connection.
+
+        For a HEAD request, the method only sends the response head, and returns.
+        """
         head = request.head
         stream.chunked = head.minor >= 1
         self.lingering = not (stream.chunked and head.framing.keep_alive and not request.has_unread_body)
@@ -174,7 +192,7 @@ class Connection(PipelinedConnection):
         if head.method != "HEAD":
             stream.connection = self
             raise stream
-        self._respond((stream.head,))
+        self._queue_bytes((stream.head,))
 
     def _send(self, response: Response, head: RequestHead | None, connection: str, without_body: bool = False) -> None:
         """Queues a response, and sends it at once on a worker thread.
@@ -196,27 +214,32 @@ class Connection(PipelinedConnection):
         self._send(text_response(503, message, (("Retry-After", "1"),)), head=None, connection="close")
 
     def _send_continue(self) -> None:
-        if self.partial and self.partial.what == "body":
-            return  # it was sent when the head had arrived
+        """Sends the interim response `100 Continue`, which tells the client to send the request body."""
+        if self.partial and self.partial.part == "body":
+            # `100 Continue` was already sent when this request's head arrived.
+            return
         try:
-            self._respond((b"HTTP/1.1 100 Continue\r\n\r\n",))
+            self._queue_bytes((b"HTTP/1.1 100 Continue\r\n\r\n",))
         except OSError:
             raise ClientGone from None
 
 
 def _internal_error() -> Response:
-    """Log the current exception, which is a bug, and return a response that says so."""
+    """Logs the exception that is being handled, which is a bug, and returns a 500 response for the client."""
     log.exception("request failed")
     return text_response(500, "the node failed to process the request; see its log")
 
 
 class LoggedConnection(Connection):
-    """A connection that logs one line for each response. A subclass, so that other connections pay nothing for it."""
+    """A connection that writes one line to the access log for each response.
+
+    The subclass only observes: requests take the same code path as on a plain `Connection`.
+    """
 
     def __init__(self, client: socket.socket, address: Any, server: HttpHost) -> None:
         super().__init__(client, address, server)
         self._started = time.monotonic()
-        """When the current request began to arrive."""
+        """When the current request began to arrive, in seconds on the monotonic clock."""
 
     def serve_ready(self) -> None:
         if not self.partial:

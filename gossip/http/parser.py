@@ -1,6 +1,8 @@
-"""Parses request heads by RFC 9112: the request line and the headers.
+"""Parses HTTP request heads (the request line and the headers) according to RFC 9112.
 
-Whatever could be read in two ways is refused, never guessed, because that is how requests are smuggled past proxies.
+- No ambiguity: a head that could be read in two ways is refused, never guessed at, because such heads are used to
+  smuggle requests past proxies.
+- No I/O: the parser takes bytes, and returns a `RequestHead` or raises HttpError.
 """
 
 import re
@@ -14,9 +16,11 @@ from gossip.net.limits import Limits
 _REQUEST_LINE = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([\x21\x22\x24-\x7e\x80-\xff]+) HTTP/([0-9])\.([0-9])")
 _PARTIAL_LINE = re.compile(rb"\r|[!#$%&'*+\-.^_`|~0-9A-Za-z]+( ([\x21\x22\x24-\x7e\x80-\xff]+( [HTP/0-9.]*\r?)?)?)?")
 FIELD_LINE = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+):([\t\x20-\x7e\x80-\xff]*)")
-BARE_LF = re.compile(rb"\n(?<!\r\n)")  # begins with the LF, because a search for a fixed byte is 20 times as fast
+# The bare-LF pattern starts with the LF and then looks behind, because a search for a fixed byte is 20 times as fast.
+BARE_LF = re.compile(rb"\n(?<!\r\n)")
 _BARE_CR = re.compile(rb"\r(?!\n)")
-_HOST = re.compile(  # uri-host [ ":" port ] (RFC 3986, section 3.2), and IPv6 zones (RFC 6874)
+# The Host pattern is `uri-host [ ":" port ]` (RFC 3986, section 3.2), with IPv6 zone IDs (RFC 6874).
+_HOST = re.compile(
     rb"(\[[0-9A-Fa-f:.]+(%[0-9A-Za-z\-._~%]+)?\]|([0-9A-Za-z\-._~!$&'()*+;=]|%[0-9A-Fa-f]{2})*)(:[0-9]*)?"
 )
 _AUTHORITY = re.compile(rb"https?://([^/?#]*)", re.IGNORECASE)
@@ -26,7 +30,7 @@ _MAX_CACHED_HEADERS_BYTES = 2048
 
 
 class Framing(NamedTuple):
-    """What the headers say about the body and the connection."""
+    """How a request's body is delimited, and whether the connection stays open, according to the request headers."""
 
     length: int | None
     """The body's length in bytes, if there is a Content-Length."""
@@ -38,22 +42,22 @@ class Framing(NamedTuple):
 
 
 class RequestHead(NamedTuple):
-    """A request without its body."""
+    """A parsed request line with its headers: an HTTP request without the body."""
 
     method: str
     path: bytes
-    """As it was sent, with percent-encoding."""
+    """The path of the request target as the client sent it, still percent-encoded."""
     query: bytes
-    """What follows the `?`; empty if there is none."""
+    """The part of the request target after the `?`, still percent-encoded; empty if there is none."""
     minor: int
-    """The minor version: 1 for HTTP/1.1."""
+    """The minor HTTP version: 1 for HTTP/1.1, and 0 for HTTP/1.0."""
     headers: Mapping[bytes, bytes]
-    """Values by lower-case name; repeated headers are joined by commas."""
+    """Header values by lower-case name. The values of a repeated header are joined by commas."""
     framing: Framing
 
 
 def parse_head(head: bytes, limits: Limits) -> RequestHead:
-    """Parse a request line and headers, which end with the empty line. Raises HttpError."""
+    """Parses a request line and headers. `head` includes the final empty line. Raises HttpError if it is invalid."""
     line, _, block = head.partition(b"\r\n")
     match = _REQUEST_LINE.fullmatch(line)
     if not match:
@@ -72,13 +76,14 @@ def parse_head(head: bytes, limits: Limits) -> RequestHead:
 
 
 def check_partial_head(received: bytes) -> None:
-    """Raises HttpError if no valid head begins with these bytes, of which there is at least one."""
+    """Raises HttpError if the non-empty bytes `received` cannot be the beginning of a valid request line."""
     line, ended, _ = received.partition(b"\r\n")
     if not (_REQUEST_LINE if ended else _PARTIAL_LINE).fullmatch(line):
         _refuse_line(line)
 
 
 def target_too_long(limits: Limits) -> HttpError:
+    """Returns the 414 error for a request whose path and query exceed the limit."""
     return HttpError(
         414, f"path and query are too long (limit {limits.target_bytes} bytes); send fewer or shorter keys", close=True
     )
@@ -174,15 +179,19 @@ _check_headers_cached = lru_cache(maxsize=512)(_check_headers)
 
 
 def _parse_length(text: bytes) -> int:
-    """Parse a Content-Length. If it is repeated, the values must be equal."""
+    """Returns the value of a Content-Length header. Raises HttpError 400 unless it is one number, possibly repeated."""
     (length, *others) = {length.strip() for length in text.split(b",")}
     if others or not length.isdigit():
         _refuse("Content-Length must be one whole number")
-    return int(length) if len(length) <= 18 else 10**18  # over any limit; int() refuses thousands of digits
+    # `int` refuses thousands of digits, so a huge length is replaced by a number that exceeds every body limit.
+    return int(length) if len(length) <= 18 else 10**18
 
 
 def _origin_form(target: bytes, headers: Mapping[bytes, bytes]) -> tuple[bytes, Mapping[bytes, bytes]]:
-    """Turn a URL, as sent to proxies, into a path and query. Its host replaces the Host header (RFC 9112, 3.2.2)."""
+    """Converts an absolute URL, as clients send to proxies, into a path and query, and returns them with the headers.
+
+    The URL's host replaces the Host header (RFC 9112, section 3.2.2).
+    """
     authority = _AUTHORITY.match(target)
     if not (authority and _HOST.fullmatch(authority[1])):
         _refuse("the request target must be a path, such as /map?k=a, or an http URL")

@@ -1,4 +1,10 @@
-"""The order of HTTP requests on a connection: what arrives, in pieces or whole, and what is sent."""
+"""Socket I/O and pipelining for an HTTP connection: receives requests, whole or in chunks, and sends responses.
+
+- In order: responses are sent in the order of their requests.
+- Fair turns: a long pipeline yields the event loop to other connections after `TURN_SECONDS`. If its requests are slow,
+  the connection moves to a worker thread.
+- Backpressure: once more than `COPIED_BYTES` of responses are queued, they are sent before the next request is served.
+"""
 
 import socket
 import time
@@ -8,40 +14,45 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from typing import Any
 
-from gossip.http.reader import Incomplete, PartialRequest, Reader
+from gossip.http.reader import IncompleteRequest, PartialRequest, Reader
 from gossip.net.connection import COPIED_BYTES, RECEIVE_BYTES, TURN_SECONDS, Host
 from gossip.net.errors import ClientGone, NeedsThread
 from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.net.tls import TlsConnection
 
 
-def _join_small(pieces: Sequence[bytes | memoryview]) -> Iterator[tuple[bytes | memoryview, int]]:
-    """Yields what to send one after the other, each with the number of pieces up to there."""
-    sizes = [*accumulate(map(len, pieces), initial=0)]
+def _join_small(chunks: Sequence[bytes | memoryview]) -> Iterator[tuple[bytes | memoryview, int]]:
+    """Joins neighbouring small chunks into socket writes of up to `COPIED_BYTES`. A larger chunk is not copied.
+
+    Yields the bytes of each write, with the index of the first chunk that comes after the write.
+    """
+    offsets = list(accumulate(map(len, chunks), initial=0))
     start = 0
-    while start < len(pieces):
-        end = max(start + 1, bisect_right(sizes, sizes[start] + COPIED_BYTES) - 1)
-        yield (pieces[start] if end == start + 1 else b"".join(pieces[start:end])), end
+    while start < len(chunks):
+        end_within_limit = bisect_right(offsets, offsets[start] + COPIED_BYTES) - 1
+        end = max(start + 1, end_within_limit)
+        joined = chunks[start] if end == start + 1 else b"".join(chunks[start:end])
+        yield joined, end
         start = end
 
 
 class PipelinedConnection(TlsConnection):
-    """Reads HTTP requests one after the other, and sends their responses. `Connection` makes the responses."""
+    """Receives HTTP requests and sends responses in order. The subclass `Connection` produces the responses."""
 
     def __init__(self, client: socket.socket, address: Any, server: Host) -> None:
         super().__init__(client, address, server)
         self.work_started = time.monotonic()
-        """When the current request of a worker thread began, on the monotonic clock."""
+        """When the request that a worker thread is serving began, in seconds on the monotonic clock."""
         self.partial: PartialRequest | None = None
-        """The current request, if the event loop has only a part of it."""
+        """The request of which the event loop has received only a part so far; None between requests."""
         self._has_more = False
-        """Whether the reader has requests for the next turn."""
+        """Whether pipelined requests remain in the reader's buffer for the connection's next turn on the event loop."""
         self.reader = Reader(client, server.limits, server.memory_budgets.for_client(address))
         self.reader.may_block = False
         self._unsent: list[bytes | memoryview] = []
-        """The responses to send. The event loop answers all connections before it sends anything."""
+        """The chunks of queued responses. The event loop serves all ready connections before it sends any response."""
         self._unsent_bytes = 0
-        """About how many bytes they have."""
+        """The approximate size in bytes of the responses that are queued but not sent yet."""
 
     @property
     def client_ip(self) -> str:
@@ -56,66 +67,67 @@ class PipelinedConnection(TlsConnection):
         return self.partial is not None and self.partial.is_late
 
     def serve_ready(self) -> None:
-        """Answer what has arrived, on the event loop; `flush` sends it. Raises NeedsThread or OSError.
+        """Receives bytes on the event loop, and queues the responses for `flush`. Raises NeedsThread or OSError.
 
-        Also refuses a partial request whose time is over.
+        A partial request whose deadline has passed is answered with 408.
         """
         if self._has_more:
-            self._serve_all()
+            self._serve_buffered_requests()
             return
         try:
             received = self.socket.recv(SMALL_BODY_BYTES if self.partial else RECEIVE_BYTES)
         except BlockingIOError:
             if self.partial:
-                self._continue(self.partial, b"")
+                self._resume_partial(self.partial, b"")
             return
         if not received:
             raise ClientGone
         self.idle_since = None
         if self.partial:
-            self._continue(self.partial, received)
+            self._resume_partial(self.partial, received)
         elif rest := self._serve_at_once(received):
             self.reader.feed(rest)
-            self._serve_all()
+            self._serve_buffered_requests()
 
     def flush(self) -> bool:
-        """Send the responses. Returns whether the connection stays open.
+        """Sends the queued responses, and returns whether the connection stays open.
 
-        Raises OSError, and on the event loop NeedsThread if the client does not take all of them.
+        Raises OSError. On the event loop, raises NeedsThread if the socket does not accept all bytes at once.
         """
-        pieces = self._unsent
-        if not pieces:
+        chunks = self._unsent
+        if not chunks:
             return not self.lingering
-        is_small = self._unsent_bytes <= COPIED_BYTES  # the usual case
+        is_small = self._unsent_bytes <= COPIED_BYTES
         self._unsent, self._unsent_bytes = [], 0
         if self.reader.may_block:
-            self._send_all(pieces)
+            self._send_all(chunks)
             return not self.lingering
-        for piece, end in ((b"".join(pieces), len(pieces)),) if is_small else _join_small(pieces):
+        writes = [(b"".join(chunks), len(chunks))] if is_small else _join_small(chunks)
+        for chunk, end in writes:
             try:
-                sent = self.socket.send(piece)
+                sent = self.socket.send(chunk)
             except BlockingIOError:
                 sent = 0
-            if sent < len(piece):
-                self._unsent = [memoryview(piece)[sent:], *pieces[end:]]
+            if sent < len(chunk):
+                self._unsent = [memoryview(chunk)[sent:], *chunks[end:]]
                 self._unsent_bytes = sum(map(len, self._unsent))
                 raise NeedsThread
         return not self.lingering
 
-    def _send_all(self, pieces: Sequence[bytes | memoryview]) -> None:
-        """Send all pieces within one time limit, so that a slow client cannot extend it. Raises OSError."""
+    def _send_all(self, chunks: Sequence[bytes | memoryview]) -> None:
+        """Sends all chunks under one common deadline, so that a slow client cannot prolong the send. Raises OSError."""
         deadline = time.monotonic() + self.server.limits.request_seconds
-        for piece, _ in _join_small(pieces):
+        for chunk, _ in _join_small(chunks):
             left = deadline - time.monotonic()
             if left <= 0:
                 raise TimeoutError
             self.socket.settimeout(left)
-            self.socket.sendall(piece)
+            self.socket.sendall(chunk)
 
-    def _respond(self, pieces: Sequence[bytes]) -> None:
-        """Send a response, or what is ready of it, soon."""
-        self._unsent += pieces
-        self._unsent_bytes += sum(map(len, pieces))
+    def _queue_bytes(self, chunks: Sequence[bytes]) -> None:
+        """Queues raw response bytes. A worker thread sends them at once; the event loop sends them in `flush`."""
+        self._unsent += chunks
+        self._unsent_bytes += sum(map(len, chunks))
         if self.reader.may_block and self._unsent_bytes:
             self.flush()
 
@@ -130,7 +142,7 @@ class PipelinedConnection(TlsConnection):
         self.reader.may_block = True
         try:
             self.flush()
-            self._serve_all()
+            self._serve_buffered_requests()
             return self.flush()
         finally:
             self.reader.may_block = False
@@ -143,20 +155,22 @@ class PipelinedConnection(TlsConnection):
 
     @abstractmethod
     def _serve_at_once(self, received: bytes) -> bytes:
-        """Answer whole requests without the reader, if that is possible. Returns the rest. The hot path."""
+        """Answers complete requests on the fast path, without the reader. Returns the bytes that it did not consume."""
 
     @abstractmethod
-    def _serve_one(self) -> None:
-        """Answer the next request from the reader. Raises Incomplete, NeedsThread, StreamResponse or OSError."""
+    def _serve_next_request(self) -> None:
+        """Answers the next request in the reader. Raises IncompleteRequest, NeedsThread, StreamResponse or OSError."""
 
-    def _keep(self, rest: Incomplete) -> None:
-        """Keep the current request until more of it is there."""
-        self.partial = PartialRequest(rest, self.server.limits.request_seconds, self.partial)
-        self.reader.feed(b"")  # its copy takes memory, and a worker thread would read it as the next request
+    def _keep_partial(self, incomplete: IncompleteRequest) -> None:
+        """Stores the bytes of an incomplete request in `self.partial`, until more of the request arrives."""
+        self.partial = PartialRequest(incomplete, self.server.limits.request_seconds, self.partial)
+        # Empty the reader, because its copy of the bytes takes memory, and a worker thread would read it as a new
+        # request.
+        self.reader.feed(b"")
 
-    def _continue(self, partial: PartialRequest, piece: bytes) -> None:
-        """Add a piece to a partial request, and serve it if it may be complete."""
-        if partial.add(piece):
+    def _resume_partial(self, partial: PartialRequest, chunk: bytes) -> None:
+        """Appends newly received bytes to a partial request, and tries to serve the request if it may be complete."""
+        if partial.add(chunk):
             received = bytes(partial.received)
             rest = self._serve_at_once(received)
             if len(rest) < len(received):
@@ -164,17 +178,21 @@ class PipelinedConnection(TlsConnection):
                 self.partial = None
             if rest:
                 self.reader.feed(rest)
-                self._serve_all()
+                self._serve_buffered_requests()
 
-    def _serve_all(self) -> None:
+    def _serve_buffered_requests(self) -> None:
+        """Answers the requests in the reader's buffer. On the event loop, stops when the connection's turn is over."""
         turn_ends, self._has_more = 0.0, False
         while not self.lingering and self.reader.has_request():
             if not self.reader.may_block:
-                now = time.thread_time()  # others wait for a busy processor, too
+                # A turn is measured in CPU time, so that a request does not count as slow only because the machine is
+                # busy.
+                now = time.thread_time()
                 if not turn_ends:
                     turn_ends = now + TURN_SECONDS
                 elif now > turn_ends + TURN_SECONDS:
-                    raise NeedsThread  # these requests take long, so a worker thread serves the rest
+                    # The pipeline has overrun its turn by a whole turn, so a worker thread serves its slow requests.
+                    raise NeedsThread
                 elif now > turn_ends:
                     self._has_more = True
                     self.server.notify(self)
@@ -182,12 +200,13 @@ class PipelinedConnection(TlsConnection):
             if self._unsent_bytes > COPIED_BYTES:
                 self.flush()
             try:
-                self._serve_one()
-            except Incomplete as rest:
-                self._keep(rest)
+                self._serve_next_request()
+            except IncompleteRequest as incomplete:
+                self._keep_partial(incomplete)
                 return
             finally:
                 self.reader.release_memory()
                 if self.reader.may_block:
                     self.work_started = self.server.requests.of_this_thread.time(self.work_started)
-        self.partial = None  # it may have been the beginning of an empty line
+        # No request is pending any more. A partial request may have been only the CR of an empty line between requests.
+        self.partial = None

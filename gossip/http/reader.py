@@ -1,9 +1,10 @@
-"""Reads requests from a socket, with limits on their size and on the time they take.
+"""Reads HTTP request heads and bodies from a socket, with limits on their size and on the time that they take.
 
-1. Bytes that follow a request stay in the buffer, for the next request.
-2. On the event loop nothing here blocks. A request that has not arrived whole raises Incomplete, and is read again from
-   its beginning once the rest is there. So a request costs little more in thousands of pieces than in two. If its body
-   is large or chunked, it raises NeedsThread instead, and a worker thread reads it again.
+- Pipelining: bytes that follow a request stay in the buffer for the next request.
+- Non-blocking event loop: on the event loop, a request that has not arrived completely raises IncompleteRequest, and is
+  read again from its start once the rest is there. A request in thousands of chunks therefore costs little more CPU
+  than one in two chunks. A large or chunked body raises NeedsThread instead, and a worker thread reads the request
+  again.
 """
 
 import math
@@ -28,47 +29,54 @@ _Received = TypeVar("_Received", bytes, int)
 _MAX_TRAILER_BYTES = 8 * 1024
 
 
-class Incomplete(Exception):
-    """The event loop must not wait for the rest of a request, so the request starts again when it has arrived."""
+class IncompleteRequest(Exception):
+    """Raised on the event loop when a request has not arrived completely. The request is read again later."""
 
-    def __init__(self, received: bytes, size: int, what: str, ending: bytes = b"") -> None:
-        """`what` is incomplete: for example the `body`, with which the request has `size` bytes. With an `ending`, it
-        may end earlier; `size` is then when to check it again."""
+    def __init__(self, received: bytes, size: int, part: str, ending: bytes = b"") -> None:
+        """Describes the incomplete request whose bytes so far are `received`.
+
+        `part` names the unfinished part: "headers" or "body". The request is tried again once it has `size` bytes, or
+        as soon as the delimiter `ending`, if given, arrives.
+        """
         super().__init__()
         self.received = received
         self.size = size
-        self.what = what
+        self.part = part
         self.ending = ending
 
 
 class PartialRequest:
-    """What has arrived of a request, and until when the rest must arrive."""
+    """The bytes of a request that have arrived so far, and the deadline for the remaining bytes."""
 
-    __slots__ = ("_ending", "_size", "deadline", "received", "started", "what")
+    __slots__ = ("_ending", "_size", "deadline", "part", "received", "started")
 
-    def __init__(self, incomplete: Incomplete, seconds: float, before: "PartialRequest | None") -> None:
-        """`seconds` is the time limit for the head, and again for the body. `before` is the same request, earlier."""
+    def __init__(self, incomplete: IncompleteRequest, seconds: float, before: "PartialRequest | None") -> None:
+        """Starts to collect a request. The time limit `seconds` applies to the head, and then again to the body.
+
+        `before` is the earlier state of the same request, if any, from which the start time and the deadline carry
+        over.
+        """
         now = time.monotonic()
         self.received = bytearray(incomplete.received)
         self._size = incomplete.size
         self._ending = incomplete.ending
-        self.what = incomplete.what
+        self.part = incomplete.part
         self.started: float = before.started if before else now
-        """When the request began to arrive, on the monotonic clock."""
-        self.deadline: float = before.deadline if before and before.what == self.what else now + seconds
+        """When the request began to arrive, in seconds on the monotonic clock."""
+        self.deadline: float = before.deadline if before and before.part == self.part else now + seconds
 
     @property
     def is_late(self) -> bool:
-        """Whether the time for the rest is over."""
+        """Whether the deadline for the rest of the request has passed."""
         return time.monotonic() >= self.deadline
 
-    def add(self, piece: bytes) -> bool:
-        """Add what has arrived. Returns whether the request should start again: the rest may be there, or is late."""
-        end = max(0, len(self.received) + 1 - len(self._ending))
-        self.received += piece
+    def add(self, chunk: bytes) -> bool:
+        """Appends received bytes. Returns whether to read the request again, because it may be complete or is late."""
+        search_from = max(0, len(self.received) + 1 - len(self._ending))
+        self.received += chunk
         return (
             len(self.received) >= self._size
-            or (self._ending != b"" and self.received.find(self._ending, end) >= 0)
+            or (self._ending != b"" and self.received.find(self._ending, search_from) >= 0)
             or self.is_late
         )
 
@@ -77,47 +85,52 @@ class Reader:
     """Reads request heads and bodies from a connection."""
 
     def __init__(self, connection: socket.socket, limits: Limits, budget: MemoryBudget | None = None) -> None:
-        """`budget` is what large bodies are reserved from; by default this connection has its own."""
+        """Creates a reader that reserves memory for large bodies from `budget`, or else from a budget of its own."""
         self._socket = connection
         self._limits = limits
         self.budget = budget or MemoryBudget(limits.large_bytes)
         self._reserved = 0
-        """Bytes of the budget that the current request holds."""
+        """Bytes of the memory budget that the current request has reserved."""
         self._buffer = b""
         self._position = 0
-        """Where the unread bytes begin in the buffer."""
+        """The offset in the buffer of the first unread byte."""
         self._request_start = 0
-        """Where the current request begins in the buffer."""
+        """The offset in the buffer at which the current request begins."""
         self._deadline = 0.0
-        """When the current head or body must be complete; 0 until the first wait for it."""
+        """The monotonic time by which the current head or body must be complete; 0 until the reader first waits for it.
+        """
         self.may_block = True
-        """Whether this runs on a worker thread, which may wait for bytes."""
+        """Whether the reader runs on a worker thread, where it may wait for bytes, and not on the event loop."""
         self.ends_at = math.inf
-        """When the connection ends, on the monotonic clock, even if a request is still arriving."""
+        """The monotonic time at which the connection is closed, even if a request is still arriving."""
 
     @cached_property
     def client_ip(self) -> str:
-        """The client's IP address; empty if it had disconnected before anybody asked."""
+        """The client's IP address; empty if the client had disconnected before the first use of this property."""
         try:
             host = str(self._socket.getpeername()[0])
         except (OSError, IndexError):
             return ""
-        return host.removeprefix("::ffff:")  # an IPv4 client of a dual-stack socket
+        # A dual-stack socket reports an IPv4 client as an IPv4-mapped IPv6 address.
+        return host.removeprefix("::ffff:")
 
     @property
     def has_unread_bytes(self) -> bool:
         return self._position < len(self._buffer)
 
     @property
-    def unread(self) -> bytes:
-        return self._buffer[self._position :]
+    def unread_bytes(self) -> int:
+        """The number of bytes in the buffer that have not been read yet."""
+        return len(self._buffer) - self._position
 
     def feed(self, received: bytes) -> None:
-        """Replace the buffer by bytes that the caller received."""
+        """Replaces the reader's buffer with bytes that the caller has received from the socket."""
         self._buffer, self._position = received, 0
 
     def has_request(self) -> bool:
-        """Whether at least one byte of another request has arrived. Skips empty lines (RFC 9112, section 2.2)."""
+        """Returns whether at least one byte of another request is buffered. Skips empty lines (RFC 9112,
+        section 2.2).
+        """
         while self._buffer.startswith(b"\r\n", self._position):
             self._position += 2
         return self.has_unread_bytes
@@ -135,13 +148,14 @@ class Reader:
                     return self._buffer[start:end]
                 self._check_partial_head(self._buffer[start:])
                 if not self.may_block:
-                    # checked next at twice the size, so that many small pieces take linear time
+                    # The head is validated again only when its size has doubled, so that many small chunks take linear
+                    # time.
                     size = min(2 * (len(self._buffer) - start), limit + 1)
-                    raise Incomplete(self._buffer[start:], size, "headers", ending=b"\r\n\r\n")
+                    raise IncompleteRequest(self._buffer[start:], size, part="headers", ending=b"\r\n\r\n")
             self._receive_more("headers")
 
     def _check_partial_head(self, partial_head: bytes) -> None:
-        """Raises HttpError if no valid head begins with these bytes, so that bad clients need not be waited for."""
+        """Raises HttpError if an incomplete head is already invalid or too long, so that its end is not waited for."""
         limit = self._limits.head_bytes
         if BARE_LF.search(partial_head, 0, limit):
             raise HttpError(400, "a line ends with a bare LF; end lines with CRLF", close=True)
@@ -156,10 +170,14 @@ class Reader:
         check_partial_head(partial_head)
 
     def read_body(self, length: int) -> bytes:
-        """Returns a body of this length. Raises like `read_exactly`."""
+        """Returns a request body of `length` bytes.
+
+        Raises IncompleteRequest on the event loop if bytes are missing. On a worker thread, raises ClientGone if the
+        client disconnects, and HttpError 408 if the client is too slow.
+        """
         end = self._position + length
         if end > len(self._buffer) and not self.may_block:
-            raise Incomplete(self._buffer[self._request_start :], end - self._request_start, "body")
+            raise IncompleteRequest(self._buffer[self._request_start :], end - self._request_start, part="body")
         return self.read_exactly(length)
 
     def read_exactly(self, count: int) -> bytes:
@@ -169,7 +187,8 @@ class Reader:
             data = self._buffer[self._position : end]
             self._position = end
             return data
-        body = bytearray(count)  # allocated once: a list of small pieces would take many times the memory
+        # A list of small chunks would take many times the memory of one bytearray.
+        body = bytearray(count)
         filled = len(self._buffer) - self._position
         body[:filled] = self._buffer[self._position :]
         view = memoryview(body)
@@ -179,7 +198,10 @@ class Reader:
         return bytes(body)
 
     def read_chunked(self, limit: int, too_large: str) -> bytes:
-        """Returns a chunked body (RFC 9112, section 7.1), without extensions and trailers."""
+        """Returns a decoded chunked body (RFC 9112, section 7.1), without chunk extensions and trailers.
+
+        A body over `limit` bytes raises HttpError 413 with the message `too_large`, in which `{}` stands for the limit.
+        """
         body = bytearray()  # a list of small chunks would take many times the memory
         while size := self._read_chunk_size():
             if len(body) + size > limit:
@@ -218,9 +240,10 @@ class Reader:
         return line
 
     def reserve_memory(self, count: int) -> None:
-        """Reserve `count` bytes for the current request, instead of what it reserved before. Raises HttpError 503.
+        """Replaces the current request's reservation in the memory budget by one of `count` bytes.
 
-        The time limit for the body begins after it.
+        Raises HttpError 503 if the memory does not become free in time. The time limit for the body starts after this
+        wait.
         """
         self._deadline = 0.0
         self.release_memory()
@@ -234,22 +257,25 @@ class Reader:
             self._reserved = count
 
     def release_memory(self, keep: int = 0) -> None:
-        """Release the current request's reservation, except for `keep` bytes."""
+        """Returns the current request's reservation to the memory budget, except for `keep` bytes."""
         if self._reserved > keep:
             self.budget.release(self._reserved - keep)
             self._reserved = keep
 
     def restart_in_thread(self) -> NoReturn:
-        """Go back to the beginning of the current request, and have a worker thread serve it."""
+        """Rewinds to the start of the current request and raises NeedsThread, so that a worker thread serves it."""
         self._position = self._request_start
         raise NeedsThread
 
-    def _receive_more(self, what: str) -> None:
-        received = self._receive(what, partial(self._socket.recv, RECEIVE_BYTES))
+    def _receive_more(self, part: str) -> None:
+        received = self._receive(part, partial(self._socket.recv, RECEIVE_BYTES))
         self._buffer, self._position = self._buffer[self._position :] + received, 0
 
-    def _receive(self, what: str, receive: Callable[[], _Received]) -> _Received:
-        """Returns what `receive` returns, within the time limit of the current head or body."""
+    def _receive(self, part: str, receive: Callable[[], _Received]) -> _Received:
+        """Calls the socket operation `receive` under the deadline of the current head or body, and returns its result.
+
+        `part` is "headers" or "body", for the message of the 408 error.
+        """
         if not self.may_block:
             self.restart_in_thread()
         now = time.monotonic()
@@ -263,7 +289,7 @@ class Reader:
         except TimeoutError:
             if self.ends_at <= self._deadline:
                 raise ClientGone from None
-            raise too_slow(what) from None
+            raise request_timeout(part) from None
         except OSError:
             raise ClientGone from None
         if not received:
@@ -271,6 +297,6 @@ class Reader:
         return received
 
 
-def too_slow(what: str) -> HttpError:
-    """Returns the error for the `headers` or a `body` that did not arrive within the time limit."""
-    return HttpError(408, f"the {what} didn't arrive in time; send it faster", close=True)
+def request_timeout(part: str) -> HttpError:
+    """Returns the 408 error for a request whose `part`, "headers" or "body", did not arrive within the time limit."""
+    return HttpError(408, f"the {part} didn't arrive in time; send it faster", close=True)

@@ -1,6 +1,8 @@
-"""Requests and their endpoints.
+"""The interface between the HTTP server and an application: requests, the endpoints that answer them, and routers.
 
-Requests are cached by the bytes of their heads, so that most are not parsed at all.
+- Lazy bodies: a large body is received only when the endpoint asks for it, so an endpoint can refuse a request from its
+  headers alone.
+- Bounded memory: large bodies and large responses are reserved from the server's memory budget first.
 """
 
 from collections.abc import Callable
@@ -15,14 +17,17 @@ T = TypeVar("T")
 
 
 class BodyLimit(NamedTuple):
-    """How long the bodies of some requests may be."""
+    """The size limits for the request bodies of one endpoint."""
 
     bytes: int
+    """The maximum length of a request body, in bytes."""
     too_long: str
-    """What a client is told that sends a longer one, with `{}` for the limit."""
+    """The message of the 413 error for a body over the limit, with `{}` as a placeholder for the limit."""
     early_bytes: int = SMALL_BODY_BYTES
-    """Bodies up to this length are received before the endpoint starts. For others it starts on a worker thread, and
-    may refuse the request before it receives the body."""
+    """The event loop receives bodies of up to this many bytes before it calls the endpoint.
+
+    For a longer body, the endpoint runs on a worker thread, and can refuse the request before the body is received.
+    """
 
     def is_buffered(self, length: int) -> bool:
         """Returns whether the event loop receives a body of `length` bytes completely before it calls the endpoint."""
@@ -33,6 +38,8 @@ NO_BODY = BodyLimit(0, "this request has no use for a body; leave it out")
 
 
 class Request:
+    """An HTTP request as an endpoint sees it: the parsed head, and a body that is received on first use."""
+
     __slots__ = ("_body", "_reader", "_send_continue", "head", "limit")
 
     def __init__(
@@ -43,7 +50,10 @@ class Request:
         limit: BodyLimit = NO_BODY,
         received_body: bytes | None = None,
     ) -> None:
-        """The body is `received_body`, or else `reader` receives it. `send_continue` sends `100 Continue`."""
+        """Creates a request whose body is `received_body`, or else is received from `reader` on first use.
+
+        `send_continue` sends the interim response `100 Continue` to a client that waits for it.
+        """
         self.head = head
         self.limit = limit
         self._reader = reader
@@ -52,28 +62,31 @@ class Request:
 
     @property
     def client_ip(self) -> str:
-        """The client's IP address for logs; empty if it is not known any more."""
+        """The client's IP address, for logs; empty if the client has already disconnected."""
         return self._reader.client_ip if self._reader else ""
 
     @property
     def has_body(self) -> bool:
-        """Whether the client sends a body that is not empty."""
+        """Whether the request headers announce a body: a chunked one, or a Content-Length above 0."""
         return self.head.framing.chunked or bool(self.head.framing.length)
 
     @property
     def has_unread_body(self) -> bool:
-        """Whether the client sends a body that was not received."""
+        """Whether the request has a body that has not been read from the connection yet."""
         return self._body is None and self.has_body
 
     @property
     def may_block(self) -> bool:
-        """Whether the endpoint runs on a worker thread."""
+        """Whether the request is being served on a worker thread, where waiting is allowed, and not on the
+        event loop.
+        """
         return self._reader is not None and self._reader.may_block
 
     def reserve_memory(self, count: int) -> None:
-        """Reserve memory for a response of `count` bytes, instead of that for the body. Raises HttpError 503.
+        """Replaces the body's reservation in the memory budget by `count` bytes for the response. Raises HttpError 503.
 
-        Frees the body, so read it before. Does nothing on the event loop, where nobody may wait.
+        The method frees the request body, so read the body first. It does nothing on the event loop, which must not
+        wait.
         """
         if self._reader and self._reader.may_block:
             if self._body:
@@ -81,10 +94,10 @@ class Request:
             self._reader.reserve_memory(count)
 
     def read_within_budget(self, read: Callable[[], T], size: Callable[[T], int]) -> T:
-        """Returns what `read` returns, once there is memory for a response with it. Raises HttpError 503.
+        """Returns the result of `read`, after reserving memory for a response that contains it. Raises HttpError 503.
 
-        `size` returns how many bytes the response takes at most. While a large one waits for memory, it holds no
-        content.
+        `size` returns an upper bound in bytes for the response to a result. A large result is dropped while the request
+        waits for memory, and `read` is then called again.
         """
         content = read()
         length = size(content)
@@ -96,11 +109,14 @@ class Request:
 
     @property
     def body(self) -> bytes:
-        """The body. Raises HttpError: 411 without a length, 413 beyond the limit of the endpoint."""
+        """The request body. Raises HttpError 411 if its length is not declared, and 413 if it exceeds the limit."""
         return self.receive_body() if self._body is None else self._body
 
     def receive_body(self) -> bytes:
-        """Receive the body, which must not have been received. Returns and raises as `body`."""
+        """Reads the request body from the connection and returns it. Call this method at most once.
+
+        Raises HttpError 411 if the body's length is not declared, and 413 if the body exceeds the endpoint's limit.
+        """
         framing, reader, limit = self.head.framing, self._reader, self.limit
         if framing.length is not None and framing.length > limit.bytes:
             raise HttpError(413, limit.too_long.format(limit.bytes))
@@ -120,22 +136,26 @@ class Request:
 
 
 class Endpoint(NamedTuple):
-    """What answers the requests with a certain head.
+    """A request handler, with the information that the server needs to choose a thread and to limit the body.
 
-    It starts once for each request, when everything that it needs is there. So it may do what it likes, in any order.
+    The handler runs exactly once for each request and is never restarted, so it may have side effects in any order.
     """
 
     answer: Callable[[Request], Response]
-    """Returns the response, or raises HttpError to answer with an error."""
+    """The handler: returns the response to a request, or raises HttpError to answer with an error."""
     blocks: bool = False
-    """Whether it waits for something, takes more than a millisecond, or streams its response. It then runs on a worker
-    thread, because it would hold up all other requests on the event loop."""
+    """Whether the handler waits, takes more than a millisecond, or streams its response.
+
+    Such a handler runs on a worker thread, because it would delay all other requests on the event loop.
+    """
     blocks_now: Callable[[Request], bool] | None = None
-    """Says so for a request that has arrived, if the head doesn't tell."""
+    """An optional check of whether one particular request needs a worker thread, given its body or the current data."""
     limit: BodyLimit = NO_BODY
 
-    def changed_by(self, change: Callable[[Response], Response]) -> "Endpoint":
-        """Returns an endpoint whose responses, also errors and streams, are those of this one after a change."""
+    def map_responses(self, change: Callable[[Response], Response]) -> "Endpoint":
+        """Returns a copy of the endpoint that passes each response through `change`, including errors and
+        stream heads.
+        """
 
         def answer(request: Request) -> Response:
             try:
@@ -148,4 +168,4 @@ class Endpoint(NamedTuple):
 
 
 Router = Callable[[RequestHead], Endpoint]
-"""Finds the endpoint for a request. For requests that it refuses, that is an endpoint which raises HttpError."""
+"""Returns the endpoint for a request head. For a refused request, it returns an endpoint that raises HttpError."""

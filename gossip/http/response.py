@@ -1,7 +1,4 @@
-"""Responses: what endpoints return or raise, and how a response head becomes bytes.
-
-The other modules of this package import from here.
-"""
+"""HTTP responses: the types that endpoints return or raise, and the encoding of a response head into bytes."""
 
 from collections.abc import Callable, Sequence
 from email.utils import formatdate
@@ -16,7 +13,7 @@ from gossip.net.errors import Takeover
 OCTETS = "application/octet-stream"
 TEXT = "text/plain; charset=UTF-8"
 
-_STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}" for status in HTTPStatus}
+_STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n" for status in HTTPStatus}
 
 _DAY_SECONDS = 24 * 60 * 60
 _TWO_DIGITS = [f"{number:02}" for number in range(60)]
@@ -25,26 +22,29 @@ Headers = tuple[tuple[str, str], ...]
 
 
 class Response(NamedTuple):
-    """A complete response."""
+    """A complete HTTP response: status, body, content type and further headers."""
 
     status: int
     body: Sequence[bytes] = ()
-    """Pieces that are sent one after the other, so that large values need not be copied together."""
+    """The body as a sequence of chunks, so that large values are sent without being copied into one string."""
     content_type: str = ""
     headers: Headers = ()
-    """Headers besides Content-Type, Content-Length, Connection and Date."""
+    """The response headers other than Content-Type, Content-Length, Connection and Date, as (name, value) pairs."""
 
 
 def text_response(status: int, line: str, headers: Headers = ()) -> Response:
-    """Returns a response with one line of text. Adds the line break."""
+    """Returns a plain-text response whose body is `line` followed by a line break."""
     return Response(status, (line.encode() + b"\n",), TEXT, headers)
 
 
 class HttpError(Exception):
-    """A request that gets an error response: a status, and one message that says how to fix it."""
+    """Raised to answer a request with an error status and a one-line message that says how to fix the request."""
 
     def __init__(self, status: int, message: str, headers: Headers = (), close: bool = False) -> None:
-        """`close` ends the connection, because nobody knows where the next request begins."""
+        """Builds the error response.
+
+        Set `close` to close the connection after the response, for example if the start of the next request is unknown.
+        """
         super().__init__(message)
         self.response = text_response(status, message, headers)
         self.close = close
@@ -54,61 +54,73 @@ class Feed(Protocol):
     """The source of one client's streamed body. Only the streaming thread uses it."""
 
     ended: bool
-    """Whether the last piece was the final one."""
+    """Whether the chunk that `next_chunk` returned last was the final chunk of the stream."""
 
     @property
     def deadline(self) -> float:
-        """When to ask for a piece even if there are no updates, on the monotonic clock."""
+        """The monotonic time at which the streaming thread should call `next_chunk`, even without updates."""
 
-    def next_piece(self, now: float) -> bytes:
-        """Returns what to send next, or nothing if there is nothing yet. Called once the previous piece is sent."""
+    def next_chunk(self, now: float) -> bytes:
+        """Returns the next bytes to send, or empty bytes if there are none yet. Called once the previous chunk
+        is sent.
+        """
 
     def close(self) -> None:
-        """The stream has ended."""
+        """Releases the feed's resources after the stream has ended."""
 
 
 class StreamResponse(Takeover):
-    """A response whose body is sent piece by piece. Endpoints raise it; `Streamer.open` makes it."""
+    """A response whose body is streamed chunk by chunk from a feed. `Streamer.open` creates it, and endpoints
+    raise it.
+    """
 
     def __init__(
         self, response: Response, feed: Feed, start: Callable[[ClientConnection, "StreamResponse"], None]
     ) -> None:
-        """`response` gives the status and headers. `start` takes over the connection from a worker thread."""
+        """Creates a streamed response with the status and headers of `response`, and the body from `feed`.
+
+        A worker thread calls `start` to hand the connection over to the streaming thread.
+        """
         super().__init__()
         self.response = response
         self.feed = feed
         self.start = start
         self.head = b""
         self.chunked = True
-        """Whether the body is sent in chunks. For HTTP/1.0 clients it ends with the connection instead."""
+        """Whether the body uses chunked transfer encoding. For HTTP/1.0 clients, closing the connection ends it
+        instead.
+        """
         self.connection: ClientConnection | None = None
-        """The connection that has raised the response."""
+        """The client connection on which the response is streamed. It is set only until the streaming thread takes
+        over.
+        """
 
     def take_over(self) -> None:
-        connection, self.connection = self.connection, None  # so that no reference cycle remains
+        # Drop the reference to the connection, so that no reference cycle keeps the connection alive.
+        connection, self.connection = self.connection, None
         assert connection is not None
         self.start(connection, self)
 
 
 def encode_head(response: Response, length: int | None, connection: str = "") -> bytes:
-    """Returns the status line and headers of a response.
+    """Returns the encoded status line and headers of a response, with the final empty line.
 
-    `length` is the length of the body, None if it is streamed. `connection` is the value of the Connection header, if
-    there is one. RFC 9110 would leave Content-Length out of a 204, but our API promises it. A 304 has none, because it
-    would be that of the 200 (section 8.6).
+    `length` is the body's length in bytes, or None for a stream. `connection` is the value of the Connection header, or
+    empty for none. A 204 has a Content-Length, because the API promises one, although RFC 9110 would omit it. A 304 has
+    none, because it would have to be the length of the 200 response (section 8.6).
     """
     status, _, content_type, headers = response
-    lines = [_STATUS_LINES[status]]
+    head = _STATUS_LINES[status]
     if content_type:
-        lines.append(f"Content-Type: {content_type}")
+        head += f"Content-Type: {content_type}\r\n"
     for name, value in headers:
-        lines.append(f"{name}: {value}")
+        head += f"{name}: {value}\r\n"
     if connection:
-        lines.append(f"Connection: {connection}")
+        head += f"Connection: {connection}\r\n"
     if length is not None and status != 304:
-        lines.append(f"Content-Length: {length}")
-    lines.append(_date_header(wall_micros() // MICROS))
-    return "\r\n".join(lines).encode("latin-1")
+        head += f"Content-Length: {length}\r\n"
+    head += _date_header(wall_micros() // MICROS)
+    return head.encode("latin-1")
 
 
 @lru_cache(maxsize=1)

@@ -1,7 +1,8 @@
 """The `ThreadingHTTPServer` that serves the map API and the peer port.
 
-It runs the event loop of `gossip.net.server` instead of a thread per connection, and `gossip.http.connection` instead
-of a `BaseHTTPRequestHandler`: in Python, a thread switch or the standard parser takes longer than a whole GET.
+The server runs the event loop of `gossip.net.server` instead of a thread per connection, and uses
+`gossip.http.connection` instead of a `BaseHTTPRequestHandler`. In Python, a thread switch or the standard library's
+parser takes longer than a whole GET.
 """
 
 from collections.abc import Callable
@@ -31,15 +32,15 @@ class HttpServer(Server, ThreadingHTTPServer):
         heads_repeat: bool = True,
         route_version: Callable[[], object] = lambda: None,
     ) -> None:
-        """Binds and listens. Raises OSError.
+        """Binds the socket and listens. Raises OSError.
 
-        `heads_repeat` says that clients send the same request heads again, so that it pays to cache them.
-        `route_version` returns the state that `route` depends on besides the request head. Cached routes are dropped
-        when it changes. `requests` counts the responses.
+        `requests` counts the responses. `heads_repeat=False` turns the request cache off. `route_version` returns the
+        state that `route` depends on besides the request head; the request cache is cleared when that state changes.
         """
         self.route = route
         self.request_cache = RequestCache(route_version) if heads_repeat else RequestCache(max_head_bytes=0)
         super().__init__(host, port, limits, connection_class, requests, tls)
 
     def service_actions(self) -> None:
+        """Drops outdated routes from the request cache. The event loop calls this method about twice a second."""
         self.request_cache.refresh()

@@ -1,11 +1,13 @@
-"""Streamed responses: one thread sends each client what its feed gives, for as long as both sides like.
+"""Streamed responses: one thread, started with the first stream, sends each client the chunks from the client's feed.
 
-1. The thread never waits for a client. What a socket does not take stays with its stream, and the feed is not asked for
-   more until that is sent. So a slow client costs the memory of one piece, however far behind it is.
-2. Clients that read nothing for too long are disconnected. So are the slowest if the backlog of all exceeds its limit.
-3. Updates are collected for a moment before they are sent, so that a burst of them costs few sends.
-4. The thread starts with the first stream.
-5. What feeds keep is bounded in sum, too: their keys and channels here, their queues by `gossip.http.backlog`.
+- Non-blocking sends: the thread never waits for a client. Bytes that a socket does not accept stay with the stream, and
+  the feed is not asked for more until they are sent. A slow client thus costs the memory of one chunk, however far
+  behind it is.
+- Slow clients are dropped: a client that reads nothing for too long is disconnected. So are the slowest clients, if the
+  unsent chunks of all streams exceed their limit.
+- Batching: updates are collected for a moment before they are sent, so that a burst of updates costs few sends.
+- Bounded feeds: this module limits the memory for the keys and channels of all feeds, and `gossip.http.backlog` limits
+  their send queues.
 """
 
 import logging
@@ -26,13 +28,13 @@ from gossip.net.connection import ClientConnection
 from gossip.net.poller import Waker
 
 MAX_BACKLOG_BYTES = 32 * 2**20
-"""Memory for pieces that clients have not read yet."""
+"""Memory limit in bytes for the partly sent chunks of all streams together."""
 
 _FEED_BYTES, _MIN_FEEDS_BYTES = 32 * 1024, 8 * 2**20
-"""Memory for the keys and channels of all feeds: this much for each stream that the limit allows, and at least."""
+"""The memory limit for the keys and channels of all feeds: bytes for each allowed stream, and the minimum total."""
 
-_COLLECT_SECONDS = 0.02
-"""How long an update waits for others to be sent with it."""
+_BATCH_SECONDS = 0.02
+"""Seconds for which an update is held back, so that later updates are sent in the same batch."""
 
 _LAST_CHUNK = b"0\r\n\r\n"
 _NEVER = float("inf")
@@ -42,7 +44,7 @@ log = logging.getLogger("gossipcar.streams")
 
 
 class Stream:
-    """One client's streamed response. Only the streaming thread uses it."""
+    """The send state of one client's streamed response. Only the streaming thread uses it."""
 
     def __init__(
         self,
@@ -52,100 +54,109 @@ class Stream:
         feed_bytes: int = 0,
         queue: SendQueue | None = None,
     ) -> None:
-        """`feed_bytes` and `queue` are those of `Streamer.open`."""
+        """Creates a stream that begins with the response head.
+
+        `feed_bytes` is the memory for the feed's keys or channels. `queue` is the feed's send queue, if it has one.
+        """
         self.feed_bytes = feed_bytes
         self.queue = queue
         self.connection = connection
         self.socket = connection.socket
         self.feed = response.feed
         self.chunked = response.chunked
-        self.piece = response.head
-        """What is being sent. Kept whole, because other streams may send the same object."""
-        self.unsent: list[bytes | memoryview] = [self.piece]
-        """What remains of the piece and its chunk delimiters."""
-        self.piece_since = now
-        """When it was given the piece."""
+        self.chunk = response.head
+        """The chunk that is being sent. It is kept whole, because several streams may share the same bytes object."""
+        self.unsent: list[bytes | memoryview] = [self.chunk]
+        """The buffers that remain to be sent of the current chunk, including the framing of the chunked encoding."""
+        self.chunk_since = now
+        """The monotonic time at which the stream began to send its current chunk."""
         self.last_progress = now
-        """When the client last took anything, or was given a new piece."""
+        """The monotonic time at which the socket last accepted bytes, or the stream got a new chunk."""
         self.counted = True
-        """Whether it counts towards the limit of streams."""
+        """Whether the stream still counts towards the limit on the number of streams."""
         self.has_input = False
-        """Whether another request has arrived. It stays in the socket until this response has ended."""
+        """Whether the client has pipelined another request, which stays in the socket until the stream has ended."""
         self.events = 0
-        """The events that its socket is registered for."""
+        """The selector events (EVENT_READ, EVENT_WRITE) that the stream's socket is registered for; 0 for none."""
 
-    def set_piece(self, piece: bytes, now: float) -> None:
-        """Set what to send next. The previous piece must be sent."""
-        self.piece = piece
-        self.unsent = [b"%x\r\n" % len(piece), piece, b"\r\n"] if self.chunked else [piece]
+    def set_chunk(self, chunk: bytes, now: float) -> None:
+        """Sets the next chunk to send to the client. The previous chunk must have been sent completely."""
+        self.chunk = chunk
+        self.unsent = [b"%x\r\n" % len(chunk), chunk, b"\r\n"] if self.chunked else [chunk]
         if self.chunked and self.feed.ended:
             self.unsent.append(_LAST_CHUNK)
-        self.piece_since = self.last_progress = now
+        self.chunk_since = self.last_progress = now
 
     def send(self, now: float) -> bool:
-        """Send without blocking. Returns whether everything is sent. Raises OSError."""
+        """Sends as much of the current chunk as the socket accepts. Returns whether all of it is sent. Raises
+        OSError.
+        """
         while self.unsent:
             try:
                 if hasattr(self.socket, "sendmsg"):
                     sent = self.socket.sendmsg(self.unsent)
-                else:  # Windows
+                # Sockets on Windows have no `sendmsg`.
+                else:
                     sent = self.socket.send(self.unsent[0])
             except BlockingIOError:
                 return False
             self.unsent = _skip(self.unsent, sent)
             self.last_progress = now
-        self.piece = b""
+        self.chunk = b""
         return True
 
     def clear(self) -> None:
-        """Free the memory of what is not sent."""
-        self.piece, self.unsent = b"", []
+        """Discards the unsent bytes of the stream, to free their memory."""
+        self.chunk, self.unsent = b"", []
 
 
-def _skip(pieces: list[bytes | memoryview], count: int) -> list[bytes | memoryview]:
-    """Returns what remains of the pieces after `count` bytes."""
-    for index, piece in enumerate(pieces):
-        if count < len(piece):
-            return [memoryview(piece)[count:], *pieces[index + 1 :]]
-        count -= len(piece)
+def _skip(chunks: list[bytes | memoryview], count: int) -> list[bytes | memoryview]:
+    """Returns the list of buffers without its first `count` bytes."""
+    for index, chunk in enumerate(chunks):
+        if count < len(chunk):
+            return [memoryview(chunk)[count:], *chunks[index + 1 :]]
+        count -= len(chunk)
     return []
 
 
-class Messages(NamedTuple):
-    """What a `Streamer` tells clients and the log, in the words of the application."""
+class StreamMessages(NamedTuple):
+    """The texts, supplied by the application, that a `Streamer` uses for errors to clients and for log lines."""
 
     too_many: str
-    """The error for clients beyond the limit, with `{}` for it."""
+    """The error message for a client over the limit on streams, with `{}` as a placeholder for the limit."""
     read_nothing: str
     """The warning that a client was disconnected, because it read nothing for too long."""
     read_slowly: str
-    """The warning that a client was disconnected, because of the backlog."""
+    """The log warning for a slow client that was disconnected because too many bytes waited for all clients together.
+    """
     failed: str
-    """The error that a stream ended because of a bug."""
+    """The log message for a stream that ended because of an unexpected exception."""
     too_large: str = "the streams take too much memory (limit {} bytes)"
-    """The error for a feed beyond the memory for all feeds, with `{}` for that."""
+    """The error message for a client whose feed would exceed the memory limit of all feeds; `{}` stands for the limit.
+    """
     evicted: str = "client disconnected, because the send queues are full"
     """The warning that a client was disconnected, because its send queue was evicted."""
 
 
 class Streamer:
-    """Sends all streamed responses of a process. `open`, `wake` and `stop` are thread-safe."""
+    """Sends all streamed responses of a process on one thread. The public methods are thread-safe."""
 
-    def __init__(self, collect: Callable[[], None], limit: int, timeout: float, messages: Messages) -> None:
-        """`collect` makes updates available to the feeds; it is called before they are asked.
+    def __init__(self, collect: Callable[[], None], limit: int, timeout: float, messages: StreamMessages) -> None:
+        """Creates a streamer for at most `limit` streams. Clients that read nothing for `timeout` seconds are
+        disconnected.
 
-        `limit` is the number of streams. Clients that read nothing for `timeout` seconds are disconnected.
+        The streaming thread calls `collect` before it asks the feeds for chunks, to make new updates available to them.
         """
         self._collect = collect
         self._limit = limit
         self._timeout = timeout
         self._messages = messages
         self._count = 0
-        """The number of streams, including those that the thread does not have yet."""
+        """The number of open streams, including those that have not been handed to the streaming thread yet."""
         self._feed_bytes = 0
         self._max_feed_bytes = max(_MIN_FEEDS_BYTES, limit * _FEED_BYTES)
-        self.backlog = Backlog(self.look)
-        """The send queues of feeds that have one."""
+        self.backlog = Backlog(self.reschedule)
+        """The send queues of the feeds that use one, such as pub/sub subscriptions, under a common memory limit."""
         self._new: deque[Stream] = deque()
         self._lock = threading.Lock()
         self._thread: threading.Thread | None = None
@@ -155,19 +166,21 @@ class Streamer:
 
     @property
     def alive(self) -> bool:
-        """Whether the thread runs, if it should."""
+        """False if the streaming thread has died; True while it runs, before its start, and after `stop`."""
         return self._thread is None or self._thread.is_alive() or self._stopping
 
     @property
     def clients(self) -> int:
+        """The number of clients with an open stream."""
         return self._count
 
     def open(
         self, head: RequestHead, response: Response, feed: Feed, feed_bytes: int = 0, queue: SendQueue | None = None
     ) -> StreamResponse:
-        """Returns what an endpoint raises to stream a feed, on a worker thread. Raises HttpError.
+        """Returns the StreamResponse that an endpoint raises, on a worker thread, to stream a feed to its client.
 
-        `feed_bytes` is the memory of the feed's keys or channels. The client is disconnected if `queue` is evicted.
+        `feed_bytes` is the memory for the feed's keys or channels. The client is disconnected if its send queue `queue`
+        is evicted. Raises HttpError 503 if there are too many streams, or if their feeds take too much memory.
         """
         if head.method != "HEAD":
             with self._lock:
@@ -182,16 +195,18 @@ class Streamer:
         return StreamResponse(response, feed, partial(self._add, feed_bytes, queue))
 
     def wake(self) -> None:
-        """Say that there are updates to collect for the feeds. Does not block."""
-        self._collect_at = min(self._collect_at, time.monotonic() + _COLLECT_SECONDS)
+        """Tells the streaming thread to collect new updates for the feeds after the batching delay. Does not block."""
+        self._collect_at = min(self._collect_at, time.monotonic() + _BATCH_SECONDS)
         self._waker.wake()
 
-    def look(self) -> None:
-        """Say that a feed has an earlier deadline. Does not block."""
+    def reschedule(self) -> None:
+        """Wakes the streaming thread, so that it notices a feed's earlier deadline or an evicted queue. Does
+        not block.
+        """
         self._waker.wake()
 
     def stop(self) -> None:
-        """Have the thread end all streams. Does not wait for it."""
+        """Tells the streaming thread to end all streams, and returns without waiting for the thread."""
         with self._lock:
             self._stopping = True
             if self._thread:
@@ -208,7 +223,7 @@ class Streamer:
     def _add(
         self, feed_bytes: int, queue: SendQueue | None, connection: ClientConnection, response: StreamResponse
     ) -> None:
-        """Take over a connection from a worker thread."""
+        """Hands a connection from a worker thread to the streaming thread, or closes it if the streamer is stopping."""
         with self._lock:
             if not self._stopping:
                 self._new.append(Stream(connection, response, time.monotonic(), feed_bytes, queue))
@@ -221,12 +236,13 @@ class Streamer:
         while not self._stopping:
             try:
                 self._run_once()
-            except Exception:  # a bug must not end the thread
+            # An exception from a bug must not end the thread, which serves all streams.
+            except Exception:
                 log.exception("streaming updates failed")
         self._end_all()
 
     def _run_once(self) -> None:
-        """Wait for an event or a deadline, then send what is due."""
+        """Waits for a socket event or the next deadline, and then serves the streams that are due."""
         for key, events in self._selector.select(self._seconds_to_wait(time.monotonic())):
             stream, now = key.data, time.monotonic()
             if stream is None:
@@ -259,7 +275,7 @@ class Streamer:
         return None if deadline == _NEVER else max(0.0, deadline - now)
 
     def _handle_wake(self, now: float) -> None:
-        """Begin new streams."""
+        """Handles a wake-up of the streaming thread: starts the streams that worker threads have handed over."""
         self._waker.clear()
         if not self._new:
             return
@@ -270,21 +286,24 @@ class Streamer:
             self._send(stream, now)
 
     def _send(self, stream: Stream, now: float) -> None:
-        """Send what the feed has, until the client takes no more."""
+        """Sends chunks from a stream's feed, until the feed has no more or the socket is full."""
         if stream not in self._streams:
-            return  # disconnected since its event was received
+            # The stream was disconnected after the selector had reported its event.
+            return
         try:
             while stream.send(now):
                 if stream.feed.ended:
                     self._remove(stream)
                     stream.connection.server.serve_in_thread(stream.connection)
                     return
-                piece = stream.feed.next_piece(now)
-                if not piece:
+                chunk = stream.feed.next_chunk(now)
+                if not chunk:
                     break
                 if stream.feed.ended:
-                    self._uncount(stream)  # before the client receives the end and opens the next stream
-                stream.set_piece(piece, now)
+                    # Free the stream's slot before the client sees the end, because the client may open a new stream at
+                    # once.
+                    self._uncount(stream)
+                stream.set_chunk(chunk, now)
             self._register(stream)
         except OSError:
             self._disconnect(stream)
@@ -295,25 +314,27 @@ class Streamer:
             self._limit_backlog(stream)
 
     def _limit_backlog(self, newest: Stream) -> None:
-        """Disconnect the slowest clients until what clients have not read yet is within its limit.
+        """Disconnects the slowest clients, until the partly sent chunks of all streams fit into `MAX_BACKLOG_BYTES`.
 
-        A piece that several clients are sent counts once. Clients of the newest piece are spared, because that piece
-        alone may exceed the limit.
+        A chunk that several streams share counts once. Streams that send the same chunk as `newest` are spared, because
+        that chunk alone may exceed the limit.
         """
         while True:
             waiting = [stream for stream in self._streams if stream.unsent]
-            if sum({id(stream.piece): len(stream.piece) for stream in waiting}.values()) <= MAX_BACKLOG_BYTES:
+            if sum({id(stream.chunk): len(stream.chunk) for stream in waiting}.values()) <= MAX_BACKLOG_BYTES:
                 return
-            others = [stream for stream in waiting if stream.piece is not newest.piece]
+            others = [stream for stream in waiting if stream.chunk is not newest.chunk]
             if not others:
                 return
             log.warning(self._messages.read_slowly)
-            self._disconnect(min(others, key=lambda stream: stream.piece_since))
+            self._disconnect(min(others, key=lambda stream: stream.chunk_since))
 
     def _check_input(self, stream: Stream) -> None:
-        """Find out whether the client has disconnected or sent another request, which is read after this response."""
+        """Handles a readable socket: drops the stream if the client has disconnected, or notes a pipelined request."""
         if self._stopping or stream not in self._streams:
-            return  # at a stop the server has shut down the socket's input, but the client should receive the end
+            # At shutdown, the server closes the socket's read side. That is no disconnect: the client still gets the
+            # end of its stream.
+            return
         try:
             stream.has_input = bool(stream.socket.recv(1, socket.MSG_PEEK))
         except BlockingIOError:
@@ -326,7 +347,9 @@ class Streamer:
             self._disconnect(stream)
 
     def _register(self, stream: Stream) -> None:
-        """Register the socket for the events that matter now."""
+        """Updates a stream's selector registration: readable to detect a disconnect, writable while bytes are
+        unsent.
+        """
         events = (0 if stream.has_input else EVENT_READ) | (EVENT_WRITE if stream.unsent else 0)
         if events == stream.events:
             return
@@ -358,7 +381,7 @@ class Streamer:
                 self._feed_bytes -= stream.feed_bytes
 
     def _end_all(self) -> None:
-        """Send the last updates, then end each stream."""
+        """Sends the last updates at shutdown, and then ends and disconnects every stream."""
         self._collect()
         for stream in [*self._streams]:
             if not stream.unsent:

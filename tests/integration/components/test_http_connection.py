@@ -36,7 +36,8 @@ def test_client_that_sends_an_unwanted_body_receives_the_response() -> None:
         response = receive_all(client)
         deadline = time.monotonic() + 0.2
         while time.monotonic() < deadline:
-            client.sendall(bytes(1000))  # fails if the connection was reset
+            # This send fails if the server has reset the connection.
+            client.sendall(bytes(1000))
     assert statuses(response) == [200]
     assert b"Connection: close" in response
 
@@ -65,16 +66,16 @@ def test_pipelined_requests_are_only_answered_as_fast_as_the_client_reads() -> N
 
 
 def test_client_cannot_extend_the_time_limit_by_reading_slowly() -> None:
-    pieces = [bytes(200_000)] * 100
+    chunks = [bytes(200_000)] * 100
     with (
-        serving(lambda request: Response(200, pieces), Limits(request_seconds=0.5)) as server,
+        serving(lambda request: Response(200, chunks), Limits(request_seconds=0.5)) as server,
         connect_with_small_buffer(server, GET) as client,
     ):
         received, deadline = 0, time.monotonic() + 20
         with suppress(ConnectionResetError):
-            while (piece := client.recv(100_000)) and time.monotonic() < deadline:
-                received += len(piece)
-                time.sleep(len(piece) / 4_000_000)
+            while (chunk := client.recv(100_000)) and time.monotonic() < deadline:
+                received += len(chunk)
+                time.sleep(len(chunk) / 4_000_000)
         assert received < 20_000_000
         assert time.monotonic() < deadline
 
@@ -91,4 +92,4 @@ def test_access_log_counts_the_time_that_a_request_takes_to_arrive(access_log: p
 
 
 __all__ = ["access_log"]
-"""Fixtures of the unit tests."""
+"""Lists the fixture that is imported from the unit tests, so that the linter sees the import as used."""

@@ -1,4 +1,4 @@
-"""HTTP requests that arrive in pieces: the cases that take real time, such as timeouts."""
+"""HTTP requests that arrive in several chunks: the cases that take real time, such as timeouts."""
 
 import time
 
@@ -48,8 +48,8 @@ def test_client_cannot_extend_the_time_limit_by_sending_slowly(begun: bytes, byt
 
 def test_body_has_as_much_time_as_the_head() -> None:
     with serving(limits=Limits(request_seconds=1.5)) as server, connect(server) as client:
-        for piece in (LAST_PUT[:10], LAST_PUT[10:-3], LAST_PUT[-3:]):
-            client.sendall(piece)
+        for chunk in (LAST_PUT[:10], LAST_PUT[10:-3], LAST_PUT[-3:]):
+            client.sendall(chunk)
             time.sleep(0.9)
         assert bodies(receive_all(client)) == [b"value"]
 
@@ -69,7 +69,7 @@ def test_connection_with_half_an_empty_line_is_idle() -> None:
 
 
 @pytest.mark.parametrize("step", [1, 7, 1000])
-def test_size_of_a_head_in_pieces_is_limited(step: int) -> None:
+def test_size_of_a_head_in_chunks_is_limited(step: int) -> None:
     limits = Limits(head_bytes=400, target_bytes=200)
     raw = GET[:-2] + b"X: " + b"x" * 1000
     with serving(limits=limits) as server, connect(server) as client:
@@ -88,7 +88,7 @@ def test_size_of_a_head_in_pieces_is_limited(step: int) -> None:
     assert statuses(response) == [431]
 
 
-def test_duration_includes_the_arrival_of_all_pieces() -> None:
+def test_duration_includes_the_arrival_of_all_chunks() -> None:
     with serving() as server, connect(server) as client, connect(server) as other:
         for _ in range(2):
             client.sendall(PUT[:-1])

@@ -15,7 +15,7 @@ def test_client_that_reads_nothing_is_disconnected_while_others_are_served() -> 
         connect(made.server) as other,
     ):
         client.sendall(GET)
-        wait_until(lambda: not slow.pieces)
+        wait_until(lambda: not slow.chunks)
         other.sendall(GET)
         receive_until(other, b"1\r\na\r\n")
         wait_until(lambda: made.server.connections == 1)
@@ -27,9 +27,10 @@ def test_client_that_reads_slowly_but_steadily_gets_everything() -> None:
     received = b""
     with streaming(FakeFeed(bytes(2**24), ends=True), timeout=2) as made, connect(made.server) as client:
         client.sendall(LAST_GET)
-        while piece := client.recv(2**18):
-            received += piece
-            time.sleep(0.05)  # at least 64 times, which takes longer than the timeout
+        while chunk := client.recv(2**18):
+            received += chunk
+            # The loop sleeps at least 64 times, so reading the whole response takes longer than the timeout.
+            time.sleep(0.05)
     assert received.partition(b"\r\n\r\n")[2] == b"1000000\r\n" + bytes(2**24) + b"\r\n0\r\n\r\n"
 
 

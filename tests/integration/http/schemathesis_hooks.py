@@ -1,7 +1,7 @@
-"""Hooks that make schemathesis' requests more useful.
+"""Hooks that adjust the requests that schemathesis generates.
 
-None waits for more than 50 ms. Half of them use one key, so that requests find what others wrote. And they have what
-the API needs but no schema can demand.
+No request waits for more than 50 ms. Half of the requests use the same key, so that reads find earlier writes. The
+hooks also enforce API constraints that a schema cannot express.
 """
 
 import random
@@ -17,9 +17,11 @@ KEY = "one key"
 @schemathesis.hook
 def before_call(context: schemathesis.HookContext, case: Any, kwargs: dict[str, Any]) -> None:
     case.query["timeout"] = shorten(case.query.get("timeout"))
-    case.query["format"] = "json"  # the document describes errors in JSON
+    # The OpenAPI document describes errors only as JSON, so each request asks for JSON.
+    case.query["format"] = "json"
     if case.path == "/limit":
-        case.query.pop("cost", None)  # it may not exceed `max`
+        # A random `cost` is removed, because `cost` must not exceed `max`.
+        case.query.pop("cost", None)
     elif case.path == "/map" and case.method == "POST":
         complete_items(case)
     if random.random() < 0.5:
@@ -40,14 +42,15 @@ def shorten(timeout: Any) -> Any:
 
 
 def complete_items(case: Any) -> None:
-    """Each value needs `value` or `base64`. The parameters for one key are deprecated, and have other responses."""
+    """Gives each entry of a bulk write a `value` or `base64`, and removes the deprecated single-key parameters."""
     for name in ("k", "add", "renew"):
         case.query.pop(name, None)
     if isinstance(case.body, NotSet):
         case.body, case.media_type = {KEY: {}}, "application/json"
     for item in case.body.values() if isinstance(case.body, dict) else ():
         if isinstance(item, dict):
-            item.pop("contentType", None)  # so that all values have the type in the document
+            # Without a content type of its own, a value is returned with the type that the OpenAPI document declares.
+            item.pop("contentType", None)
             if "value" in item:
                 item.pop("base64", None)
             elif "base64" not in item:

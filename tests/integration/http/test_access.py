@@ -46,7 +46,7 @@ def test_only_web_pages_of_allowed_origins_have_access(node: RunningNode) -> Non
 
 
 def test_access_is_checked_for_each_request_of_a_connection(node: RunningNode) -> None:
-    """Also if the event loop has cached the request."""
+    """Access control also applies to a request whose head is in the server's request cache."""
     good = b"GET /map?k=secret HTTP/1.1\r\nHost: localhost\r\n\r\n"
     bad = good.replace(b"localhost", b"rebound.example")
     last = good.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")

@@ -14,7 +14,7 @@ PUT = b"PUT /map?k=a HTTP/1.1\r\nHost: localhost\r\n"
 
 
 def reset(client: socket.socket) -> None:
-    """Make the client's end reset the connection."""
+    """Makes a client socket reset its connection (TCP RST) instead of closing it in order."""
     client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
@@ -45,7 +45,7 @@ def test_reset_within_a_request_releases_everything(node: RunningNode, raw: byte
 
 
 def test_client_that_does_not_read_its_response_releases_everything() -> None:
-    """Whether it resets the connection, or the node disconnects it."""
+    """The node frees the connection's resources, whether the client resets it or the node times it out."""
     with RunningNode("--request-seconds=0.5") as node:
         node.put("large", b"x" * 2**20)
         resources = Resources(node)
@@ -64,7 +64,8 @@ def test_sending_single_bytes_does_not_extend_the_time_limit() -> None:
     with RunningNode("--request-seconds=1") as node, connect(node.client_port) as client:
         client.settimeout(0.05)
         response = b""
-        for _ in range(160):  # at least 8 s, which is below the default limit; a slow machine allows more time
+        # The loop waits at least 8 s, which is less than the default timeout. On a slow machine it waits longer.
+        for _ in range(160):
             try:
                 client.sendall(b"G")
                 response = client.recv(1000)

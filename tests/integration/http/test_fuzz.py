@@ -72,8 +72,8 @@ def responses_to(port: int, raw: bytes) -> bytes:
         try:
             client.sendall(raw)
             client.shutdown(socket.SHUT_WR)
-            while piece := client.recv(65536):
-                received += piece
+            while chunk := client.recv(65536):
+                received += chunk
         except ConnectionError:
             pass
     return received

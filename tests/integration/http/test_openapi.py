@@ -27,7 +27,7 @@ SEED = os.environ.get("OPENAPI_SEED", "1")
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RunningNode]:
-    """One of two nodes, so that writes can wait for a peer."""
+    """Provides one node of a cluster of two, so that writes can wait for a peer's ack."""
     first, second = free_ports(2)
     with ExitStack() as stack:
         peer = stack.enter_context(RunningNode(f"--peers=127.0.0.1:{first}", peer_port=second))
@@ -80,12 +80,13 @@ CHECKS = [
     "response_schema_conformance", "unsupported_method", "allow_header_conformance", "positive_data_acceptance",
 ]  # fmt: skip
 
-# valid requests may fail: an absent key, a false condition, a value that is no number, a long head, a reached limit
+# A valid request can still fail: for an absent key, a false condition, a value that is no number, a head that is too
+# long, or a rate limit.
 CONFIG = '[checks]\npositive_data_acceptance.expected-statuses = ["2xx", "3xx", 404, 409, 412, 414, 429, 431]\n'
 
 
 ENDLESS = ("watchFlags", "subscribe")
-"""Operations whose response has no end."""
+"""The IDs of the OpenAPI operations that stream a response without an end."""
 
 
 def test_responses_match_the_document(node: RunningNode, tmp_path: Path) -> None:

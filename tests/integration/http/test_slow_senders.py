@@ -96,7 +96,8 @@ def test_400_partial_requests_start_no_threads(begun: bytes) -> None:
 def test_2000_slow_clients_do_not_delay_a_normal_one() -> None:
     with RunningNode("--request-seconds=5") as node, requests.Session() as session:
         node.put("a", b"1")
-        session.get(f"{node.url}/map?k=a", timeout=10)  # its connection is one of those that the node accepts
+        # The normal client connects first, so that its connection is within the node's connection limit.
+        session.get(f"{node.url}/map?k=a", timeout=10)
         resources = Resources(node)
         with sending(node.client_port) as senders:
             started = time.monotonic()

@@ -1,4 +1,4 @@
-"""TLS connections to the peer port, whose certificates are checked again and again."""
+"""TLS connections to the peer port end after a while, so that the client's certificate is checked again."""
 
 import socket
 import ssl
@@ -12,7 +12,9 @@ REQUEST = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
 
 
 def connect(node: RunningNode, authority: Authority) -> ssl.SSLSocket:
-    """Returns a connection with a certificate of this authority. Doesn't check that of the node."""
+    """Returns a TLS connection with a client certificate from the given authority. The node's certificate is not
+    checked.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.load_cert_chain(authority.path("tls.crt"), authority.path("tls.key"))

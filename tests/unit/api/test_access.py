@@ -48,8 +48,8 @@ def test_known_host_names_and_ip_addresses_are_served(host: str | None) -> None:
 )  # fmt: skip
 @pytest.mark.parametrize("method", ["GET", "PUT", "OPTIONS"])
 def test_other_hosts_are_refused(method: str, host: str) -> None:
-    sentence = "this node serves localhost and IP addresses; to use another host name, add it to CLIENT_HOSTS"
-    assert outcome(respond(AccessControl(route), method, host)) == (421, sentence)
+    message = "this node serves localhost and IP addresses; to use another host name, add it to CLIENT_HOSTS"
+    assert outcome(respond(AccessControl(route), method, host)) == (421, message)
 
 
 def test_star_allows_any_host() -> None:
@@ -57,7 +57,7 @@ def test_star_allows_any_host() -> None:
 
 
 def test_host_in_the_target_overrides_the_header() -> None:
-    """RFC 9112, section 3.2.2."""
+    """The host in an absolute URL replaces the Host header (RFC 9112, section 3.2.2)."""
     evil = b"GET http://evil.example/map?k=a HTTP/1.1\r\nHost: localhost\r\n\r\n"
     assert respond_to(evil, AccessControl(route)).status == 421
     good = b"GET http://localhost:80/map?k=a HTTP/1.1\r\nHost: evil.example\r\n\r\n"
@@ -88,7 +88,7 @@ def test_pages_of_the_node_itself_can_write(host: str, origin: str) -> None:
 
 
 def test_read_by_a_foreign_page_is_answered_without_cors_headers() -> None:
-    """So the browser doesn't show the response to the page."""
+    """Without CORS headers, the browser hides the response from the foreign page."""
     assert respond(AccessControl(route), Origin="http://evil.example") == text_response(200, "done")
 
 
@@ -99,8 +99,10 @@ def test_read_by_a_foreign_page_is_answered_without_cors_headers() -> None:
      ("none", "navigate", 200), ("cross-site", "cors", 200), ("same-site", "cors", 200)],
 )  # fmt: skip
 def test_foreign_page_cannot_run_a_value_as_a_script(site: str, mode: str, status: int) -> None:
-    """`<script src="http://localhost/map?k=secret">` would set its variable `secret`. For browsers a page on another
-    port is of the same site."""
+    """`<script src="http://localhost/map?k=secret">` would set the variable `secret` in the foreign page.
+
+    `same-site` is refused too, because browsers count a page on another port as the same site.
+    """
     assert respond(AccessControl(route), Sec_Fetch_Site=site, Sec_Fetch_Mode=mode).status == status
 
 
@@ -155,9 +157,9 @@ def test_preflight_request_of_an_allowed_origin_needs_no_token() -> None:
 )  # fmt: skip
 @pytest.mark.parametrize("method", ["GET", "HEAD", "PUT", "OPTIONS"])
 def test_request_without_a_valid_token_is_refused(method: str, headers: dict[str, str]) -> None:
-    sentence = "this node wants a token: send Authorization: Bearer <token>, with a token from CLIENT_TOKEN_FILE"
+    message = "this node wants a token: send Authorization: Bearer <token>, with a token from CLIENT_TOKEN_FILE"
     response = respond(AccessControl(route, tokens=lambda: (b"one", b"two")), method, **headers)
-    assert response == text_response(401, sentence, (("WWW-Authenticate", "Bearer"),))
+    assert response == text_response(401, message, (("WWW-Authenticate", "Bearer"),))
 
 
 @pytest.mark.parametrize("header", ["Bearer one", "bearer two", "BEARER  one"])
@@ -181,7 +183,7 @@ def test_removed_token_is_refused() -> None:
     assert respond(access, Authorization="Bearer one").status == 401
 
 
-def test_cached_decision_is_not_used_for_other_headers() -> None:
+def test_decision_for_one_request_is_not_used_for_other_headers() -> None:
     access = AccessControl(route)
     for _ in range(2):
         assert outcome(respond(access)) == DONE

@@ -1,4 +1,4 @@
-"""Conditional requests: what the headers `If-…` keep from happening (RFC 9110, section 13)."""
+"""Conditional requests with the `If-…` headers (RFC 9110, section 13)."""
 
 import pytest
 
@@ -15,7 +15,7 @@ BEFORE = "Tue, 14 Nov 2023 22:13:19 GMT"
 
 @pytest.fixture
 def api() -> Api:
-    """Has the value 5 under the key `a`, with the ETag and date above."""
+    """Provides an API whose key `a` has the value 5, with the ETag and the date in this module's constants."""
     api = Api()
     api.wall.now = NOON + 700_000
     api.put("/map/a", b"5")
@@ -145,7 +145,7 @@ def test_value_is_sent_if_the_condition_holds(api: Api, method: str, headers: di
 
 
 def test_value_that_can_change_without_another_date_is_always_sent(api: Api) -> None:
-    """A part of a counter can expire, and a new release can have other initial values."""
+    """Last-Modified stays the same when a counter's shard expires, or when a new release has other seed values."""
     api.post("/map?k=hits&add=1")
     api.store.merge([(b"seed", Entry(1, 5, b"v"))])
     for key in ("hits", "seed"):

@@ -3,7 +3,7 @@ import json
 import pytest
 
 from gossip.api.access import AccessControl
-from gossip.api.serialization import with_json_errors
+from gossip.api.negotiation import with_json_errors
 from gossip.http.response import HttpError, Response
 from tests.support.fakes import request_of, text_of
 from tests.unit.api.api import Api, outcome
@@ -43,23 +43,26 @@ def test_client_that_asks_for_json_gets_json_errors(target: str, headers: list[s
         ("/map/a", []),
         ("/map?k=format=json", []),
         ("/map/a?format=jsonp", ["Accept: */*"]),
-        ("/map?k=a", ["Accept: application/json"]),  # the Python client
+        # The Python client sends this Accept header without a User-Agent.
+        ("/map?k=a", ["Accept: application/json"]),
     ],
 )
-def test_other_clients_get_a_sentence(target: str, headers: list[str]) -> None:
+def test_other_clients_get_plain_text(target: str, headers: list[str]) -> None:
     response = get(target, *headers)
     assert (outcome(response), response.content_type) == ((404, SENTENCE), "text/plain; charset=UTF-8")
 
 
 def test_invalid_request_gets_a_json_error_whichever_thread_it_needs() -> None:
-    """Some endpoints look at a request before they choose a thread."""
+    """Some routes parse a request to choose its thread. An error during that check must also be returned as JSON."""
     route = with_json_errors(AccessControl(Api().route))
     head = b"POST /take?k=%zz&format=json HTTP/1.1\r\nHost: localhost\r\n\r\n"
     with serving(route(request_of(head).head)) as server, connect(server) as client:
-        for _ in range(2):  # the second time, the head is cached
+        # The request is sent repeatedly, so that it is also served from the request cache.
+        for _ in range(3):
             client.sendall(head)
             status, _, body = client.recv(1000).partition(b"\r\n")
-            assert status.startswith(b"HTTP/1.1 422 ")  # Python versions differ in the words
+            # Only the status code is compared, because Python versions differ in the reason phrase for 422.
+            assert status.startswith(b"HTTP/1.1 422 ")
             assert body.endswith(b'write % itself as %25", "status": 422}\n')
 
 

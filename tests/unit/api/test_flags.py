@@ -1,4 +1,4 @@
-"""`tests/compat/openapi` has the same for the providers of OpenFeature."""
+"""The OFREP endpoints for feature flags. `tests/compat/openapi` tests them with real OpenFeature providers."""
 
 import json
 import random
@@ -138,18 +138,18 @@ def test_more_than_ten_thousand_flags_are_possible(api: Api) -> None:
 def test_too_large_flags_are_an_error(api: Api) -> None:
     for number in range(4):
         api.store.put(b"flags/%d" % number, b"\x01" * 2**20)
-    sentence = (
+    message = (
         "the flags are too large: together, their JSON may take 16777216 bytes; delete keys below flags/, or read the "
         "flags one by one"
     )
-    assert parsed(api.post(PATH)) == (400, {"errorCode": "GENERAL", "errorDetails": sentence})
+    assert parsed(api.post(PATH)) == (400, {"errorCode": "GENERAL", "errorDetails": message})
     assert outcome(api.post(f"{PATH}/1"))[0] == 200
     api.delete("/map?k=flags/1&k=flags/2")
     assert len(parsed(api.post(PATH))[1]["flags"]) == 2
 
 
 def test_flags_are_evaluated_once_for_each_change(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Other keys may change as well."""
+    """A write to a key outside `flags/` does not cause the flags to be evaluated again."""
     parsed_texts: list[bytes] = []
     parse = flags.parse_json
     monkeypatch.setattr(flags, "parse_json", lambda text: parsed_texts.append(text) or parse(text))
@@ -167,13 +167,13 @@ def test_flags_are_evaluated_once_for_each_change(api: Api, monkeypatch: pytest.
 
 def test_clients_that_ask_at_the_same_time_share_one_answer(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     reads: list[bytes] = []
-    read = flags.entries_below
-    monkeypatch.setattr(flags, "entries_below", lambda store, prefix: reads.append(prefix) or read(store, prefix))
+    read = flags.entries_with_prefix
+    monkeypatch.setattr(flags, "entries_with_prefix", lambda store, prefix: reads.append(prefix) or read(store, prefix))
     arrivals: list[float] = []
     monkeypatch.setattr(FakeMonotonicClock, "__call__", lambda clock: arrivals.append(clock.now) or clock.now)
     api.put("/map?k=flags/a", b"1")
     with ThreadPoolExecutor(8) as clients:
-        with flags._evaluating:
+        with flags._evaluation_lock:
             answers = [clients.submit(api.post, PATH) for _ in range(8)]
             wait_until(lambda: len(arrivals) == 8)
             api.clock.now += 1
@@ -216,7 +216,7 @@ def test_answer_with_all_flags_is_never_outdated(api: Api) -> None:
 
 def test_random_values_and_requests_get_valid_json(api: Api) -> None:
     rng = random.Random(7)
-    pieces = [
+    chunks = [
         b'"',
         b"{",
         b"}",
@@ -235,7 +235,7 @@ def test_random_values_and_requests_get_valid_json(api: Api) -> None:
         b"context",
     ]
     for _ in range(2000):
-        value, body = (b"".join(rng.choices(pieces, k=rng.randrange(8))) for _ in range(2))
+        value, body = (b"".join(rng.choices(chunks, k=rng.randrange(8))) for _ in range(2))
         api.put("/map?k=flags/a", value)
         assert parsed(api.post(f"{PATH}/a", body))[0] in (200, 400)
 
@@ -248,7 +248,7 @@ def test_provider_is_told_to_read_the_flags_again() -> None:
 
     def take(watcher: Watcher) -> str:
         api.services.events.gather()
-        return watcher.next_piece(api.clock()).decode()
+        return watcher.next_chunk(api.clock()).decode()
 
     def event(number: int) -> str:
         return f'id: 0000000000000007-{number}\nevent: message\ndata: {{"type": "refetchEvaluation"}}\n\n'

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.api.serialization import read_seeds
+from gossip.api.seeds import read_seeds
 from gossip.clock import MICROS, wall_micros
 from gossip.settings import SettingError, load_settings
 from gossip.store.entry import encode_attributes
@@ -74,8 +74,8 @@ def test_expiry_counts_unless_there_is_a_ttl(target: str, fields: dict[str, obje
 @pytest.mark.parametrize("expiry", [60, 18 * 10**8, 18 * 10**11, 18 * 10**17, -1, "2030-01-01", False, float("nan")])
 def test_expiry_in_another_unit_is_refused(expiry: object) -> None:
     api = Api()
-    sentence = "the expiry of 'a' must be a number of microseconds since 1970, or null; for seconds from now, use ttl"
-    assert outcome(api.post("/map", {"a": {"value": "1", "expiry": expiry}})) == (422, sentence)
+    message = "the expiry of 'a' must be a number of microseconds since 1970, or null; for seconds from now, use ttl"
+    assert outcome(api.post("/map", {"a": {"value": "1", "expiry": expiry}})) == (422, message)
     assert api.values() == {}
 
 
@@ -110,9 +110,9 @@ MISTAKES = [
 
 @pytest.mark.parametrize(("content", "cause"), MISTAKES, ids=range(len(MISTAKES)))
 def test_error_names_the_cause(content: bytes, cause: str, tmp_path: Path) -> None:
-    status, sentence = outcome(Api().post("/map", content))
+    status, message = outcome(Api().post("/map", content))
     assert status == 422
-    assert cause in sentence
+    assert cause in message
     with pytest.raises(SettingError) as refused:
         seeds_in(tmp_path, content)
     assert cause in str(refused.value)
@@ -120,8 +120,8 @@ def test_error_names_the_cause(content: bytes, cause: str, tmp_path: Path) -> No
 
 @pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
 def test_body_in_utf_16_is_refused_by_name(encoding: str) -> None:
-    sentence = "this is not valid JSON in UTF-8: it looks like UTF-16; save it as UTF-8"
-    assert outcome(Api().post("/map", '{"a": {"value": "1"}}'.encode(encoding))) == (422, sentence)
+    message = "this is not valid JSON in UTF-8: it looks like UTF-16; save it as UTF-8"
+    assert outcome(Api().post("/map", '{"a": {"value": "1"}}'.encode(encoding))) == (422, message)
 
 
 @pytest.mark.parametrize(

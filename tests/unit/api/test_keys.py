@@ -140,7 +140,7 @@ def test_deletion_with_a_limit_goes_on_after_the_last_key() -> None:
 
 
 @pytest.mark.parametrize(
-    ("query", "sentence"),
+    ("query", "message"),
     [
         ("", "say how the keys to delete begin: DELETE /keys?prefix=<text>\n"),
         ("prefix=", "say how the keys to delete begin: DELETE /keys?prefix=<text>\n"),
@@ -149,10 +149,10 @@ def test_deletion_with_a_limit_goes_on_after_the_last_key() -> None:
         ("prefix=a&wait=x", "wait must be a number of peers, majority or all, for example wait=2\n"),
     ],
 )
-def test_malformed_deletion_changes_nothing(query: str, sentence: str) -> None:
+def test_malformed_deletion_changes_nothing(query: str, message: str) -> None:
     api = api_with("a")
     response = api.delete(f"/keys?{query}")
-    assert (response.status, text_of(response)) == (422, sentence)
+    assert (response.status, text_of(response)) == (422, message)
     assert page(api)["keys"] == ["a"]
 
 

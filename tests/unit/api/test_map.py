@@ -99,7 +99,7 @@ def test_write_to_a_full_map_is_refused() -> None:
     )
 
 
-def test_deleted_keys_leave_room_for_new_ones() -> None:
+def test_deleted_keys_free_capacity_for_new_ones() -> None:
     api = Api(limits=StoreLimits(store_bytes=64_000))
     for number in range(1_500):
         assert api.put(f"/map?k={number}").status == 201
@@ -146,8 +146,8 @@ def test_write_without_a_ttl_removes_the_expiry(api: Api) -> None:
 
 @pytest.mark.parametrize("ttl", ["", "0", "0.0", "-1", "x", "1e", "1e9999", "1000000001", "9" * 30, "nan", "inf", "1+"])
 def test_invalid_ttl_is_refused(api: Api, ttl: str) -> None:
-    sentence = "ttl must be a positive number of seconds, up to 1000000000, for example ttl=30"
-    assert outcome(api.put(f"/map?k=a&ttl={ttl}")) == (422, sentence)
+    message = "ttl must be a positive number of seconds, up to 1000000000, for example ttl=30"
+    assert outcome(api.put(f"/map?k=a&ttl={ttl}")) == (422, message)
     assert api.values() == {}
 
 
@@ -174,8 +174,8 @@ def test_expired_counter_is_absent(api: Api) -> None:
 
 def test_nothing_can_be_added_to_text(api: Api) -> None:
     api.put("/map?k=a", b"text")
-    sentence = "you can't add to the value: it is not a whole number, or it has spaces or line breaks"
-    assert outcome(api.post("/map?k=a&add=1")) == (409, sentence)
+    message = "you can't add to the value: it is not a whole number, or it has spaces or line breaks"
+    assert outcome(api.post("/map?k=a&add=1")) == (409, message)
 
 
 @pytest.mark.parametrize(
@@ -199,8 +199,8 @@ def test_renewed_value_expires_later_and_keeps_its_content_type(api: Api) -> Non
 
 def test_counter_is_not_renewed(api: Api) -> None:
     api.post("/map?k=hits&add=1&ttl=2")
-    sentence = "you can't renew a counter; add 0 to it with a ttl instead: POST /add?k=<key>&n=0&ttl=30"
-    assert outcome(api.post("/map?k=hits&renew=5")) == (409, sentence)
+    message = "you can't renew a counter; add 0 to it with a ttl instead: POST /add?k=<key>&n=0&ttl=30"
+    assert outcome(api.post("/map?k=hits&renew=5")) == (409, message)
 
 
 @pytest.mark.parametrize("query", ["renew=1", "k=a&k=b&renew=1", "k=a&renew=", "k=a&renew=0"])
@@ -234,7 +234,7 @@ def test_large_write_lets_others_have_its_memory_while_it_waits(target: str, bod
     assert api.answer(Request(parse_head(reader.read_head(), Limits()), reader)).status in (200, 201)
 
 
-def test_write_that_too_few_peers_confirm_in_time_returns_202_but_is_stored() -> None:
+def test_write_that_too_few_peers_ack_in_time_returns_202_but_is_stored() -> None:
     api = Api(confirmed=(1, False))
     response = api.put("/map?k=a&wait=2")
     assert (response.status, dict(response.headers)["Gossip-Confirmed"]) == (202, "1")
@@ -274,8 +274,8 @@ def test_json_of_a_read_can_be_written_back(api: Api) -> None:
 
 
 def test_one_invalid_item_prevents_the_whole_write(api: Api) -> None:
-    sentence = """the value of 'b' must be an object such as {"value": "text"} or {"base64": "dGV4dA=="}"""
-    assert outcome(api.post("/map", {"a": {"value": "1"}, "b": 1})) == (422, sentence)
+    message = """the value of 'b' must be an object such as {"value": "text"} or {"base64": "dGV4dA=="}"""
+    assert outcome(api.post("/map", {"a": {"value": "1"}, "b": 1})) == (422, message)
     assert api.values() == {}
 
 

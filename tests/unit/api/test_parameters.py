@@ -46,11 +46,11 @@ INVALID_KEYS = [
 ]
 
 
-@pytest.mark.parametrize(("query", "sentence"), INVALID_KEYS)
-def test_invalid_key_is_refused(query: bytes, sentence: str) -> None:
+@pytest.mark.parametrize(("query", "message"), INVALID_KEYS)
+def test_invalid_key_is_refused(query: bytes, message: str) -> None:
     status, text = refusal_of(lambda: parse_query(query))
     assert status == 422
-    assert text.startswith(sentence)
+    assert text.startswith(message)
 
 
 def test_last_value_counts_for_other_parameters() -> None:

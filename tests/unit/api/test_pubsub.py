@@ -23,7 +23,7 @@ class MessagesApi(Api):
     def subscribe(self, query: str = "channel=news") -> Subscription:
         """Returns the feed of a client that has connected."""
         feed = self.open(query)
-        assert feed.next_piece(self.clock()) == b": connected\n\n"
+        assert feed.next_chunk(self.clock()) == b": connected\n\n"
         return feed
 
     def open(self, query: str) -> Subscription:
@@ -37,7 +37,7 @@ class MessagesApi(Api):
         assert outcome(self.post(f"/publish?channel={channel}", data)) == (204, "")
 
     def take(self, feed: Subscription) -> str:
-        return feed.next_piece(self.clock()).decode()
+        return feed.next_chunk(self.clock()).decode()
 
 
 @pytest.fixture
@@ -154,7 +154,7 @@ def test_burst_to_many_subscribers_is_stored_once(crowded: MessagesApi, peak_mib
     feeds = [crowded.subscribe() for _ in range(200)]
     for _ in range(200):
         crowded.services.broker.publish(b"news", b"v" * 10_000)
-    unsent = [feed.next_piece(1000) for feed in feeds]
+    unsent = [feed.next_chunk(1000) for feed in feeds]
     assert peak_mib() < 10
     assert unsent[0].count(b"data: ") + "".join(iter(lambda: crowded.take(feeds[0]), "")).count("data: ") == 200
 
@@ -167,7 +167,7 @@ def test_subscribers_of_different_channels_share_one_limit(
     for number, feed in enumerate(feeds):
         crowded.services.broker.publish(b"%d" % number, b"%1000000d" % number)
         for reader in (fast, feed) if reads else (fast,):
-            assert [len(reader.next_piece(1000)), len(reader.next_piece(1000))] == [1_000_008, 0]
+            assert [len(reader.next_chunk(1000)), len(reader.next_chunk(1000))] == [1_000_008, 0]
     assert peak_mib() < 20
     assert [feed.queue.is_evicted for feed in feeds] == ([False] * 50 if reads else [True] * 38 + [False] * 12)
 
@@ -202,17 +202,17 @@ def test_stream_with_too_many_patterns_is_refused_and_leaves_nothing(api: Messag
     assert api.services.broker.subscriptions == 0
 
 
-def test_many_messages_are_sent_in_pieces(api: MessagesApi) -> None:
+def test_many_messages_are_sent_in_chunks(api: MessagesApi) -> None:
     feed = api.subscribe()
     for number in range(300):
         api.publish(b"%d" % number * 100)
-    pieces = [api.take(feed) for _ in range(3)]
-    assert [len(piece) > 60_000 for piece in pieces] == [True, False, False]
-    assert "".join(pieces).count("data: ") == 300
+    chunks = [api.take(feed) for _ in range(3)]
+    assert [len(chunk) > 60_000 for chunk in chunks] == [True, False, False]
+    assert "".join(chunks).count("data: ") == 300
 
 
 @pytest.mark.parametrize(
-    ("method", "target", "sentence"),
+    ("method", "target", "message"),
     [
         ("POST", "/publish", "name one channel: POST /publish?channel=<name>"),
         ("POST", "/publish?channel=a&channel=b", "name one channel: POST /publish?channel=<name>"),
@@ -223,8 +223,8 @@ def test_many_messages_are_sent_in_pieces(api: MessagesApi) -> None:
         ("GET", f"/subscribe?pattern={'*' * 1025}", "a pattern must have 1 to 1024 bytes of valid UTF-8"),
     ],
 )
-def test_wrong_names_are_refused(api: MessagesApi, method: str, target: str, sentence: str) -> None:
-    assert outcome(api.request(method, target, b"" if method == "POST" else None)) == (422, sentence)
+def test_wrong_names_are_refused(api: MessagesApi, method: str, target: str, message: str) -> None:
+    assert outcome(api.request(method, target, b"" if method == "POST" else None)) == (422, message)
 
 
 def test_messages_that_are_too_long_or_too_late_are_refused() -> None:
@@ -237,9 +237,10 @@ def test_messages_that_are_too_long_or_too_late_are_refused() -> None:
     assert outcome(api.post("/publish?channel=news", b"v"))[0] == 503
 
 
-def test_publisher_that_gets_no_room_for_30_seconds_is_refused() -> None:
+def test_publisher_that_gets_no_capacity_for_30_seconds_is_refused() -> None:
     api = MessagesApi(limits=StoreLimits(store_bytes=160_000), peers=[Address("127.0.0.1", 1)])
-    api.publish(b"v" * 9_000)  # and nothing pushes it
+    # No replication runs in this test, so this message keeps occupying the buffer for peers.
+    api.publish(b"v" * 9_000)
     api.store.clock.monotonic = itertools.count(api.wall.now, 10_000_000).__next__
     response = api.post("/publish?channel=news", b"v" * 9_000)
     assert outcome(response) == (
@@ -256,7 +257,8 @@ def test_publisher_waits_on_a_worker_thread_and_never_on_the_event_loop() -> Non
     on_event_loop, endpoint = Request(head, received_body=b"v" * 6000), api.route(head)
     assert endpoint.blocks_now
     assert not endpoint.blocks_now(on_event_loop)
-    api.publish(b"w" * 6000)  # another thread takes the room
+    # This publish stands for another thread that uses up the free capacity first.
+    api.publish(b"w" * 6000)
     assert endpoint.answer(on_event_loop).status == 204
     assert api.services.broker.published == 2
     assert endpoint.blocks_now(on_event_loop)

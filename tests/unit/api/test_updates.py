@@ -1,4 +1,4 @@
-"""`/add`, `/renew` and `/take`. `test_map.py` has the same for `POST /map`."""
+"""The endpoints `/add`, `/renew` and `/take`. `test_map.py` tests adding and renewing through `POST /map`."""
 
 import pytest
 
@@ -27,12 +27,12 @@ def test_number_is_renewed_or_refused(api: Api) -> None:
     assert api.post("/renew?k=a&ttl=60").status == 204
     assert api.get_json("/map?k=a")["a"]["expiry"] == NOON + 60 * MICROS
     assert outcome(api.post("/renew?k=absent&ttl=60")) == ABSENT
-    sentence = "ttl must be a positive number of seconds, up to 1000000000, for example ttl=30"
-    assert outcome(api.post("/renew?k=a")) == (422, sentence)
+    message = "ttl must be a positive number of seconds, up to 1000000000, for example ttl=30"
+    assert outcome(api.post("/renew?k=a")) == (422, message)
 
 
 @pytest.mark.parametrize(
-    ("target", "sentence"),
+    ("target", "message"),
     [
         ("/add?n=5", "name one counter, with up to 65516 bytes: POST /add?k=<key>&n=5"),
         ("/add?k=a&n=some", "n must be a whole number of up to 18 digits, for example n=5"),
@@ -40,14 +40,14 @@ def test_number_is_renewed_or_refused(api: Api) -> None:
         ("/take", "name one key to take: POST /take?k=<key>"),
     ],
 )
-def test_malformed_update_is_refused(api: Api, target: str, sentence: str) -> None:
-    assert outcome(api.post(target)) == (422, sentence)
+def test_malformed_update_is_refused(api: Api, target: str, message: str) -> None:
+    assert outcome(api.post(target)) == (422, message)
 
 
 @pytest.mark.parametrize("path", ["/add", "/renew", "/take"])
 def test_parameters_in_a_body_are_not_ignored(api: Api, path: str) -> None:
-    sentence = f"leave the body empty, and put all parameters into the URL: POST {path}?k=<key>"
-    assert outcome(api.post(f"{path}?k=a", b"n=5")) == (422, sentence)
+    message = f"leave the body empty, and put all parameters into the URL: POST {path}?k=<key>"
+    assert outcome(api.post(f"{path}?k=a", b"n=5")) == (422, message)
 
 
 def test_value_can_be_taken_once(api: Api) -> None:

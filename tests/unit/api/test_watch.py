@@ -28,7 +28,7 @@ def watched_store(wall: FakeWallClock | None = None) -> tuple[Store, Events]:
 
 
 def read(events: Events, after: int | None = 0, filter: KeyFilter = ALL) -> list[tuple[str, str, Any]]:
-    """Returns all events after this number: ID, type and data."""
+    """Returns the ID, type and data of each event after the given sequence number."""
     events.gather()
     text, encoded = "", b"."
     while encoded:
@@ -245,9 +245,9 @@ class WatchApi(Api):
             self.store.put(key.encode(), b"v")
 
     def take(self, watcher: Watcher) -> str:
-        """Returns the keys in the next events, or what is sent instead."""
+        """Returns the keys in the watcher's next events, or a description of the chunk if it has no key events."""
         self.services.events.gather()
-        encoded = watcher.next_piece(self.clock())
+        encoded = watcher.next_chunk(self.clock())
         if encoded.startswith(b":"):
             assert encoded.startswith(b": connected\nid: 0000000000000007-")
             return f"keepalive {encoded.rpartition(b'-')[2].decode().strip()}"
@@ -350,8 +350,8 @@ def test_long_poll_without_events_ends_with_an_id_to_continue_from(api: WatchApi
 
 @pytest.mark.parametrize("timeout", ["", "x", "-1", "300.1", "inf", "1e3"])
 def test_invalid_timeout_is_refused(api: WatchApi, timeout: str) -> None:
-    sentence = "timeout must be a number of seconds, up to 300, for example timeout=30"
-    assert outcome(api.get(f"/watch?timeout={timeout}")) == (422, sentence)
+    message = "timeout must be a number of seconds, up to 300, for example timeout=30"
+    assert outcome(api.get(f"/watch?timeout={timeout}")) == (422, message)
 
 
 def test_watcher_that_falls_too_far_behind_gets_a_reset_and_continues(api: WatchApi) -> None:

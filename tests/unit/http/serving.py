@@ -65,7 +65,7 @@ def connect(server: HttpServer) -> socket.socket:
 
 
 def talk(server: HttpServer, raw: bytes) -> bytes:
-    """Send these bytes and return everything until the server closes the connection."""
+    """Sends raw bytes to the server, and returns all bytes that the server sends until it closes the connection."""
     with connect(server) as client:
         client.sendall(raw)
         return receive_all(client)
@@ -80,13 +80,13 @@ def bodies(responses: bytes) -> list[bytes]:
 
 
 def counted(server: HttpServer, count: int) -> dict[tuple[str, int], int]:
-    """Returns the requests by method and status, once `count` of them are timed, which is after they are answered."""
+    """Waits until the server has recorded the latency of `count` requests. Returns the counts by method and status."""
     wait_until(lambda: sum(server.requests.durations[0]) == count, what=f"{count} timed requests")
     return server.requests.counts
 
 
 def serve_on_this_thread(connection: ClientConnection) -> None:
-    """Answer all that a client sends, as the event loop and worker threads would."""
+    """Answers all requests of a connection on the calling thread, as the event loop and worker threads would."""
     is_open = True
     with suppress(ClientGone):
         while is_open:

@@ -1,4 +1,4 @@
-"""What clients receive on one connection, over loopback."""
+"""The responses that a client receives on one HTTP connection, over loopback."""
 
 import gc
 import logging
@@ -28,6 +28,7 @@ from tests.unit.http.serving import (
     broken,
     connect,
     counted,
+    echo,
     endpoint_of,
     not_found,
     serving,
@@ -80,7 +81,7 @@ def test_http_error_does_not_end_the_connection() -> None:
 @pytest.mark.parametrize("raw", [GET, PUT], ids=["without a body", "with a body"])
 @pytest.mark.parametrize("error", [HttpError(409, "no"), HttpError(409, "no", close=True), RuntimeError("a bug")])
 def test_endpoint_that_fails_runs_once(raw: bytes, error: Exception) -> None:
-    """Also if the request head is cached, so that the event loop answers without parsing it."""
+    """A request that fails on the fast path is not run again on the general path."""
     runs: list[bytes] = []
 
     def fail_the_second_time(request: Request) -> Response:
@@ -151,7 +152,7 @@ def test_client_that_disconnects_within_a_request_is_not_counted() -> None:
 
 
 def connect_with_small_buffer(server: HttpServer, raw: bytes) -> socket.socket:
-    """Returns a client that has sent these bytes and receives little before it reads."""
+    """Returns a client socket that has sent `raw`, and whose receive buffer is so small that large responses block."""
     client = socket.socket()
     client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
     client.connect(("127.0.0.1", server.port))
@@ -183,7 +184,9 @@ def access_log(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
 
 
 def access_lines(caplog: pytest.LogCaptureFixture) -> list[str]:
-    """Returns what the access log says of each request, without the time and the client, which are checked here."""
+    """Returns the lines of the access log without the fields `ms` and `client`, after checking the format of
+    those two.
+    """
     lines = [line.partition(" ms=") for line in logged(caplog) if "logger=access" in line]
     assert all(re.fullmatch(r"[0-9.e-]+ client=127\.0\.0\.1:[0-9]+", line[2]) for line in lines)
     return [line[0].removeprefix("level=info logger=access msg=request ") for line in lines]
@@ -191,14 +194,15 @@ def access_lines(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 def test_access_log_has_a_line_for_each_request(access_log: pytest.LogCaptureFixture) -> None:
     with serving(connection_class=LoggedConnection) as server, connect(server) as client:
-        for _ in range(2):  # the second time the request is cached
+        # The request is sent repeatedly, so that it is also served from the request cache.
+        for _ in range(3):
             client.sendall(GET)
             assert statuses(client.recv(1000)) == [200]
         client.sendall(PUT + LAST_GET.replace(b"GET", b"HEAD"))
         receive_all(client)
     get = "method=GET path=/ status=200 bytes=1"
     put, head = "method=PUT path=/ status=200 bytes=5", "method=HEAD path=/ status=200 bytes=0"
-    assert access_lines(access_log) == [get, get, put, head]
+    assert access_lines(access_log) == [get, get, get, put, head]
 
 
 def test_access_log_has_failed_requests(access_log: pytest.LogCaptureFixture) -> None:
@@ -230,7 +234,9 @@ def test_access_log_truncates_long_keys(access_log: pytest.LogCaptureFixture) ->
 
 @pytest.mark.parametrize("connection_class", [Connection, LoggedConnection])
 def test_closed_connection_takes_no_memory(connection_class: type[Connection]) -> None:
-    """The garbage collector ignores what existed when the node last froze the entries of the map."""
+    """A connection must be in no reference cycle, because `gc.freeze` hides existing objects from the cycle
+    collector.
+    """
     connections: list[weakref.ref[Connection]] = []
 
     def watched(*arguments: Any) -> Connection:
@@ -247,3 +253,28 @@ def test_closed_connection_takes_no_memory(connection_class: type[Connection]) -
             wait_until(lambda: talk(server, LAST_GET) and not connections[0](), 30, "the end of the connection")
         finally:
             gc.unfreeze()
+
+
+def routed_paths(*requests: bytes) -> list[bytes]:
+    """Sends the requests one by one, and returns the paths of those that missed the request cache."""
+    paths: list[bytes] = []
+    with serving() as server, connect(server) as client:
+        server.route = lambda head: paths.append(head.path) or echo
+        for raw in requests:
+            client.sendall(raw)
+            assert statuses(client.recv(1000)) == [200]
+    return paths
+
+
+def test_repeated_request_is_routed_only_twice() -> None:
+    assert routed_paths(*[GET] * 5) == [b"/", b"/"]
+
+
+def test_unique_requests_do_not_displace_a_repeated_one_from_the_cache() -> None:
+    traced = [b"GET /traced HTTP/1.1\r\nHost: x\r\ntraceparent: %d\r\n\r\n" % number for number in range(1100)]
+    assert routed_paths(GET, GET, *traced, GET).count(b"/") == 2
+
+
+def test_complete_head_over_the_limit_is_refused() -> None:
+    with serving(limits=Limits(head_bytes=100)) as server:
+        assert statuses(talk(server, b"GET / HTTP/1.1\r\nHost: x\r\nA: %b\r\n\r\n" % (b"a" * 100))) == [431]

@@ -1,4 +1,4 @@
-"""Requests that arrive in pieces, which the event loop answers itself."""
+"""Requests that arrive in several chunks, which the event loop answers without a worker thread."""
 
 import socket
 import threading
@@ -29,22 +29,25 @@ from tests.unit.http.serving import (
 EXPECTING_PUT = b"PUT / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 5\r\nConnection: close\r\n\r\n"
 
 
-def send_apart(server: HttpServer, client: socket.socket, pieces: Iterable[bytes]) -> None:
-    """Send each piece after the event loop has received the one before, which it has once it answers another client."""
+def send_apart(server: HttpServer, client: socket.socket, chunks: Iterable[bytes]) -> None:
+    """Sends the chunks so that the server receives each one separately.
+
+    A response to another client proves that the event loop has received the previous chunk.
+    """
     with connect(server) as other:
-        for piece in pieces:
-            client.sendall(piece)
+        for chunk in chunks:
+            client.sendall(chunk)
             other.sendall(GET)
             assert statuses(other.recv(1000)) == [200]
 
 
 def on_event_loop(request: Request) -> Response:
-    """Does the same as `echo`, and adds the name of its thread."""
+    """Returns the body of a PUT, or else the path, together with the name of the thread that runs the endpoint."""
     return Response(200, (*body_or_path(request).body, b" by ", threading.current_thread().name.encode()))
 
 
 @pytest.mark.parametrize(
-    "pieces",
+    "chunks",
     [
         [LAST_PUT[:-5], LAST_PUT[-5:]],
         [LAST_PUT[:10], LAST_PUT[10:]],
@@ -53,13 +56,13 @@ def on_event_loop(request: Request) -> Response:
     ],
     ids=["head and body", "half a head", "half a head, half a body", "single bytes"],
 )
-def test_request_in_pieces_needs_no_worker_thread(pieces: list[bytes]) -> None:
+def test_request_in_chunks_needs_no_worker_thread(chunks: list[bytes]) -> None:
     with serving(on_event_loop) as server, connect(server) as client:
-        send_apart(server, client, pieces)
+        send_apart(server, client, chunks)
         assert bodies(receive_all(client)) == [b"value by serve"]
 
 
-def test_next_request_may_begin_in_the_last_piece() -> None:
+def test_next_request_may_begin_in_the_last_chunk() -> None:
     with serving(on_event_loop) as server, connect(server) as client:
         send_apart(server, client, [PUT[:-2], PUT[-2:] + GET[:7], GET[7:] + GET + PUT[:-5], PUT[-5:] + LAST_GET])
         responses = bodies(receive_all(client))
@@ -68,7 +71,7 @@ def test_next_request_may_begin_in_the_last_piece() -> None:
 
 @pytest.mark.parametrize("blocks", [False, True])
 @pytest.mark.parametrize(
-    ("framing", "pieces", "body"),
+    ("framing", "chunks", "body"),
     [
         (b"Content-Length: 100", [b"x"] * 100, b"x" * 100),
         (b"Content-Length: 5\r\nExpect: 100-continue", [b"va", b"lue"], b"value"),
@@ -77,7 +80,7 @@ def test_next_request_may_begin_in_the_last_piece() -> None:
     ],
     ids=["small", "expected", "large", "chunked"],
 )
-def test_endpoint_starts_once_for_each_request(blocks: bool, framing: bytes, pieces: list[bytes], body: bytes) -> None:
+def test_endpoint_starts_once_for_each_request(blocks: bool, framing: bytes, chunks: list[bytes], body: bytes) -> None:
     starts: list[None] = []
 
     def answer(request: Request) -> Response:
@@ -86,8 +89,9 @@ def test_endpoint_starts_once_for_each_request(blocks: bool, framing: bytes, pie
         return body_or_path(request)
 
     with serving(endpoint_of(answer, max_body=100_000, blocks=blocks)) as server, connect(server) as client:
-        for count in (1, 2):  # the second time, the head is cached
-            send_apart(server, client, [b"PUT / HTTP/1.1\r\nHost: x\r\n%b\r\n\r\n" % framing, *pieces])
+        # The request is sent twice, because its head is in the request cache the second time.
+        for count in (1, 2):
+            send_apart(server, client, [b"PUT / HTTP/1.1\r\nHost: x\r\n%b\r\n\r\n" % framing, *chunks])
             response = b""
             while not response.endswith(b"\r\n\r\n" + body):
                 received = client.recv(100_000)
@@ -121,7 +125,7 @@ def test_endpoint_that_blocks_gets_a_thread() -> None:
 
 
 @pytest.mark.parametrize("size", [65_536, 65_537, 300_000])
-def test_large_body_in_pieces_arrives_whole(size: int) -> None:
+def test_large_body_in_chunks_arrives_whole(size: int) -> None:
     def length(request: Request) -> Response:
         has_body = request.head.method == "PUT"
         return Response(200, (b"%d" % len(request.body),) if has_body else ())
@@ -132,10 +136,10 @@ def test_large_body_in_pieces_arrives_whole(size: int) -> None:
         assert bodies(receive_all(client)) == [b"%d" % size]
 
 
-@pytest.mark.parametrize("pieces", [[EXPECTING_PUT], [EXPECTING_PUT[:30], EXPECTING_PUT[30:]]])
-def test_client_is_told_once_to_continue(pieces: list[bytes]) -> None:
+@pytest.mark.parametrize("chunks", [[EXPECTING_PUT], [EXPECTING_PUT[:30], EXPECTING_PUT[30:]]])
+def test_client_is_told_once_to_continue(chunks: list[bytes]) -> None:
     with serving(on_event_loop) as server, connect(server) as client:
-        send_apart(server, client, pieces)
+        send_apart(server, client, chunks)
         assert client.recv(1000) == b"HTTP/1.1 100 Continue\r\n\r\n"
         send_apart(server, client, [b"va", b"lue"])
         assert bodies(receive_all(client)) == [b"value by serve"]
@@ -161,7 +165,7 @@ def test_missing_rest_of_a_body_costs_the_memory_of_what_has_arrived_once() -> N
             tracemalloc.stop()
 
 
-def test_body_in_pieces_does_not_run_as_a_request_if_the_client_reads_slowly() -> None:
+def test_body_in_chunks_does_not_run_as_a_request_if_the_client_reads_slowly() -> None:
     large = bytes(8 * 2**20)
 
     def answer(request: Request) -> Response:

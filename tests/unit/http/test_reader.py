@@ -3,7 +3,7 @@ from collections.abc import Callable
 
 import pytest
 
-from gossip.http.reader import Incomplete, Reader
+from gossip.http.reader import IncompleteRequest, Reader
 from gossip.net.errors import ClientGone, NeedsThread
 from gossip.net.limits import Limits
 from tests.support.fake_socket import FakeSocket
@@ -15,7 +15,7 @@ HEAD = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
 
 
 def reader_of(raw: bytes) -> Reader:
-    """Returns a reader on which these bytes arrive together, and then the end."""
+    """Returns a reader whose socket delivers the given bytes at once, and then the end of the stream."""
     return Reader(socket_with(raw), TIGHT)
 
 
@@ -63,9 +63,9 @@ def test_event_loop_does_not_wait_for_the_rest_of_a_head() -> None:
     reader.feed(HEAD + HEAD[:3])
     reader.may_block = False
     assert reader.read_head() == HEAD
-    with pytest.raises(Incomplete) as rest:
+    with pytest.raises(IncompleteRequest) as rest:
         reader.read_head()
-    assert (rest.value.what, rest.value.received) == ("headers", HEAD[:3])
+    assert (rest.value.part, rest.value.received) == ("headers", HEAD[:3])
 
 
 def test_event_loop_does_not_wait_for_the_rest_of_a_body() -> None:
@@ -73,9 +73,9 @@ def test_event_loop_does_not_wait_for_the_rest_of_a_body() -> None:
     reader.feed(HEAD + HEAD + b"bo")
     reader.may_block = False
     assert [reader.read_head(), reader.read_head()] == [HEAD, HEAD]
-    with pytest.raises(Incomplete) as rest:
+    with pytest.raises(IncompleteRequest) as rest:
         reader.read_body(4)
-    assert (rest.value.what, rest.value.received, rest.value.size) == ("body", HEAD + b"bo", len(HEAD) + 4)
+    assert (rest.value.part, rest.value.received, rest.value.size) == ("body", HEAD + b"bo", len(HEAD) + 4)
 
 
 def test_worker_thread_reads_a_request_with_an_incomplete_chunk_from_its_head() -> None:

@@ -4,7 +4,7 @@ from email.utils import parsedate_to_datetime
 
 import pytest
 
-from gossip.http.response import Response, encode_head
+from gossip.http.response import Response, encode_head, http_date
 
 DATE = re.compile(rb"Date: ([^\r]+ GMT)\r\n")
 
@@ -32,3 +32,15 @@ def test_date_header_is_the_current_time() -> None:
     match = DATE.search(encode_head(Response(200), 0))
     assert match
     assert before <= parsedate_to_datetime(match[1].decode()).timestamp() <= time.time()
+
+
+@pytest.mark.parametrize(
+    ("seconds", "date"),
+    [
+        (0, "Thu, 01 Jan 1970 00:00:00 GMT"),
+        (784_111_777, "Sun, 06 Nov 1994 08:49:37 GMT"),
+        (1_709_251_199, "Thu, 29 Feb 2024 23:59:59 GMT"),
+    ],
+)
+def test_dates_have_the_format_of_rfc_9110(seconds: int, date: str) -> None:
+    assert http_date(seconds) == date

@@ -44,7 +44,7 @@ def test_connection_beyond_the_limit_is_answered_503() -> None:
 
 
 def test_rejected_connections_are_limited_too() -> None:
-    """A new one replaces the oldest, even if bytes of the oldest arrive at the same time."""
+    """A newly rejected connection replaces the oldest rejected one, even if the oldest sends bytes at the same time."""
     with serving(limits=Limits(connections=0)) as server, ExitStack() as stack:
         clients = [stack.enter_context(connect(server)) for _ in range(50)]
         for client in clients:
@@ -78,7 +78,8 @@ def test_stop_closes_idle_connections_and_frees_the_port() -> None:
         wait_until(lambda: not server.alive)
         with pytest.raises(ConnectionRefusedError):
             connect(server)
-        HttpServer("127.0.0.1", server.port, lambda _: echo, Limits()).stop()  # which never ran
+        # Stopping a server that was never started must work too.
+        HttpServer("127.0.0.1", server.port, lambda _: echo, Limits()).stop()
 
 
 def test_stop_closes_connections_that_worker_threads_hand_back() -> None:

@@ -16,7 +16,7 @@ from gossip.http.connection import LoggedConnection
 from gossip.http.request import Request
 from gossip.http.response import Response, StreamResponse
 from gossip.http.server import HttpServer
-from gossip.http.streaming import MAX_BACKLOG_BYTES, Messages, Stream, Streamer
+from gossip.http.streaming import MAX_BACKLOG_BYTES, Stream, Streamer, StreamMessages
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.unit.http.serving import GET, HTTP_1_0_GET, LAST_GET, connect, counted, endpoint_of, serving, statuses
@@ -27,25 +27,25 @@ HEAD = b"HEAD / HTTP/1.1\r\nHost: x\r\n\r\n"
 
 
 class FakeFeed:
-    """A feed of pieces that the test adds."""
+    """A feed that yields the chunks that the test adds to it."""
 
-    def __init__(self, *pieces: bytes, ends: bool = False, deadline: float = NEVER) -> None:
-        self.pieces = [*pieces]
+    def __init__(self, *chunks: bytes, ends: bool = False, deadline: float = NEVER) -> None:
+        self.chunks = [*chunks]
         self.ends = ends
-        """Whether the response ends after the last piece."""
+        """Whether the streamed response ends after the feed's last chunk."""
         self.ended = False
         self.is_closed = False
         self.deadline = deadline
-        """Nothing is given before it, if there is one."""
+        """The monotonic time before which the feed yields no chunk. Infinity means that there is no such delay."""
         self.on_next: Callable[[], object] = lambda: None
 
-    def next_piece(self, now: float) -> bytes:
-        if not self.pieces or (self.deadline != NEVER and now < self.deadline):
+    def next_chunk(self, now: float) -> bytes:
+        if not self.chunks or (self.deadline != NEVER and now < self.deadline):
             return b""
         self.on_next()
         self.deadline = NEVER
-        self.ended = self.ends and len(self.pieces) == 1
-        return self.pieces.pop(0)
+        self.ended = self.ends and len(self.chunks) == 1
+        return self.chunks.pop(0)
 
     def close(self) -> None:
         self.is_closed = True
@@ -65,31 +65,31 @@ class SlowSocket:
 
 
 class SlowPosixSocket(SlowSocket):
-    def sendmsg(self, pieces: list[bytes]) -> int:
-        return self.send(b"".join(pieces))
+    def sendmsg(self, chunks: list[bytes]) -> int:
+        return self.send(b"".join(chunks))
 
 
-def stream_to(client: SlowSocket, *pieces: bytes) -> Stream:
+def stream_to(client: SlowSocket, *chunks: bytes) -> Stream:
     response = StreamResponse(Response(200), FakeFeed(), lambda *_: None)
     stream = Stream(SimpleNamespace(socket=client), response, 0)
-    for piece in pieces:
-        stream.set_piece(piece, 0)
+    for chunk in chunks:
+        stream.set_chunk(chunk, 0)
     return stream
 
 
 @pytest.mark.parametrize("size", range(1, 15))
 @pytest.mark.parametrize("kind", [SlowSocket, SlowPosixSocket])
-def test_partly_sent_pieces_arrive_whole(kind: type[SlowSocket], size: int) -> None:
+def test_partly_sent_chunks_arrive_whole(kind: type[SlowSocket], size: int) -> None:
     client = kind(size)
     stream = stream_to(client, b"a piece")
     assert stream.send(1)
     stream.feed.ended = True
-    stream.set_piece(b"z", 2)
+    stream.set_chunk(b"z", 2)
     assert stream.send(2)
     assert client.received == b"7\r\na piece\r\n1\r\nz\r\n0\r\n\r\n"
 
 
-MESSAGES = Messages("no more than {}", "read nothing", "read slowly", "failed")
+MESSAGES = StreamMessages("no more than {}", "read nothing", "read slowly", "failed")
 
 
 class StreamingServer:
@@ -108,9 +108,9 @@ class StreamingServer:
         response = Response(200, (), "text/plain", (("X-A", "b"),))
         raise self.streamer.open(request.head, response, next(self._feeds))
 
-    def update(self, feed: FakeFeed, *pieces: bytes, ends: bool = False) -> None:
+    def update(self, feed: FakeFeed, *chunks: bytes, ends: bool = False) -> None:
         feed.ends = ends
-        feed.pieces += pieces
+        feed.chunks += chunks
         self.streamer.wake()
 
 
@@ -138,7 +138,7 @@ def stream_threads() -> set[threading.Thread]:
     return {thread for thread in threading.enumerate() if thread.name == "streams"}
 
 
-def test_pieces_are_sent_as_chunks() -> None:
+def test_chunks_are_sent_as_chunks() -> None:
     feed = FakeFeed(b"first\n")
     with streaming(feed) as made, connect(made.server) as client:
         client.sendall(GET)
@@ -270,21 +270,21 @@ def test_slowest_client_is_disconnected_before_others_are_sent_more() -> None:
             receive_until(client, b"1\r\na\r\n")
         for number, feed in enumerate(feeds):
             feed.on_next = lambda: connections.append(made.server.connections)
-            feed.pieces.append(bytes(MAX_BACKLOG_BYTES - number))
+            feed.chunks.append(bytes(MAX_BACKLOG_BYTES - number))
         made.streamer.wake()
         wait_until(lambda: len(connections) == 3)
         assert connections == [3, 3, 2]
         wait_until(lambda: made.server.connections == 1)
 
 
-def test_piece_of_several_clients_counts_once_and_the_newest_is_spared(caplog: pytest.LogCaptureFixture) -> None:
+def test_chunk_of_several_clients_counts_once_and_the_newest_is_spared(caplog: pytest.LogCaptureFixture) -> None:
     old, shared = bytes(2**24), bytes(MAX_BACKLOG_BYTES + 1)
-    feeds = [FakeFeed(piece) for piece in (old, old, old, shared, shared)]
+    feeds = [FakeFeed(chunk) for chunk in (old, old, old, shared, shared)]
     with streaming(*feeds) as made, ExitStack() as stack:
 
         def request(feed: FakeFeed) -> None:
             stack.enter_context(connect(made.server)).sendall(GET)
-            wait_until(lambda: not feed.pieces)
+            wait_until(lambda: not feed.chunks)
 
         for feed in feeds[:3]:
             request(feed)
@@ -295,19 +295,19 @@ def test_piece_of_several_clients_counts_once_and_the_newest_is_spared(caplog: p
     assert caplog.messages.count("read slowly") == 3
 
 
-def test_piece_is_not_copied_for_each_client() -> None:
-    piece = bytes(2**24)
-    feeds = [FakeFeed(piece) for _ in range(3)]
+def test_chunk_is_not_copied_for_each_client() -> None:
+    chunk = bytes(2**24)
+    feeds = [FakeFeed(chunk) for _ in range(3)]
     with streaming(*feeds) as made, ExitStack() as stack:
         tracemalloc.start()
         try:
             for client in [stack.enter_context(connect(made.server)) for _ in feeds]:
                 client.sendall(GET)
-            wait_until(lambda: not any(feed.pieces for feed in feeds))
+            wait_until(lambda: not any(feed.chunks for feed in feeds))
             _, peak = tracemalloc.get_traced_memory()
         finally:
             tracemalloc.stop()
-        assert peak < len(piece)
+        assert peak < len(chunk)
 
 
 def test_stream_is_counted_and_logged_when_it_begins(caplog: pytest.LogCaptureFixture) -> None:

@@ -3,8 +3,8 @@ from urllib.parse import quote
 
 import pytest
 
+from gossip.api.negotiation import wants_json
 from gossip.api.routes import CLIENT_ROUTES, Router
-from gossip.api.serialization import wants_json
 from gossip.http.reader import Reader
 from gossip.http.request import Request
 from gossip.net.limits import SMALL_BODY_BYTES
@@ -88,14 +88,14 @@ def test_byte_order_mark_is_ignored() -> None:
 
 def test_number_of_keys_is_limited() -> None:
     items = {str(number): {"value": ""} for number in range(1001)}
-    sentence = "write 1 to 1000 keys in one request, not 1001"
-    assert outcome(Api().post("/map", items)) == (413, sentence)
+    message = "write 1 to 1000 keys in one request, not 1001"
+    assert outcome(Api().post("/map", items)) == (413, message)
 
 
 @pytest.mark.parametrize("content_type", ["a\r\nX: y", "a\0b", " a", "é", "x" * 256])
 def test_invalid_content_type_is_refused(content_type: str) -> None:
-    sentence = "a content type must be printable ASCII, with up to 255 characters, for example text/html"
-    assert outcome(Api().post("/map", {"a": {"value": "", "contentType": content_type}})) == (422, sentence)
+    message = "a content type must be printable ASCII, with up to 255 characters, for example text/html"
+    assert outcome(Api().post("/map", {"a": {"value": "", "contentType": content_type}})) == (422, message)
 
 
 @pytest.mark.parametrize(

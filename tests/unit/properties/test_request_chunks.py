@@ -1,4 +1,4 @@
-"""The event loop gives the same responses, whichever pieces the requests arrive in."""
+"""The event loop gives the same responses, however the bytes of the requests are split into chunks."""
 
 import math
 from typing import Any, cast
@@ -17,7 +17,7 @@ RESPONSES = {GET: b"/", b"\r\n" + GET: b"/", PUT: b"value", LONG_PUT: b"\r\n\r\n
 
 
 class ScriptedSocket:
-    """A socket whose client has sent `arrived`, and which takes all that is sent."""
+    """A fake socket that receives the bytes in `arrived`, and collects all sent bytes in `sent`."""
 
     def __init__(self) -> None:
         self.arrived = b""
@@ -38,9 +38,10 @@ class ScriptedSocket:
         pass
 
 
-@patch("gossip.http.pipelining.TURN_SECONDS", math.inf)  # otherwise, a worker thread may serve the last ones
+# Turns are unlimited here, because a worker thread might otherwise serve the last requests.
+@patch("gossip.http.pipelining.TURN_SECONDS", math.inf)
 @given(st.lists(st.sampled_from([*RESPONSES]), max_size=6), st.lists(st.integers(1, 400), min_size=1))
-def test_responses_do_not_depend_on_the_pieces(requests: list[bytes], sizes: list[int]) -> None:
+def test_responses_do_not_depend_on_the_chunks(requests: list[bytes], sizes: list[int]) -> None:
     server = HttpServer("127.0.0.1", 0, lambda _: echo, Limits())
     server.server_close()
     client, raw = ScriptedSocket(), b"".join(requests)

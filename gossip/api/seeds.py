@@ -1,0 +1,47 @@
+"""Reads SEED_FILE, the JSON file with the values that a node starts with. It has the format of a bulk write."""
+
+import os
+
+from gossip.api.json_input import parse_items
+from gossip.api.text import to_utf8
+from gossip.clock import wall_micros
+from gossip.http.response import HttpError
+from gossip.settings import SettingError, Settings
+from gossip.store.entry import (
+    expiry_of,
+)
+
+_SEED_FILE_RATIO, _SEED_FILE_BYTES = 3, 2**20
+"""The size limit of a seed file is this ratio times MAX_STORE_BYTES, plus this number of bytes.
+
+The ratio allows for JSON escapes. A larger file could exhaust the memory before its values turn out not to fit.
+"""
+
+
+def read_seeds(settings: Settings) -> dict[bytes, tuple[bytes, bytes]]:
+    """Returns each unexpired value in SEED_FILE with its attributes. Raises SettingError if the file is unusable."""
+    if not settings.seed_file:
+        return {}
+    limit = _SEED_FILE_RATIO * settings.max_store_bytes + _SEED_FILE_BYTES
+    try:
+        with open(settings.seed_file, "rb") as file:
+            size = os.fstat(file.fileno()).st_size
+            if size > limit:
+                raise HttpError(413, f"it has {size} bytes (limit {limit}, which follows MAX_STORE_BYTES)")
+            items = parse_items(to_utf8(file.read(limit)), settings.max_value_bytes, _refuse_ttl, max_items=limit)
+        return _without_expired(items)
+    except (HttpError, OSError, UnicodeDecodeError) as error:
+        reason = getattr(error, "strerror", None) or error
+        raise SettingError(f"SEED_FILE={settings.seed_file} cannot be used: {reason}") from None
+
+
+def _without_expired(seeds: dict[bytes, tuple[bytes, bytes]]) -> dict[bytes, tuple[bytes, bytes]]:
+    now = wall_micros()
+    return {
+        key: (value, attributes) for key, (value, attributes) in seeds.items() if not 0 < expiry_of(attributes) <= now
+    }
+
+
+def _refuse_ttl(ttl: float | None) -> int:
+    """Raises HttpError for a `ttl` in the seed file: nodes start at different times, so their expiries would differ."""
+    raise HttpError(422, "values to start with cannot have a ttl")
