@@ -17,7 +17,7 @@ from statistics import mean
 from bench import lean, scale_plot, spreading
 from bench.common import argument_parser, print_cells, print_table_head
 from bench.scale_plot import REAL, Points
-from gossip.sync.wire.transport import PUSH_TIMEOUT
+from gossip.sync.peer_client import PUSH_TIMEOUT
 from tests.support.simulator import synchronous
 
 RUNS = {10: 20, 100: 10, 1_000: 3, 10_000: 1}

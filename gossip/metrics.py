@@ -219,6 +219,10 @@ class Metrics:
         self.entries_received = Counter()
         self.pushes_sent = Counter()
         """Number of replication pushes that peers have acked."""
+        self.links_opened = Counter()
+        """Number of connections that the replicator has opened to peers."""
+        self.own_pushes_dropped = Counter()
+        """Number of replication pushes that were not sent, because too many were queued for a slow peer."""
         self.pushes_dropped = Counter()
         """Number of replication pushes that were not relayed, because the queue was full. Anti-entropy delivers their
         entries later."""

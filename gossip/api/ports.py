@@ -3,7 +3,6 @@
 from functools import partial
 
 from gossip.api.access import AccessControl
-from gossip.api.pushes import PushConnection
 from gossip.api.routes import CLIENT_ROUTES, HEALTH_ROUTES, PEER_ROUTES, Router
 from gossip.api.serialization import with_json_errors
 from gossip.api.services import ApiServices
@@ -24,8 +23,7 @@ def open_peer_port(settings: Settings, services: ApiServices, credentials: Crede
         HttpServer,
         route=Router(PEER_ROUTES, services),
         limits=PEER_LIMITS,
-        connection_class=partial(PushConnection, services),
-        heads_repeat=credentials.signer is None,  # each signature is another one
+        heads_repeat=credentials.signer is None,  # a signed request's head never repeats
         tls=tls,
     )
     return open_servers(settings.peer_host, settings.peer_port, make, name="PEER_PORT")

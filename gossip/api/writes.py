@@ -1,6 +1,7 @@
 """What all writes share: the expiry, the wait for peers, and the response if the store refuses."""
 
 import math
+import time
 from collections.abc import Mapping
 
 from gossip.api.conditions import condition_failed
@@ -90,7 +91,7 @@ class Write:
         """Returns the response once enough peers have acked the write; with status 202 if too few have."""
         if self._record is None:
             return response
-        acks = self._record.replicate(self._wanted, self._seconds, in_batches=False)
+        acks = self._record.start(self._wanted, time.monotonic() + self._seconds).wait()
         if not acks.is_enough:
             self._services.metrics.unacked_writes.add("http")
         headers = (*response.headers, ("Gossip-Confirmed", str(acks.peers)))

@@ -5,6 +5,7 @@ Invariants:
 - A command is parsed once and runs once, through the protocol's `_dispatch`.
 - The event loop never blocks. A step that may block is returned as `Deferred`, and a worker thread takes the connection
   over at that step. Nothing is read or run again.
+- A client whose writes wait for acks is parked on the event loop, and needs no thread. Its later commands still run.
 - Backpressure: while replies wait for the socket, no further command runs, so a slow reader costs little memory.
 - But many clients send a whole pipeline before they read. If input piles up behind waiting replies, commands go on, and
   their replies are queued within the limits of `memory.py`. If the client still doesn't read then, its remaining
@@ -13,6 +14,7 @@ Invariants:
 """
 
 import logging
+import math
 import selectors
 import socket
 import time
@@ -144,7 +146,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     @property
     def is_busy(self) -> bool:
-        return self._parser.is_within_command
+        return self._parser.is_within_command or bool(self._replies.held)
 
     @property
     def is_late(self) -> bool:
@@ -153,18 +155,23 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     @property
     def has_work(self) -> bool:
+        if self._replies.can_release:
+            return True
         return (self._has_input or self._errors_owed > 0) and not self._is_closing and self._may_run()
 
     def serve_ready(self) -> None:
-        self._receive()
+        if self._replies.held and self._replies.can_release:
+            self._replies.release_acked((self.no_majority_error,))
+            self.deadline = self._replies.deadline
+        else:
+            self._receive()
         self._run_commands()
         if (self._command_deadline or self._stall_deadline) and self.is_late:
             self._on_timeout()
 
     def flush(self) -> bool:
         if self._replies.held:
-            self._count_memory()
-            raise NeedsThread
+            self._park()
         self._send()
         is_waiting = self._has_input or self._parser.is_within_command or self._output.backlog_bytes
         if not (is_waiting or self._is_closing or self._input_has_ended or self.waits_to_write or self.has_work):
@@ -178,6 +185,17 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self.server.notify(self)
         return not (is_over and is_sent)
 
+    def _park(self) -> None:
+        """Sends the client's writes to the peers. The event loop serves it again when they are acked, or time out."""
+        # In these rare states the event loop would spin, for example on the socket of a client that has sent its end.
+        if self._is_closing or self._input_has_ended or self._is_shedding or self._replies.record.is_large:
+            self._block(self._await_acks)
+            return
+        self._send_writes()
+        self.deadline = self._replies.deadline
+        if not self._may_block:  # a worker thread hands the connection back with its deadline
+            self.server.wake_at(self.deadline)
+
     def prepare_for_thread(self) -> None:
         self._work_started = time.monotonic()
 
@@ -190,11 +208,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 self._send()  # the replies before it
                 step()
             self._run_commands()
-            while self._replies.held and self._receive():  # so that a pipeline waits once
-                self._run_commands()
-                self._count_memory()
-            self._await_acks()
             if self.server.stopping:  # no event loop will send the rest
+                self._await_acks()
                 self._is_closing = True
                 self._wait_to_send(self.server.limits.request_seconds, until=lambda: not self._output.backlog_bytes)
             return self.flush()
@@ -205,7 +220,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     def on_close(self) -> None:
         self._account.close()
         self._replies.tally = self.server.requests.of_this_thread
-        self._replies.release_held()
+        self._replies.close()
         self._output.discard()
         self._release_input()
         self._parser.close()
@@ -297,7 +312,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             if replies.held_bytes > MAX_HELD_BYTES:
                 self._block(self._await_acks)
             now = time.monotonic()
-            if now > started + TURN_SECONDS and not self._may_block:
+            if now > started + TURN_SECONDS and self._may_block:
+                self._send_writes()  # their time limit is running
+                started = now
+            elif now > started + TURN_SECONDS:
                 if now > started + 2 * TURN_SECONDS and self._parser.unread_bytes:
                     raise NeedsThread  # these commands take long, so a worker thread runs the rest
                 return  # `flush` asks for another turn
@@ -346,6 +364,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _block(self, step: Callable[[], None]) -> None:
         """Runs a step that may block: now on a worker thread, or else as the first thing that one does."""
+        self._send_writes()
         if self._may_block:
             step()
             return
@@ -353,9 +372,15 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._blocking_step = step
         raise NeedsThread
 
+    def _send_writes(self) -> None:
+        """Sends the writes of the held replies to the peers, unless `_await_acks` must send them in batches."""
+        if self._replies.held and not self._replies.record.is_large:
+            self._replies.send_writes(on_done=partial(self.server.notify, self))
+
     def _await_acks(self) -> None:
         """Waits for peers if replies are held, and sends these. Blocks."""
         self._replies.await_acks((self.no_majority_error,))
+        self.deadline = math.inf
         self._send()
 
     def _wait_for_map(self) -> str | None:

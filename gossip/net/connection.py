@@ -1,5 +1,6 @@
 """The interface between a server and a client's connection, whatever protocol it speaks."""
 
+import math
 import socket
 import time
 from abc import ABC, abstractmethod
@@ -34,6 +35,9 @@ class Host(Protocol):
     def update_events(self, connection: "ClientConnection") -> None:
         """Applies a change of `waits_to_read` or `waits_to_write`. Call this on the event loop."""
 
+    def wake_at(self, deadline: float) -> None:
+        """Applies a change of a connection's `deadline`. Call this on the event loop."""
+
     def serve_in_thread(self, connection: "ClientConnection") -> None:
         """Serves a connection, which the event loop must not have, on a worker thread. Thread-safe."""
 
@@ -47,6 +51,8 @@ class ClientConnection(ABC):
     waits_to_read = True
     waits_to_write = False
     """Whether the event loop serves the connection when its socket has input, and when it has room for output."""
+    deadline = math.inf
+    """When the event loop serves the connection at the latest, on the monotonic clock. A parked client has one."""
 
     def __init__(self, client: socket.socket, address: Any, server: Host) -> None:
         client.setblocking(False)
@@ -73,6 +79,11 @@ class ClientConnection(ABC):
     def has_work(self) -> bool:
         """Whether `serve_ready` has something to do without further input."""
         return False
+
+    @property
+    def owes_replies(self) -> bool:
+        """Whether replies are unsent or wait for acks, so that a stopping server must not just close the connection."""
+        return self.waits_to_write or self.deadline < math.inf
 
     @abstractmethod
     def serve_ready(self) -> None:

@@ -63,10 +63,13 @@ class Poller:
         """Connections that have work to do without further input."""
         self._is_waiting = False
         """Whether the event loop is blocked in `wait`, so that `notify` must wake it."""
+        self._next_deadline = math.inf
+        """No connection has an earlier `deadline` than this."""
         self._closed = False
         self._lock = threading.Lock()
         self._waker = Waker()
         self.wake = self._waker.wake
+        self._waker_number = self._waker.fileno()
         self._listener = listener.fileno()
         self._accepting = False
         self._connections: dict[int, ClientConnection] = {}
@@ -76,16 +79,22 @@ class Poller:
         self._resume_accepting()
 
     def wait(self, seconds: float) -> list[ClientConnection | None]:
-        """Returns the connections that are ready or notified, and None for a new connection or a wake-up.
+        """Returns the connections that are ready or notified, and None if a new connection can be accepted.
 
         Without connections, nothing can time out. The wait then has no limit, so that an idle node takes less CPU time.
         """
         limit = seconds if self._connections or not self._accepting else None
+        if self._next_deadline < math.inf:
+            self._notify_due()
+            limit = min(seconds, max(0.0, self._next_deadline - time.monotonic()))
         self._is_waiting = True
         if self._notified:  # while other connections were served
             limit = 0
-        ready = [self._connections.get(number) for number, _ in self._selector.poll(limit)]
+        events = self._selector.poll(limit)
         self._is_waiting = False
+        ready = [self._connections.get(number) for number, _ in events if number != self._waker_number]
+        if len(ready) < len(events):
+            self._add_returned()
         if not self._notified:
             return ready
         notified = [self._notified.popleft() for _ in range(len(self._notified))]
@@ -96,12 +105,25 @@ class Poller:
         """Have the event loop serve a connection although nothing was received. Thread-safe."""
         self._notified.append(connection)
         if self._is_waiting:
+            self._is_waiting = False  # one wake-up is enough for all connections that a group commit notifies
             self.wake()
+
+    def wake_at(self, deadline: float) -> None:
+        """Makes `wait` return by the new `deadline` of a connection."""
+        self._next_deadline = min(self._next_deadline, deadline)
+
+    def _notify_due(self) -> None:
+        now = time.monotonic()
+        if now >= self._next_deadline:
+            connections = self._connections.values()
+            self._notified += (each for each in connections if each.deadline <= now)
+            self._next_deadline = min((each.deadline for each in connections if each.deadline > now), default=math.inf)
 
     def add(self, connection: ClientConnection) -> None:
         number = connection.socket.fileno()
         self._connections[number] = connection
         self._selector.register(number, _events(connection))
+        self.wake_at(connection.deadline)
 
     def update(self, connection: ClientConnection) -> None:
         """Wait for the events that a connection asks for now."""
@@ -122,7 +144,7 @@ class Poller:
         self.wake()
         return True
 
-    def add_returned(self) -> None:
+    def _add_returned(self) -> None:
         """Add the connections that were handed back."""
         self._waker.clear()
         while self._returned:

@@ -82,6 +82,10 @@ class Server(socketserver.ThreadingTCPServer):
         """Applies a change of `waits_to_read` or `waits_to_write`. Call this on the event loop."""
         self._poller.update(connection)
 
+    def wake_at(self, deadline: float) -> None:
+        """Applies a change of a connection's `deadline`. Call this on the event loop."""
+        self._poller.wake_at(deadline)
+
     def server_bind(self) -> None:
         if self.address_family == socket.AF_INET6:
             dual_stack = self.server_address[0] == ALL_INTERFACES
@@ -145,7 +149,7 @@ class Server(socketserver.ThreadingTCPServer):
                 for connection in self._poller.sweep():
                     self._close(connection)
         for connection in self._poller.close():
-            if connection.waits_to_write:  # a worker thread sends the rest of its replies
+            if connection.owes_replies:  # a worker thread sends the rest of its replies
                 self.serve_in_thread(connection)
             else:
                 self.close_connection(connection)
@@ -156,7 +160,6 @@ class Server(socketserver.ThreadingTCPServer):
         for connection in ready:
             try:
                 if connection is None:
-                    self._poller.add_returned()
                     self._accept()
                 elif not connection.lingering:
                     connection.serve_ready()

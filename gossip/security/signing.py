@@ -1,12 +1,16 @@
-"""Signatures that authenticate messages between nodes of a cluster, and keep recorded messages from being replayed.
+"""Authenticates the messages between the nodes of a cluster with an HMAC, and protects against replays.
 
-Nodes share a secret. A request carries its time, a nonce, the hash of its body and an HMAC over all of that. Its
+Nodes share a secret. A request carries its time, a nonce, the hash of its body, and an HMAC over all of them. Its
 response carries an HMAC over the same time and nonce. `docs/protocol.md` has the bytes.
 
-Rule 1: headers are verified before the body is read, and the body before it is decompressed. So unauthenticated clients
-        cannot use up memory.
-Rule 2: the signature is verified before the time and the nonce. So only nodes with a secret can fill the replay cache.
-Rule 3: a response is signed for one request, and cannot be used as a request.
+Invariants:
+
+- Verify first: headers are verified before the body is read, and the body before it is decompressed. So
+  unauthenticated clients can't use up memory.
+- The HMAC is verified before the time and the nonce. So only nodes that have a secret can fill the replay cache.
+- A response is signed for one request, and can't be used as a request.
+- A process accepts each request at most once. A nonce is a random session ID and a counter, so the replay cache needs
+  memory only for each session, however many requests the session carries.
 """
 
 import hashlib
@@ -26,10 +30,14 @@ MAX_AGE = 60 * MICROS
 """Maximum difference between the sender's clock and this one, like the default of MAX_CLOCK_SKEW."""
 
 _SLOT = MAX_AGE // 20
-_MAX_PER_SLOT = 4_800
-"""Messages accepted per slot of 3 s: 1,600 a second. Their nonces take about 11 MB."""
-_MAX_PER_DISTANT_SLOT = _MAX_PER_SLOT // 8
-"""Messages accepted per slot that is not about now: a sender with a wrong clock must not fill the slots to come."""
+"""The replay cache groups requests by their time, in slots of this many microseconds: 3 s."""
+_MAX_SESSIONS_PER_SLOT = 4_800
+"""Sessions that may send in one slot. All slots together then take about 15 MB."""
+_MAX_SESSIONS_PER_DISTANT_SLOT = _MAX_SESSIONS_PER_SLOT // 8
+"""The limit for a slot that is not about now, so that a sender with a wrong clock can't fill the slots to come."""
+
+_SESSION_BYTES, _COUNTER_BYTES = 10, 6
+"""The two parts of a nonce. Releases up to 0.5 send 16 random bytes, which is a session with a single request."""
 
 _ADVICE = "use the same PEER_SECRET_FILE on all nodes"
 
@@ -40,19 +48,32 @@ _RESPONSE_SIGNATURE = re.compile(r"[0-9a-f]{64}")
 class SignatureError(Exception):
     """A message has no valid signature, or it was sent before."""
 
-    def __init__(self, kind: str, sentence: str) -> None:
+    def __init__(self, kind: str, reason: str) -> None:
         """`kind` is the kind of fault to count."""
-        super().__init__(sentence)
+        super().__init__(reason)
         self.kind = kind
 
 
 class Challenge(NamedTuple):
-    """What identifies a request. Its response must be signed with the same values."""
+    """The values that identify a signed request. The signature of its response must cover them."""
 
     method: str
     path: str
     time: str
     nonce: str
+
+
+class NonceSequence:
+    """The nonces of one session. Its requests must reach one peer in order, as they do on one connection."""
+
+    def __init__(self) -> None:
+        self._session = os.urandom(_SESSION_BYTES).hex()
+        self._counter = 0
+
+    def next(self) -> str:
+        """Returns the next nonce, in hexadecimal."""
+        self._counter += 1
+        return self._session + self._counter.to_bytes(_COUNTER_BYTES, "big").hex()
 
 
 def signed_bytes(direction: str, cluster: str, challenge: Challenge, coding: str, body_hash: str) -> bytes:
@@ -71,10 +92,10 @@ def signed_bytes(direction: str, cluster: str, challenge: Challenge, coding: str
 
 
 _LENGTHS = [length.to_bytes(8, "big") for length in range(100)]
-"""Those of times, nonces and hashes, which are all ASCII."""
+"""The encoded length prefixes for times, nonces and hashes, by length. These values are ASCII."""
 
 
-@lru_cache(maxsize=64)  # each push needs four signatures, and encoding took longer than the HMAC
+@lru_cache(maxsize=64)  # encoding these values for each signature would take longer than the HMAC
 def _constant_bytes(beginning: str, *values: str) -> bytes:
     encoded = [value.encode() for value in values]
     return beginning.encode() + b"".join(len(value).to_bytes(8, "big") + value for value in encoded)
@@ -89,15 +110,20 @@ class Signer:
         cluster: str,
         wall: Callable[[], int] = wall_micros,
     ) -> None:
-        """`secrets` returns the current ones: the node signs with the first, and accepts signatures by any."""
+        """`secrets` returns the current peer secrets. The node signs with the first, and accepts any of them."""
         self._secrets = secrets
         self._cluster = cluster
         self._wall = wall
         self._replay_cache = ReplayCache()
 
-    def sign_request(self, method: str, path: str, coding: str, body: bytes) -> tuple[Challenge, str]:
-        """Returns the challenge for `verify_response`, and the value of the request's signature header."""
-        challenge = Challenge(method, path, str(self._wall()), os.urandom(16).hex())
+    def sign_request(
+        self, method: str, path: str, coding: str, body: bytes, nonces: NonceSequence | None = None
+    ) -> tuple[Challenge, str]:
+        """Returns the challenge for `verify_response`, and the value of the request's signature header.
+
+        Without `nonces`, the request is a session of its own.
+        """
+        challenge = Challenge(method, path, str(self._wall()), (nonces or NonceSequence()).next())
         body_hash = _hash(body)
         mac = self._sign("request", challenge, coding, body_hash)
         return challenge, f"{challenge.time} {challenge.nonce} {body_hash} {mac}"
@@ -106,25 +132,20 @@ class Signer:
         """Returns the value of the response's signature header."""
         return self._sign("answer", challenge, coding, _hash(body))
 
-    def verify_request(
-        self, method: str, path: str, coding: str, signature: str, body: bytes | None = None
-    ) -> tuple[Challenge, str]:
-        """Verifies a request's headers, and its body if that is there. Returns the challenge for `sign_response`, and
-        the hash for `verify_body`.
+    def verify_request(self, method: str, path: str, coding: str, signature: str) -> tuple[Challenge, str]:
+        """Verifies a request's headers. Returns the challenge for `sign_response`, and the hash for `verify_body`.
 
         Raises SignatureError unless a node of this cluster has just sent them, and for the first time.
         """
         match = _REQUEST_SIGNATURE.fullmatch(signature)
         if not match:
-            sentence = f"the request has no valid {SIGNATURE_HEADER} header; {_ADVICE}"
-            raise SignatureError("missing signature", sentence)
+            reason = f"the request has no valid {SIGNATURE_HEADER} header; {_ADVICE}"
+            raise SignatureError("missing signature", reason)
         time, nonce, body_hash, mac = match.groups()
         challenge = Challenge(method, path, time, nonce)
         if not self._is_valid(mac, "request", challenge, coding, body_hash):
-            sentence = f"the signature is from another secret, cluster or message; {_ADVICE}"
-            raise SignatureError("wrong signature", sentence)
-        if body is not None:
-            self.verify_body(body_hash, body)
+            reason = f"the signature is from another secret, cluster or message; {_ADVICE}"
+            raise SignatureError("wrong signature", reason)
         self._check_time_and_nonce(int(time), bytes.fromhex(nonce))
         return challenge, body_hash
 
@@ -138,8 +159,8 @@ class Signer:
         if not _RESPONSE_SIGNATURE.fullmatch(signature):
             raise SignatureError("missing signature", f"its answer has no signature; {_ADVICE}")
         if not self._is_valid(signature, "answer", challenge, coding, _hash(body)):
-            sentence = f"the signature of its answer is from another secret or answer; {_ADVICE}"
-            raise SignatureError("wrong signature", sentence)
+            reason = f"the signature of its answer is from another secret or answer; {_ADVICE}"
+            raise SignatureError("wrong signature", reason)
 
     def _check_time_and_nonce(self, time: int, nonce: bytes) -> None:
         now = self._wall()
@@ -162,19 +183,20 @@ def _hash(body: bytes) -> str:
 
 
 class ReplayCache:
-    """The nonces of accepted messages, for as long as the messages are recent enough to be accepted again. Bounded."""
+    """The highest accepted counter of each session, while its requests are recent enough to be accepted. Bounded."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._slots: dict[int, set[bytes]] = {}
-        """Nonces by the time of the message, in slots of 3 s. A flood fills its own slot only."""
+        self._slots: dict[int, dict[bytes, int]] = {}
+        """Counters by time slot and session ID. The time is signed, so a replay falls into its original's slot."""
         self._current = -1
-        """The slot of the last message's arrival."""
+        """The time slot in which the last request arrived."""
         self._oldest_slot = 0
-        """Messages of earlier slots are forgotten, and refused."""
+        """Requests of earlier slots are no longer in the cache, and so are refused."""
 
     def add(self, time: int, nonce: bytes, now: int) -> None:
-        """Accepts a message once. Raises SignatureError if it was or may have been accepted before, or on a flood."""
+        """Accepts a request once. Raises SignatureError if it may be a replay, or if there are too many sessions."""
+        session, counter = nonce[:_SESSION_BYTES], int.from_bytes(nonce[_SESSION_BYTES:], "big")
         slot, current = time // _SLOT, now // _SLOT
         with self._lock:
             if current != self._current:
@@ -188,9 +210,10 @@ class ReplayCache:
                 raise SignatureError(
                     "message replayed", "this node's clock was set back, so the message may have been sent before"
                 )
-            nonces = self._slots.setdefault(slot, set())
-            if nonce in nonces:
+            counters = self._slots.setdefault(slot, {})
+            limit = _MAX_SESSIONS_PER_SLOT if abs(slot - current) <= 1 else _MAX_SESSIONS_PER_DISTANT_SLOT
+            if counter <= counters.get(session, -1):
                 raise SignatureError("message replayed", "the message was sent before")
-            if len(nonces) >= (_MAX_PER_SLOT if abs(slot - current) <= 1 else _MAX_PER_DISTANT_SLOT):
+            if session not in counters and len(counters) >= limit:
                 raise SignatureError("too many messages", "too many messages have about the same time")
-            nonces.add(nonce)
+            counters[session] = counter

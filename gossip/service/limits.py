@@ -5,16 +5,17 @@ import math
 from gossip.net.limits import Limits
 from gossip.settings import Settings
 
-PEER_LIMITS = Limits(connections=64, idle_seconds=5.0, client_bytes=8 * 1024 * 1024)
-"""For peers, whose messages are large and connections few. An address that begins large messages but never finishes
-them can use up the memory of two messages, not the whole budget."""
+PEER_LIMITS = Limits(connections=128, idle_seconds=5.0, client_bytes=8 * 1024 * 1024)
+"""Limits of the peer port: enough connections for a link from each of 64 peers, gossip rounds and probes. An address
+that begins large messages but never finishes them can use up the memory of two messages, not the whole budget."""
 
-_OTHER_FILES = 86
-"""Files that a node opens besides connections to its ports: about 20 always, up to 40 calls to peers for writes with
-`wait=`, 16 idle connections to peers, and some for gossip and name lookups."""
+_OTHER_FILES = 110
+"""File descriptors that a node needs besides the connections to its ports: about 20 always, up to 64 links to peers,
+16 pooled connections to peers, and some for gossip rounds and DNS lookups."""
 
 _IDLE_CONNECTIONS = 1024
-"""What memcached allows by default. The pools of its clients keep connections open while they are idle."""
+"""Default connection limit of the Redis and memcached ports, as in memcached. Client pools keep idle
+connections open."""
 
 
 def most_clients(settings: Settings) -> int:

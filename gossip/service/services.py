@@ -33,7 +33,7 @@ class Services:
     receiver: Receiver
     """Answers the messages of peers."""
     gossiper: Gossiper
-    confirm: Replicate
+    replicate: Replicate
     signer: Signer | None
     """Signs messages between peers; None without a PEER_SECRET_FILE."""
     metrics: Metrics
@@ -53,7 +53,7 @@ class Services:
 
     def new_write_record(self) -> WriteRecord:
         """Returns an empty record for a client whose writes may wait for peers."""
-        return WriteRecord(self.store, self.confirm, self.peers.size)
+        return WriteRecord(self.store, self.replicate, self.peers.size)
 
     @property
     def uptime(self) -> float:

@@ -63,16 +63,26 @@ class Outbox:
         if postponed:
             self._full_batches.append(postponed)
 
-    def claim(self, keys: Iterable[bytes]) -> None:
+    def claim(self, keys: Collection[bytes]) -> None:
         """Keeps `take` from returning these keys. The caller must later `discard` or `release` them."""
         with self._lock:
             for key in keys:
                 if key in self._latest:
                     del self._latest[key]
                     self._claimed[key] = None
+            if len(keys) >= BULK_KEYS and self._full_batches:
+                self._claim_from_full_batches({*keys})
+
+    def _claim_from_full_batches(self, keys: set[bytes]) -> None:
+        batches = [*self._full_batches]
+        self._full_batches.clear()
+        for batch in batches:
+            self._claimed.update(dict.fromkeys(keys.intersection(batch)))
+            if rest := [key for key in batch if key not in keys]:
+                self._full_batches.append(rest)
 
     def release(self, keys: Iterable[bytes]) -> None:
-        """Queues those of these keys again that are claimed."""
+        """Queues the claimed ones among these keys again."""
         with self._lock:
             for key in keys:
                 if key in self._claimed:
@@ -88,6 +98,8 @@ class Outbox:
 
     def requeue(self, keys: Collection[bytes]) -> None:
         """Queues keys again that were taken or discarded, but have not reached the peers."""
+        if self._wake is None:
+            return
         with self._lock:
             if len(self._latest) + len(keys) < BATCH_KEYS:
                 self._latest = dict.fromkeys(keys) | self._latest

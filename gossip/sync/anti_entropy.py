@@ -215,7 +215,7 @@ class AntiEntropy:
             max_value_bytes=self._store.limits.value_bytes,
             leaving=leaving,
         )
-        message = Message(sender, refused=refused)
+        message = Message(sender, refused=refused, supports_links=True)
         message.encoded = encode(message)
         return message
 

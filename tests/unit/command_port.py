@@ -1,6 +1,7 @@
 """A node's Redis or memcached port in this process."""
 
 import socket
+import threading
 from collections.abc import Callable, Collection, Sequence
 
 from gossip.address import Address
@@ -10,6 +11,7 @@ from gossip.metrics import RequestMetrics
 from gossip.net.limits import Limits
 from gossip.net.server import ConnectionClass, Server
 from gossip.store.table import StoreLimits
+from gossip.sync.acks import PendingWrite
 from tests.support.fakes import receive_all
 from tests.unit.api.api import Api
 
@@ -38,11 +40,12 @@ class CommandPort:
         self.store, self.metrics = services.store, services.metrics
         if confirm:
 
-            def replicate(keys: Collection[bytes], *_: object) -> tuple[int, bool]:
-                confirm({key for key in keys if not key.startswith(b"\0")})
-                return 1, True
+            def ack(write: PendingWrite) -> None:
+                confirm({key for key in write.keys if not key.startswith(b"\0")})
+                write.acked_by = [2]
+                write.finish(True)
 
-            services.confirm, wait = replicate, "1"
+            services.replicate, wait = lambda write: threading.Thread(target=ack, args=(write,)).start(), "1"
         self.memory = ClientMemory(self.store.limits.value_bytes, self.metrics.evicted_clients, max_reply_bytes)
         self.connection_class, requests = self._connections(
             Port(self.protocol, services, self.memory, tokens, wait, logs_commands)

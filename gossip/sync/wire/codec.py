@@ -42,7 +42,7 @@ _HEADER = struct.Struct(">2sBBQQQQQIB")
 """The fixed start of each message, with the fields of `_Header`. The cluster's name follows it."""
 
 # Bits of the `flags` field in the header.
-_OPENING, _TRUNCATED, _LEAVING, _STARTING, _JOINING = 1, 2, 4, 8, 16
+_OPENING, _TRUNCATED, _LEAVING, _STARTING, _JOINING, _SUPPORTS_LINKS = 1, 2, 4, 8, 16, 32
 
 _SECTION = struct.Struct(">BI")
 """The start of each section of a message: its tag, and the length of its content in bytes."""
@@ -127,6 +127,7 @@ def encode(message: Message) -> bytes:
         | (_LEAVING if sender.leaving else 0)
         | (_STARTING if sender.starting else 0)
         | (_JOINING if sender.joining else 0)
+        | (_SUPPORTS_LINKS if message.supports_links else 0)
     )
     cluster = sender.cluster.encode()
     header = _HEADER.pack(
@@ -292,6 +293,7 @@ def _decode(data: bytes) -> Message:
         opening=bool(header.flags & _OPENING),
         truncated=bool(header.flags & _TRUNCATED),
         refused=header.refused,
+        supports_links=bool(header.flags & _SUPPORTS_LINKS),
     )
     sync_window = _PLACEHOLDER_SENDER.sync_window
     gc_watermark = eviction_watermark = None

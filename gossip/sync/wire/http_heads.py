@@ -1,11 +1,8 @@
-"""The HTTP heads of uncompressed messages between nodes, and of the confirmations of pushes.
-
-They hardly ever differ. So both sides find them with one expression, in a fraction of the time that parsing takes.
-Heads of any other form, such as those of other releases, are parsed as usual.
-"""
+"""The HTTP heads of the peer protocol on the client side: encodes requests, and parses responses."""
 
 import re
 from functools import lru_cache
+from typing import NamedTuple
 
 from gossip.address import Address
 from gossip.security.signing import SIGNATURE_HEADER
@@ -13,32 +10,93 @@ from gossip.sync.wire.codec import CODING, CONTENT_TYPE
 
 EXCHANGE_PATH = "/exchange"
 
-_TYPE = re.escape(CONTENT_TYPE)
-_END = rf"(?:{SIGNATURE_HEADER}: ([^\r\n]+)\r\n)?\r\n"
+MAX_ERROR_BYTES = 300
+"""How much of the text of an error response is read."""
 
-match_request = re.compile(
-    rf"POST {EXCHANGE_PATH} HTTP/1\.1\r\nHost: [^\r\n]+\r\nContent-Type: {_TYPE}\r\nAccept-Encoding: {CODING}\r\n"
-    rf"Content-Length: ([0-9]{{1,9}})\r\n{_END}".encode()
-).match
-"""Finds the head of a message. The groups are the length of the body and the signature, which may be missing."""
+_MAX_HEAD_BYTES = 16 * 1024
 
-match_confirmation = re.compile(
-    rf"HTTP/1\.1 200 OK\r\nContent-Type: {_TYPE}\r\nAccept-Encoding: {CODING}\r\n"
-    rf"Content-Length: ([0-9]{{1,9}})\r\nDate: [^\r\n]+\r\n{_END}".encode()
-).match
-"""Finds the head of a confirmation. The groups are the same."""
+_STATUS_LINE = re.compile(r"HTTP/1\.([01]) ([0-9]{3})(?: .*)?")
 
 
-@lru_cache(maxsize=256)  # most pushes have one of a few lengths
-def encode_head(address: Address, length: int, coding: str = "") -> bytes:
-    """Returns the head of a message."""
-    lines = [f"POST {EXCHANGE_PATH} HTTP/1.1", f"Host: {address}", f"Content-Type: {CONTENT_TYPE}"]
-    lines += [f"Accept-Encoding: {CODING}", f"Content-Length: {length}"]
+class ResponseHead(NamedTuple):
+    """The fields of a peer's response head that this node uses."""
+
+    status: int
+    size: int
+    """Length of the head in bytes, including the empty line."""
+    body_bytes: int | None
+    """The Content-Length; None if the response has none, or is chunked."""
+    keeps_alive: bool
+    """Whether the connection may carry another request."""
+    coding: str
+    """The Content-Encoding in lower case; empty if the body is not compressed."""
+    accepts_compression: bool
+    """Whether the peer says that it accepts compressed requests."""
+    signature: str
+    """The value of the signature header; empty if there is none."""
+
+
+def encode_head(address: Address, length: int, coding: str = "", signature: str = "") -> bytes:
+    """Returns the head of a request whose body has `length` bytes.
+
+    The order of the headers is fixed, because release 0.5 has a fast path for exactly this form.
+    """
+    head = b"%bContent-Length: %d\r\n" % (_constant_lines(address), length)
     if coding:
-        lines.append(f"Content-Encoding: {coding}")
-    return "\r\n".join((*lines, "", "")).encode()
+        head += f"Content-Encoding: {coding}\r\n".encode()
+    if signature:
+        head += f"{SIGNATURE_HEADER}: {signature}\r\n".encode()
+    return head + b"\r\n"
 
 
-def add_signature(head: bytes, signature: str) -> bytes:
-    """Returns the head of a message or its answer, with the signature."""
-    return b"%b%b: %b\r\n\r\n" % (head[:-2], SIGNATURE_HEADER.encode(), signature.encode())
+@lru_cache(maxsize=256)
+def _constant_lines(address: Address) -> bytes:
+    lines = f"POST {EXCHANGE_PATH} HTTP/1.1\r\nHost: {address}\r\n"
+    return f"{lines}Content-Type: {CONTENT_TYPE}\r\nAccept-Encoding: {CODING}\r\n".encode()
+
+
+def parse_head(received: bytes) -> ResponseHead | None:
+    """Returns the response head with which `received` begins; None if it is incomplete. Raises ValueError."""
+    end = received.find(b"\r\n\r\n", 0, _MAX_HEAD_BYTES + 4)
+    if end >= 0:
+        return _parse_whole_head(received[:end])
+    if len(received) > _MAX_HEAD_BYTES:
+        raise ValueError("its headers are too long")
+    return None
+
+
+@lru_cache(maxsize=8)  # the heads of unsigned acks change only with their Date header
+def _parse_whole_head(head: bytes) -> ResponseHead:
+    status_line, *lines = head.decode("latin-1").split("\r\n")
+    match = _STATUS_LINE.fullmatch(status_line)
+    if not match:
+        raise ValueError("it isn't HTTP/1.1")
+    headers: dict[str, str] = {}
+    for line in lines:
+        name, _, value = line.partition(":")
+        name = name.lower()
+        headers[name] = f"{headers[name]},{value.strip()}" if name in headers else value.strip()
+    length = headers.get("content-length", "")
+    return ResponseHead(
+        status=int(match[2]),
+        size=len(head) + 4,
+        body_bytes=int(length) if length.isdecimal() and "transfer-encoding" not in headers else None,
+        keeps_alive=match[1] == "1" and headers.get("connection", "").lower() != "close",
+        coding=headers.get("content-encoding", "").lower(),
+        accepts_compression=CODING in headers.get("accept-encoding", ""),
+        signature=headers.get(SIGNATURE_HEADER.lower(), ""),
+    )
+
+
+def body_length(head: ResponseHead, limit: int) -> int:
+    """Returns how many bytes of a response's body to read: all of a message, or the beginning of an error's text.
+
+    Raises ValueError if a message has no length, or more than `limit` bytes.
+    """
+    if head.status != 200:
+        return min(head.body_bytes or 0, MAX_ERROR_BYTES)
+    if head.body_bytes is None:
+        raise ValueError("its length is missing")
+    if head.body_bytes > limit:
+        raise ValueError(f"it is too long: {head.body_bytes} bytes (limit {limit})")
+    return head.body_bytes

@@ -219,6 +219,8 @@ class Message:
     """Whether the sender left items out of this message, so that the nodes must compare their stores again."""
     refused: int = 0
     """In an answer: how many entries of the request the sender refused."""
+    supports_links: bool = False
+    """In an ack: whether the sender accepts a link from each of 64 peers, at any rate. False up to release 0.5."""
     withheld: int = 0
     """Number of entries left out because their values exceed the receiver's size limit. Only the sender's log uses the
     number; it is not sent."""

@@ -1,7 +1,6 @@
 """Connections to peers: the cases that take real time, such as timeouts."""
 
 import socket
-import time
 
 import pytest
 
@@ -10,14 +9,6 @@ from gossip.sync.wire.messages import PeerSilent, PeerUnreachable
 from gossip.sync.wire.transport import Transport
 from tests.support.fakes import TinyServer
 from tests.unit.sync.test_pool import answering_each, fault_on_used_connection
-
-
-def test_time_limit_does_not_include_the_time_between_sending_and_receiving() -> None:
-    transport = Transport(1000)
-    with TinyServer(answering_each()) as peer:
-        sent = transport.send(peer.address, b"message", 0.5)
-        time.sleep(0.6)
-        assert transport.receive(sent) == b"answer"
 
 
 def test_peer_that_falls_silent_on_an_open_connection_is_told_from_a_busy_one(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -26,10 +26,10 @@ from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.broadcast import Broadcaster, Delivery
 from gossip.sync.gossiper import JITTER, Gossiper
 from gossip.sync.membership import Membership
+from gossip.sync.peer_client import PUSH_TIMEOUT, PeerClient
 from gossip.sync.receiver import Receiver
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, PeerFault, SyncResult
-from gossip.sync.wire.transport import PUSH_TIMEOUT, PeerClient
 from tests.support.fakes import write_publications
 
 EPOCH = 1_700_000_000 * MICROS
@@ -148,7 +148,7 @@ class Node:
         for address in self.peers.strangers():
             self.client.greet(address, self.anti_entropy.greeting())
 
-    def post(self, address: Address, request: bytes, timeout: float, *_: object) -> bytes:
+    def post(self, address: Address, request: bytes, timeout: float, fail_fast: bool = False) -> bytes:
         """Sends a message and waits for the answer. Raises PeerFault if the network fails."""
         world, peer, process = self._world, self._world.node_at(address), self.store
 

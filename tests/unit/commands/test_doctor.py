@@ -7,8 +7,8 @@ from gossip.commands.doctor import warning, wrong
 from gossip.commands.doctor.peers import check_reply
 from gossip.commands.doctor.reports import check_agreement, check_memory, check_refusals
 from gossip.settings import load_settings
+from gossip.sync.peer_client import Reply
 from gossip.sync.wire.messages import Message, NodeMeta
-from gossip.sync.wire.transport import Reply
 from tests.support.commands import doctor
 from tests.unit.test_node import running
 

@@ -201,14 +201,18 @@ def test_write_waits_for_peers() -> None:
 
 
 def test_pipeline_waits_once_for_peers() -> None:
-    """The pipeline spans several packets, and gets no reply before the peers have acked all its writes."""
-    confirmed: list[Collection[bytes]] = []
+    """The pipeline spans several packets. All its writes are sent before the first ack, and no reply is."""
+    sent: set[bytes] = set()
     early_replies: list[bytes] = []
+    all_are_sent = threading.Event()
 
     def confirm(keys: Collection[bytes]) -> None:
-        confirmed.append(keys)
-        with suppress(BlockingIOError):
-            early_replies.append(client.recv(100, socket.MSG_PEEK | socket.MSG_DONTWAIT))
+        sent.update(keys)
+        if len(sent) == 101 and not all_are_sent.is_set():
+            with suppress(BlockingIOError):
+                early_replies.append(client.recv(100, socket.MSG_PEEK | socket.MSG_DONTWAIT))
+            all_are_sent.set()
+        all_are_sent.wait(30)
 
     writes = [encode("SET", f"k{number}", b"x" * 100) for number in range(100)]
     others = [encode("GET", "k99"), encode("LPUSH", "k1", "1"), encode("INCR", "n"), encode("GET", "n")]
@@ -219,11 +223,11 @@ def test_pipeline_waits_once_for_peers() -> None:
             assert [replies.readline()[:20] for _ in range(6)] == [
                 b"$100\r\n", b"x" * 20, b"-UNSUPPORTED Gossipc", b":1\r\n", b"$1\r\n", b"1\r\n",
             ]  # fmt: skip
-    assert confirmed == [{b"k%d" % number for number in range(100)} | {b"n"}]
+    assert sent == {b"k%d" % number for number in range(100)} | {b"n"}
     assert early_replies == []
 
 
-def test_only_the_wait_for_peers_needs_a_thread() -> None:
+def test_write_that_waits_for_peers_delays_no_other_client() -> None:
     """Other clients read the value while its writer still waits."""
     is_over = threading.Event()
     with serving(confirm=lambda _: is_over.wait(10)) as redis, redis.client() as writer, redis.client() as other:

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.security.signing import Challenge, ReplayCache, SignatureError, Signer, signed_bytes
+from gossip.security.signing import Challenge, NonceSequence, ReplayCache, SignatureError, Signer, signed_bytes
 from tests.support.fakes import NOON, FakeWallClock
 
 SECRET, OTHER_SECRET = b"a secret of 25 bytes here", b"another secret of 30 bytes now"
@@ -270,3 +270,41 @@ def test_flood_affects_only_its_own_seconds() -> None:
     assert accepted(cache, 6000, NOON + 3 * SECOND, NOON) == 4800
     assert accepted(cache, 100, NOON + 6 * SECOND, NOON + 6 * SECOND) == 100
     assert error_of(cache.add, NOON, b"first", NOON + 60 * SECOND) == "the message was sent before"
+
+
+def sign_on(link: NonceSequence, sender: Signer) -> str:
+    return sender.sign_request("POST", "/exchange", "", b"body", link)[1]
+
+
+def test_link_carries_any_number_of_requests_per_second() -> None:
+    sender, receiver, link = signer(), signer(), NonceSequence()
+    signatures = [sign_on(link, sender) for _ in range(6000)]
+    assert len({verify(receiver, signature) for signature in signatures}) == 6000
+    assert {error_of(verify, receiver, signatures[at]) for at in (0, 3000, -1)} == {"the message was sent before"}
+
+
+def test_request_is_refused_again_after_its_sender_has_reconnected_or_restarted() -> None:
+    wall = FakeWallClock()
+    sender, receiver, link = signer(wall=wall), signer(wall=wall), NonceSequence()
+    recorded = sign_on(link, sender)
+    verify(receiver, recorded)
+    for later_sender, later_link in ((sender, link), (sender, NonceSequence()), (signer(wall=wall), NonceSequence())):
+        wall.now += 19 * SECOND
+        verify(receiver, sign_on(later_link, later_sender))
+        assert error_of(verify, receiver, recorded) == "the message was sent before"
+
+
+def test_counter_of_a_recorded_request_can_not_be_raised() -> None:
+    signature = sign_on(NonceSequence(), signer())
+    assert error_of(verify, signer(), signature.replace("000000000001 ", "000000000002 ")) == WRONG
+
+
+def test_restarted_receiver_accepts_a_recorded_request_once_and_only_for_a_minute() -> None:
+    """The replay cache is in memory. Merging a peer's entries a second time changes nothing."""
+    wall = FakeWallClock()
+    recorded = sign_on(NonceSequence(), signer(wall=wall))
+    restarted = signer(wall=wall)
+    verify(restarted, recorded)
+    assert error_of(verify, restarted, recorded) == "the message was sent before"
+    wall.now += 61 * SECOND
+    assert error_of(verify, signer(wall=wall), recorded).startswith("the clocks of the two nodes differ by -61 s")

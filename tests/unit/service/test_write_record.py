@@ -1,8 +1,7 @@
 """The record of a client's writes, and what WAIT reports from it."""
 
-from collections.abc import Collection
-
-from gossip.service.write_record import Acks, WriteRecord
+from gossip.service.write_record import WriteRecord
+from gossip.sync.acks import Acks, PendingWrite
 from tests.support.fakes import make_store
 
 
@@ -16,11 +15,12 @@ class Cluster:
         self.store = make_store()
         self.record = WriteRecord(self.store, self._replicate, lambda: 2)
 
-    def _replicate(self, keys: Collection[bytes], wanted: str, _seconds: float) -> tuple[int, bool]:
-        self.sent.append(sorted(keys))
-        is_enough = self.acks >= (2 if wanted == "all" else int(wanted))
+    def _replicate(self, write: PendingWrite) -> None:
+        self.sent.append(sorted(write.keys))
+        is_enough = self.acks >= (2 if write.wanted == "all" else int(write.wanted))
         self.misses += not is_enough
-        return self.acks, is_enough
+        write.acked_by = range(self.acks)
+        write.finish(is_enough)
 
     def write(self, *keys: bytes) -> None:
         for key in keys:

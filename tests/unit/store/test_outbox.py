@@ -66,3 +66,15 @@ def test_writes_that_no_peer_accepted_are_sent_first() -> None:
     store.put(b"b", b"")
     store.outbox.requeue(keys)
     assert store.outbox.take() == [b"a", b"b"]
+
+
+def test_claimed_keys_are_left_out_until_they_are_released() -> None:
+    store = make_store()
+    store.outbox.start(lambda: None)
+    for key in (b"a", b"b", b"c"):
+        store.put(key, b"1")
+    store.outbox.claim([b"a", b"b"])
+    assert ([*store.outbox], store.outbox.take()) == ([b"c", b"a", b"b"], [b"c"])
+    store.outbox.discard([b"a"])
+    store.outbox.release([b"a", b"b"])
+    assert store.outbox.take() == [b"b"]

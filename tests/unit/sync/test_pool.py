@@ -1,7 +1,6 @@
 """Connections to peers that stay open: when one is used again, and when it is not."""
 
 import socket
-import threading
 from collections.abc import Callable
 from types import SimpleNamespace
 
@@ -10,11 +9,10 @@ import pytest
 from gossip.address import Address
 from gossip.security.signing import Signer
 from gossip.sync.wire import pool
+from gossip.sync.wire.dialer import RoundTrips
 from gossip.sync.wire.messages import PeerFault
-from gossip.sync.wire.pool import RoundTrips
 from gossip.sync.wire.transport import Transport
 from tests.support.fakes import FakeMonotonicClock, TinyServer, receive_request
-from tests.support.nodes import wait_until
 
 PEER = Address("10.0.0.1", 1)
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nanswer"
@@ -49,23 +47,6 @@ def test_message_is_sent_again_if_the_peer_has_closed_the_connection() -> None:
     with TinyServer(answering_each(most=3)) as peer:
         post(Transport(1000), peer, times=9)
         assert peer.connections == 3
-
-
-def test_connection_that_the_peer_has_closed_gets_no_further_message() -> None:
-    closed = threading.Event()
-
-    def act(connection: socket.socket) -> None:
-        answering_each(most=1)(connection)
-        connection.close()
-        closed.set()
-
-    transport = Transport(1000)
-    with TinyServer(act) as peer:
-        post(transport, peer)
-        assert closed.wait(10)
-        transport.close_ended()
-        transport.send(peer.address, b"message", 10)  # reading the answer would send it again anyway
-        wait_until(lambda: peer.connections == 2)
 
 
 def test_message_that_is_sent_again_has_a_new_signature() -> None:
@@ -146,20 +127,19 @@ def fault_on_used_connection(transport: Transport, peer: TinyServer, before: Cal
 
 
 @pytest.mark.parametrize(
-    ("round_trip", "connect", "travel", "distant"),
-    [(0.0002, 0.05, 0.002, False), (0.019, 0.057, 0.19, False), (0.15, 0.45, 1.5, True), (0.4, 0.6, 3.0, True)],
+    ("round_trip", "connect", "travel"),
+    [(0.0002, 0.05, 0.002), (0.019, 0.057, 0.19), (0.15, 0.45, 1.5), (0.4, 0.6, 3.0)],
 )
-def test_time_limits_follow_the_round_trip(round_trip: float, connect: float, travel: float, distant: bool) -> None:
+def test_time_limits_follow_the_round_trip(round_trip: float, connect: float, travel: float) -> None:
     round_trips = RoundTrips()
     round_trips.connected(PEER, round_trip)
     assert round_trips.connect_timeout(PEER) == pytest.approx(connect)
-    assert round_trips.travel_seconds(PEER) == pytest.approx(travel)
-    assert round_trips.is_distant(PEER) == distant
+    assert round_trips.network_seconds(PEER) == pytest.approx(travel)
 
 
 def test_unknown_peer_has_a_quarter_of_a_second_to_connect() -> None:
     round_trips = RoundTrips()
-    assert (round_trips.connect_timeout(PEER), round_trips.travel_seconds(PEER)) == (0.25, 0.0)
+    assert (round_trips.connect_timeout(PEER), round_trips.network_seconds(PEER)) == (0.25, 0.0)
     round_trips.connected(PEER, 0.0002)
     round_trips.not_connected(PEER)
     assert round_trips.connect_timeout(PEER) == 0.25
@@ -169,4 +149,4 @@ def test_slow_connection_to_a_busy_machine_makes_no_peer_distant() -> None:
     round_trips = RoundTrips()
     for seconds in (0.3, 0.0002, 0.3):
         round_trips.connected(PEER, seconds)
-    assert not round_trips.is_distant(PEER)
+    assert round_trips.connect_timeout(PEER) == 0.05

@@ -1,0 +1,62 @@
+"""A write that waits for the acks of peers: the object that a client's thread shares with the replicator."""
+
+import threading
+import time
+from collections.abc import Callable, Collection
+from typing import NamedTuple
+
+
+class Acks(NamedTuple):
+    """The result of a wait for peers."""
+
+    peers: int
+    """Number of peers that have stored the write."""
+    is_enough: bool
+    """Whether these are as many as the client wanted."""
+
+
+class PendingWrite:
+    """One write, or several of one client, until enough peers have acked it or its deadline has passed.
+
+    The client checks the deadline itself, so its wait ends in time even if the replicator thread is stuck.
+    """
+
+    __slots__ = ("_finished", "_is_enough", "_on_done", "acked_by", "deadline", "keys", "wanted")
+
+    def __init__(
+        self, keys: Collection[bytes], wanted: str, deadline: float, on_done: Callable[[], object] | None = None
+    ) -> None:
+        """`on_done` is called on the replicator thread if the wait ends before the deadline, and must not block."""
+        self.keys = keys
+        """The keys of the entries to replicate. A flush of the cache has none."""
+        self.wanted = wanted
+        """How many peers must ack: a number, `majority` or `all`."""
+        self.deadline = deadline
+        """When the client stops waiting, in seconds on the monotonic clock."""
+        self.acked_by: Collection[int] = ()
+        """Node IDs of the peers that have acked so far. The replicator keeps this up to date."""
+        self._on_done = on_done
+        self._is_enough: bool | None = None
+        """The replicator's verdict; None while it waits for acks."""
+        self._finished = threading.Lock()
+        """Held until `finish`. A lock is the cheapest one-time event."""
+        self._finished.acquire()
+
+    def finish(self, is_enough: bool) -> None:
+        """Ends the wait. The replicator calls this at most once."""
+        self._is_enough = is_enough
+        self._finished.release()
+        if self._on_done:
+            self._on_done()
+
+    @property
+    def is_done(self) -> bool:
+        """Whether `wait` would return at once."""
+        return self._is_enough is not None or time.monotonic() >= self.deadline
+
+    def wait(self) -> Acks:
+        """Returns the acks once the wait has ended, at the deadline at the latest. Blocks unless `is_done`."""
+        if self._is_enough is None:
+            self._finished.acquire(timeout=max(0.0, self.deadline - time.monotonic()))
+        is_enough = bool(self._is_enough)  # read first, because the acks may still grow
+        return Acks(len(self.acked_by), is_enough)

@@ -1,0 +1,237 @@
+"""Group commit: sends the writes that wait for acks (`wait=`, REDIS_WAIT) straight to the peers, several per message.
+
+Invariants:
+
+- Batching: while one group waits for its acks, the next writes queue up, and then form one group.
+- Once per peer: a group that goes to all peers takes its keys out of the outbox, so they are not pushed again.
+- No head-of-line blocking: a slow peer delays no write that other peers can ack, and a write that a peer refuses
+  delays no other write of its group.
+- Current membership: the required acks are computed again after each ack. So a write for `all` also waits for a node
+  that joins meanwhile. A node that joins later copies the write in its bootstrap.
+- `all` doesn't wait for unreachable peers, but needs at least one ack unless the node has no peers.
+- Retries: peers that have not acked are asked again until the deadline, because they may be restarting.
+"""
+
+import logging
+import math
+import random
+from collections import deque
+from collections.abc import Collection, Iterable
+from functools import partial
+
+from gossip.address import Address
+from gossip.store.outbox import BATCH_KEYS, Outbox
+from gossip.sync.acks import PendingWrite
+from gossip.sync.anti_entropy import AntiEntropy
+from gossip.sync.links import MAX_LINKS, Links
+from gossip.sync.membership import Membership
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import NO_RELAY, Message
+
+ACK_SECONDS = 1.0
+"""Time that a peer has to ack a small group. After it, the peer counts as suspect."""
+
+GATHER_SECONDS = 0.01
+"""The longest time that writes queue behind a group whose acks are slow, for example because a peer is far away."""
+
+RETRY_SECONDS = 0.05
+"""Interval at which groups are sent again to peers that have failed or refused them."""
+
+log = logging.getLogger("gossipcar.push")
+
+
+class _Group:
+    """Writes that want the same number of acks, and travel in the same messages."""
+
+    def __init__(self, writes: list[PendingWrite], keys: Collection[bytes], messages: list[Message]) -> None:
+        self.writes = writes
+        """The writes whose clients still wait."""
+        self.wanted = writes[0].wanted
+        self.keys = keys
+        self.messages = messages
+        self.acked_by: set[int] = set()
+        """Node IDs of the peers that have stored all entries."""
+        self.missing_acks: dict[Address, int] = {}
+        """For each peer that the group is on its way to, the number of messages whose outcome is unknown."""
+        self.incomplete: set[Address] = set()
+        """Peers in `missing_acks` that have failed or refused one of the messages."""
+
+
+class GroupCommit:
+    """Counts the acks of waiting writes. Only the replicator thread uses it, except for `submit`."""
+
+    def __init__(self, outbox: Outbox, anti_entropy: AntiEntropy, peers: Membership, links: Links, fanout: int) -> None:
+        """In a cluster of up to `fanout` peers, each group goes to all of them, however few acks it wants."""
+        self._outbox = outbox
+        self._anti_entropy = anti_entropy
+        self._peers = peers
+        self._links = links
+        self._fanout = fanout
+        self._submitted: deque[PendingWrite] = deque()
+        self._groups: dict[_Group, None] = {}
+        """Groups with clients that wait, or with messages on a link."""
+        self._latest: _Group | None = None
+        """The group that was sent last, while its clients wait."""
+        self.last_sent = -math.inf
+        """When the latest group was sent, on the monotonic clock."""
+        self._retry_at = 0.0
+        self._has_warned = False
+
+    def submit(self, write: PendingWrite) -> bool:
+        """Queues a write for the next group. Returns whether `step` must be called for it. Thread-safe."""
+        self._submitted.append(write)
+        return self._latest is None or len(self._submitted) == 1
+
+    @property
+    def is_sending(self) -> bool:
+        """Whether any group has not reached all of its peers yet."""
+        return bool(self._groups)
+
+    def step(self, now: float) -> float:
+        """Sends the groups and retries that are due. Returns when to call this again, on the monotonic clock."""
+        if not self._groups:
+            self._retry_at = now + RETRY_SECONDS
+        elif now >= self._retry_at:
+            self._retry_at = now + RETRY_SECONDS
+            for group in [*self._groups]:
+                self._retry(group, now)
+        if self._submitted and (self._latest is None or now >= self.last_sent + GATHER_SECONDS):
+            self.last_sent = now
+            for writes in self._take_submitted():
+                self._start(writes)
+        if self._submitted:
+            return min(self._retry_at, self.last_sent + GATHER_SECONDS) if self._latest else now
+        return self._retry_at if self._groups else math.inf
+
+    def _take_submitted(self) -> Iterable[list[PendingWrite]]:
+        """Removes queued writes with about `BATCH_KEYS` keys at most, and returns them by the acks that they want."""
+        by_wanted: dict[str, list[PendingWrite]] = {}
+        keys = 0
+        while self._submitted and keys < BATCH_KEYS:
+            write = self._submitted.popleft()
+            by_wanted.setdefault(write.wanted, []).append(write)
+            keys += len(write.keys)
+        return by_wanted.values()
+
+    def _start(self, writes: list[PendingWrite]) -> None:
+        keys = {key: None for write in writes for key in write.keys}
+        wanted, healthy = writes[0].wanted, self._peers.healthy()
+        targets = self._first_targets(wanted, healthy)
+        if len(targets) >= len(healthy):
+            group = self._new_group(writes, keys, takes_keys=True)
+        else:
+            self._outbox.release(keys)  # the broadcast tree brings them to the other peers
+            group = self._new_group(writes, keys, takes_keys=False)
+        self._latest = group
+        self._send(group, targets)
+        self._update(group)
+
+    def _new_group(self, writes: list[PendingWrite], keys: Collection[bytes], takes_keys: bool) -> _Group:
+        """Encodes the current entries of the keys. With `takes_keys`, removes the keys from the outbox first."""
+        if takes_keys:
+            self._outbox.discard(keys)
+        queue = deque(keys)
+        messages = [self._encode(queue)]  # even without keys, a message carries the watermark of a cache flush
+        while queue:
+            messages.append(self._encode(queue))
+        group = _Group(writes, keys, messages)
+        for write in writes:
+            write.acked_by = group.acked_by
+        self._groups[group] = None
+        return group
+
+    def _encode(self, keys: deque[bytes]) -> Message:
+        message = self._anti_entropy.push_message(keys)
+        if message.entries:  # release 0.5 refuses a repeated push without entries
+            message.relay_to = NO_RELAY
+        message.encoded = codec.encode(message)
+        return message
+
+    def _first_targets(self, wanted: str, healthy: list[Address]) -> list[Address]:
+        """Returns the peers that get a new group: all, or in a large cluster twice as many as must ack."""
+        if wanted == "all":
+            targets = [*{*healthy, *self._peers.awaited().values()}]
+            if len(targets) >= MAX_LINKS:
+                self._warn_about_size(len(targets))
+                random.shuffle(targets)  # otherwise all nodes would keep their idle links to the same peers
+            return targets
+        count = 2 * self._required_acks(wanted)
+        if len(healthy) <= max(self._fanout, count):
+            return healthy
+        linked = {*healthy}.intersection(self._links.open_addresses())
+        return [*dict.fromkeys([*linked, *random.sample(healthy, count)])][:count]
+
+    def _warn_about_size(self, peers: int) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            advice = "use 1 or 0 for REDIS_WAIT, MEMCACHED_WAIT and wait="
+            extra = {"pods": peers + 1, "limit": MAX_LINKS, "advice": advice}
+            log.warning("each write waits for all pods, which is slow with so many", extra=extra)
+
+    def _required_acks(self, wanted: str) -> int:
+        """Returns the number of peers that a number or `majority` stands for."""
+        return (self._peers.size() + 1) // 2 if wanted == "majority" else int(wanted)
+
+    def _send(self, group: _Group, addresses: Iterable[Address]) -> None:
+        for address in addresses:
+            group.missing_acks[address] = len(group.messages)
+            self._links.send(address, group.messages, ACK_SECONDS, partial(self._on_ack, group, address))
+
+    def _on_ack(self, group: _Group, address: Address, ack: Message | None) -> None:
+        is_refused = ack is not None and (ack.refused > 0 or any(message.withheld for message in group.messages))
+        if ack is None or is_refused:
+            group.incomplete.add(address)
+        group.missing_acks[address] -= 1
+        if not group.missing_acks[address]:
+            del group.missing_acks[address]
+            if address in group.incomplete:
+                group.incomplete.remove(address)
+            elif ack:
+                group.acked_by.add(ack.sender.node_id)
+        if is_refused and len(group.writes) > 1:
+            self._split(group)
+        self._update(group)
+
+    def _split(self, group: _Group) -> None:
+        """Gives each write a group of its own, because an ack doesn't say which entries the peer has refused."""
+        writes, group.writes = group.writes, []
+        for write in writes:
+            single = self._new_group([write], write.keys, takes_keys=False)
+            single.acked_by |= group.acked_by
+
+    def _update(self, group: _Group) -> None:
+        """Ends the wait of a group's clients if no further ack is needed, and forgets a group that has ended."""
+        if group.writes and self._needs_no_more_acks(group):
+            is_enough = group.wanted != "all" or bool(group.acked_by) or self._peers.is_alone()
+            writes, group.writes = group.writes, []
+            for write in writes:
+                write.finish(is_enough)
+        if group.writes:
+            return
+        if group is self._latest:
+            self._latest = None
+        if not group.missing_acks:
+            del self._groups[group]
+            if not group.acked_by and self._peers.any_is_busy():
+                self._outbox.requeue(group.keys)
+
+    def _needs_no_more_acks(self, group: _Group) -> bool:
+        if group.wanted == "all":
+            return self._peers.awaited().keys() <= group.acked_by
+        return len(group.acked_by) >= self._required_acks(group.wanted)
+
+    def _retry(self, group: _Group, now: float) -> None:
+        """Drops the writes whose deadline has passed. Sends the others to further peers, or to the same ones again."""
+        group.writes = [write for write in group.writes if write.deadline > now]
+        self._update(group)
+        if not group.writes:
+            return
+        candidates = self._peers.awaited().values() if group.wanted == "all" else self._peers.best_first()
+        unasked = [
+            address
+            for address in candidates
+            if address not in group.missing_acks and self._peers[address].node_id not in group.acked_by
+        ]
+        if group.wanted != "all":
+            unasked = unasked[: max(self._fanout, 2 * self._required_acks(group.wanted))]
+        self._send(group, unasked)

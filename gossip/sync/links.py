@@ -1,0 +1,307 @@
+"""The links to all peers: polls their sockets, reconnects them, and reports each outcome to the membership.
+
+Invariants:
+
+- One callback: each push gets exactly one call of its `on_ack`, from `poll`, on the replicator thread.
+- No blocking: only connecting and the TLS handshake may block, so each runs on a short-lived thread.
+- Bounded: at most `MAX_LINKS` sockets are open, and a slow peer's queue is limited. Gossip repairs dropped pushes.
+- Idempotent retries: if a peer closes a link that has worked, the unacked pushes are sent again on a new socket.
+"""
+
+import math
+import selectors
+import socket
+import threading
+import time
+from collections import deque
+from collections.abc import Iterable, Sequence
+
+from gossip.address import Address
+from gossip.net.poller import Waker
+from gossip.sync.peer_client import PeerClient
+from gossip.sync.wire.link import Link, OnAck, Push
+from gossip.sync.wire.messages import Message, PeerFault
+from gossip.sync.wire.pool import IDLE_SECONDS
+from gossip.sync.wire.transport import Transport, response_fault
+
+MAX_LINKS = 64
+"""Links that may have a socket at the same time. With more peers, a write for all of them has to reconnect."""
+
+MAX_IDLE_LINKS_IF_CROWDED = 16
+"""Idle links that stay open if the cluster is too large for a link to each peer."""
+
+MAX_LEGACY_PEERS = 32
+"""Cluster size up to which links to releases up to 0.5 stay open. These accept 64 connections, probes included."""
+
+LEGACY_SIGNED_RATE = 1_200
+"""Signed pushes per second that all nodes together send to a release up to 0.5, which refuses more than 1,600."""
+
+TLS_LINK_SECONDS = 8.0
+"""Age at which a TLS link is replaced. The peer closes it after 10 s, to check the certificate again."""
+
+MAX_QUEUED_PUSHES, MAX_QUEUED_BYTES = 256, 4 * 2**20
+"""A link with this many unacked pushes, or bytes, takes no further push."""
+
+SECONDS_PER_ENTRY = 0.002
+"""Added to a push's timeout for each entry. Even a very busy peer merges 500 entries per second."""
+
+_CONNECT_SECONDS = 1.0
+"""Time limit for opening a link, including the TLS handshake. An unreachable peer is given up on sooner."""
+
+
+class Links:
+    """Sends pushes to peers. Only the replicator thread uses it, except for `wake`."""
+
+    def __init__(self, transport: Transport, client: PeerClient) -> None:
+        self._transport = transport
+        self._client = client
+        self._links: dict[Address, Link] = {}
+        self._writable: dict[Link, None] = {}
+        """Connected links that have pushes which were not passed to their socket yet."""
+        self._unconnected: dict[Link, None] = {}
+        """Links that need a socket, in the order in which they will get one."""
+        self._connecting: set[Link] = set()
+        self._connected: dict[Link, int] = {}
+        """Links that have a socket, each with the events that the selector waits for."""
+        self._connect_results: deque[tuple[Link, socket.socket | None]] = deque()
+        """Filled by the connecting threads. The socket is None if connecting has failed."""
+        self._failed: deque[Push] = deque()
+        """Pushes that have failed, until `poll` calls their `on_ack`."""
+        self._legacy: set[Link] = set()
+        """Links whose peer runs a release up to 0.5, or has not shown its release yet."""
+        self._check_at = math.inf
+        """When a link may time out or has been idle for too long, on the monotonic clock."""
+        self._selector = selectors.DefaultSelector()
+        self._waker = Waker()
+        self._selector.register(self._waker, selectors.EVENT_READ)
+
+    def wake(self) -> None:
+        """Ends the current or the next `poll`. Thread-safe."""
+        self._waker.wake()
+
+    def open_addresses(self) -> Iterable[Address]:
+        """Returns the peers to which a push needs no new connection."""
+        return (link.address for link in self._connected)
+
+    def send(self, address: Address, messages: Sequence[Message], timeout: float, on_ack: OnAck) -> None:
+        """Queues encoded messages for a peer, which has `timeout` seconds to ack a small one.
+
+        The next `poll` sends them. `on_ack` is called once for each message.
+        """
+        link = self._links.get(address)
+        if link is None:
+            link = self._links[address] = Link(address, self._transport)
+            self._set_legacy(link, True)
+        is_full = link.queued_bytes >= MAX_QUEUED_BYTES or len(link.unsent) + len(link.unacked) >= MAX_QUEUED_PUSHES
+        for message in messages:
+            push = Push(message, timeout + SECONDS_PER_ENTRY * len(message.entries), on_ack)
+            if is_full:
+                self._client.metrics.own_pushes_dropped.add()
+                self._failed.append(push)
+            else:
+                link.add(push)
+        if link.socket:
+            self._writable[link] = None
+        elif link not in self._connecting:
+            self._unconnected[link] = None
+
+    def poll(self, until: float) -> None:
+        """Sends the queued pushes, and waits for acks, for a call of `wake`, or until a time on the monotonic clock."""
+        now = time.monotonic()
+        for link in [*self._writable]:
+            until = min(until, self._write(link, now))
+        if self._unconnected:
+            self._start_connecting()
+        until = now if self._failed else min(until, self._check_at)
+        ready = self._selector.select(None if until == math.inf else max(0.0, until - now))
+        now = time.monotonic()
+        for key, events in ready:
+            if key.data is None:
+                self._waker.clear()
+            elif events & selectors.EVENT_READ:
+                self._read(key.data, now)
+        while self._connect_results:
+            self._on_connect(*self._connect_results.popleft(), now)
+        if now >= self._check_at:  # after reading, because acks may have arrived while this process was paused
+            self._check_timeouts(now)
+        while self._failed:
+            self._failed.popleft().on_ack(None)
+
+    def close(self) -> None:
+        """Closes all sockets."""
+        for link in self._connected:
+            link.detach()
+        self._selector.close()
+        self._waker.close()
+
+    # Sending and receiving
+
+    def _write(self, link: Link, now: float) -> float:
+        """Passes a link's pushes to its socket. Returns when to try again if the peer's rate limit delays some."""
+        if now >= link.expires_at and not link.unacked:
+            self._reconnect(link)
+            return math.inf
+        try:
+            link.write(now)
+        except OSError as error:
+            self._on_error(link, error)
+            return math.inf
+        self._check_at = min(self._check_at, link.ack_deadline)
+        events = selectors.EVENT_READ | (selectors.EVENT_WRITE if link.output else 0)
+        if events != self._connected[link]:
+            assert link.socket
+            self._connected[link] = events
+            self._selector.modify(link.socket, events, link)
+        if not (link.unsent or link.output):
+            del self._writable[link]
+        return link.next_send if link.unsent and link.next_send > now else math.inf
+
+    def _read(self, link: Link, now: float) -> None:
+        acked: list[tuple[Push, bytes]] = []
+        error = None
+        try:
+            for push_and_ack in link.read(now):
+                acked.append(push_and_ack)  # noqa: PERF402 - the acks before an error count
+        except (PeerFault, OSError, ValueError) as caught:
+            error = caught
+        for push, encoded_ack in acked:
+            push.on_ack(self._decode_ack(link, push, encoded_ack))
+        if error:
+            self._on_error(link, error)
+        self._check_at = min(self._check_at, link.ack_deadline)
+
+    def _decode_ack(self, link: Link, push: Push, encoded: bytes) -> Message | None:
+        """Returns a peer's ack; None if it is malformed, or if the peer is leaving and so can't keep the entries."""
+        try:
+            ack = self._client.read_ack(link.address, push.message, encoded)
+        except PeerFault as fault:
+            self._client.failed(link.address, fault)
+            return None
+        if link in self._legacy or not ack.supports_links:
+            self._set_legacy(link, not ack.supports_links)
+        if ack.sender.leaving:
+            return None
+        self._client.metrics.pushes_sent.add()
+        self._client.metrics.entries_sent.add(len(push.message.entries))
+        return ack
+
+    def _set_legacy(self, link: Link, is_legacy: bool) -> None:
+        if is_legacy:
+            self._legacy.add(link)
+        else:
+            self._legacy.discard(link)
+            link.next_send = 0.0
+        is_rate_limited = is_legacy and self._transport.signs
+        link.send_interval = self._client.peers.size() / LEGACY_SIGNED_RATE if is_rate_limited else 0.0
+
+    # Failures
+
+    def _on_error(self, link: Link, error: Exception) -> None:
+        was_closed_by_peer = isinstance(error, OSError) and link.last_ack > -math.inf
+        if was_closed_by_peer or link.is_idle:
+            self._reconnect(link)
+        else:
+            self._client.failed(link.address, response_fault(link.address, error))
+            self._disconnect(link)
+            self._remove(link)
+
+    def _check_timeouts(self, now: float) -> None:
+        """Fails the links whose ack is overdue, and closes those that have been idle for too long."""
+        self._check_at = math.inf
+        for link in [*self._connected]:
+            due = link.last_ack + IDLE_SECONDS if link.is_idle else link.ack_deadline
+            if due > now:
+                self._check_at = min(self._check_at, due)
+                continue
+            is_overdue = not link.is_idle
+            self._disconnect(link)
+            if is_overdue:
+                self._failed += link.take_unsent()
+                self._connect(link, after_timeout=True)
+            else:
+                self._remove(link)
+
+    def _reconnect(self, link: Link) -> None:
+        """Closes a link's socket. The link gets another one if it has pushes."""
+        self._disconnect(link)
+        if link.is_idle:
+            self._remove(link)
+        else:
+            self._unconnected[link] = None
+            self.wake()
+
+    def _disconnect(self, link: Link) -> None:
+        assert link.socket
+        self._selector.unregister(link.socket)
+        del self._connected[link]
+        self._writable.pop(link, None)
+        link.detach()
+
+    def _remove(self, link: Link) -> None:
+        """Forgets a link that has no socket, and fails its pushes."""
+        self._failed += link.take_unsent()
+        self._legacy.discard(link)
+        del self._links[link.address]
+
+    # Connecting
+
+    def _start_connecting(self) -> None:
+        """Connects the links that wait for a socket, as far as `MAX_LINKS` allows. Closes idle links for them."""
+        idle = sorted((link for link in self._connected if link.is_idle), key=lambda link: link.last_ack)
+        surplus = max(
+            len(idle) - self._max_idle_links(),
+            len(self._connected) + len(self._connecting) + len(self._unconnected) - MAX_LINKS,
+            0,
+        )
+        for link in idle[:surplus]:
+            self._disconnect(link)
+            self._remove(link)
+        for link in [*self._unconnected][: MAX_LINKS - len(self._connected) - len(self._connecting)]:
+            del self._unconnected[link]
+            self._connect(link, after_timeout=False)
+
+    def _max_idle_links(self) -> int:
+        has_legacy_peer = any(link.last_ack > -math.inf for link in self._legacy)
+        is_crowded = self._client.peers.size() > (MAX_LEGACY_PEERS if has_legacy_peer else MAX_LINKS)
+        return MAX_IDLE_LINKS_IF_CROWDED if is_crowded else MAX_LINKS
+
+    def _connect(self, link: Link, after_timeout: bool) -> None:
+        first_push = link.unsent[0] if link.unsent else None
+        thread = threading.Thread(target=self._dial, args=(link, first_push, after_timeout), name="dial", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError:  # the system allows no more threads
+            self._remove(link)
+        else:
+            self._connecting.add(link)
+
+    def _dial(self, link: Link, first_push: Push | None, after_timeout: bool) -> None:
+        """Opens a socket for a link, on a thread of its own.
+
+        After an ack has timed out, connecting shows whether the peer only hangs or its host is unreachable.
+        """
+        address, connected = link.address, None
+        try:
+            if first_push:
+                self._client.verify(address, first_push.message.sender, _CONNECT_SECONDS)
+            probe_or_link = self._transport.dialer.connect(address, _CONNECT_SECONDS, fail_fast=True)
+            if after_timeout:
+                probe_or_link.close()
+                raise response_fault(address, TimeoutError("timed out"))
+            connected = probe_or_link
+        except PeerFault as fault:
+            self._client.failed(address, fault)
+        finally:
+            self._connect_results.append((link, connected))
+            self.wake()
+
+    def _on_connect(self, link: Link, connected: socket.socket | None, now: float) -> None:
+        self._connecting.remove(link)
+        if connected is None:
+            self._remove(link)
+            return
+        link.attach(connected, expires_at=now + TLS_LINK_SECONDS if self._transport.dialer.uses_tls else math.inf)
+        self._client.metrics.links_opened.add()
+        self._selector.register(connected, selectors.EVENT_READ, link)
+        self._connected[link] = selectors.EVENT_READ
+        self._writable[link] = None

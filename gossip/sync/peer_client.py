@@ -1,0 +1,148 @@
+"""Sends messages to peers, and records what each response or failure shows for membership, metrics and the log."""
+
+import time
+from collections.abc import Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from random import getrandbits
+from typing import NamedTuple
+
+from gossip.address import Address
+from gossip.bounded import BoundedDict
+from gossip.clock import wall_micros
+from gossip.logs import FaultReporter
+from gossip.metrics import Metrics
+from gossip.sync.membership import Membership
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import Message, NodeMeta, PeerFault, PeerIsSelf, PeerNotRunning, State
+from gossip.sync.wire.transport import Transport
+
+PUSH_TIMEOUT = 0.3
+"""Seconds that a peer has to ack a small push, or to answer a ping."""
+
+GREETERS = 16
+"""Threads that ping peers at the same time, because some peers may be far away or gone."""
+
+_MAX_CACHED_ACKS = 10_000
+
+
+class Reply(NamedTuple):
+    """A peer's response, with the latency and the clock offset that its timing shows."""
+
+    message: Message
+    round_trip: float
+    """Seconds between sending the request and having the answer, including the peer's own work."""
+    offset: int
+    """Microseconds by which the peer's clock is ahead, if both directions took equally long (Cristian 1989)."""
+
+
+class PeerClient:
+    """Sends messages to peers. Safe to use from any thread."""
+
+    def __init__(
+        self,
+        peers: Membership,
+        transport: Transport,
+        faults: FaultReporter,
+        metrics: Metrics,
+        now: Callable[[], float] = time.monotonic,
+        wall: Callable[[], int] = wall_micros,
+    ) -> None:
+        self.peers = peers
+        self.faults = faults
+        self.metrics = metrics
+        self._transport = transport
+        self._now = now
+        self._wall = wall
+        self._last_acks: BoundedDict[Address, tuple[bytes, object, Message]] = BoundedDict(_MAX_CACHED_ACKS)
+        """Each peer's last ack: its bytes, the membership version at that time, and the decoded message."""
+
+    def send(self, address: Address, message: Message, timeout: float, fail_fast: bool = False) -> Reply:
+        """Returns the peer's reply. Raises PeerFault: if the peer is to blame, call `failed`.
+
+        The other arguments are as in `Transport.post`.
+        """
+        self.verify(address, message.sender, timeout)
+        began, wall = self._now(), self._wall()
+        answer = self._transport.post(address, codec.encode(message), timeout, fail_fast=fail_fast)
+        round_trip = self._now() - began
+        reply = self._read(address, message, answer)
+        self.metrics.entries_sent.add(len(message.entries))
+        return Reply(reply, round_trip, reply.sender.time - wall - round(round_trip * 500_000))
+
+    def read_ack(self, address: Address, push: Message, encoded: bytes) -> Message:
+        """Returns a peer's ack of a push, and updates the membership with it. Raises PeerFault."""
+        version, last = self.peers.view, self._last_acks.get(address)
+        if last and last[0] == encoded and last[1] is version:
+            return last[2]  # the fast path: a healthy peer's acks are all the same
+        ack = self._read(address, push, encoded)
+        # A peer that discovery doesn't list stays a member only through fresh evidence, so each of its acks counts.
+        if self.peers[address].unlisted_since is None and not ack.entries:
+            self._last_acks[address] = encoded, version, ack
+        return ack
+
+    def _read(self, address: Address, message: Message, answer: bytes) -> Message:
+        """Returns the answer to a message, and records what it shows. Raises PeerFault."""
+        reply = codec.decode(answer)
+        self.answered(address, message.sender, reply.sender)
+        if message.sender.joining:
+            for newcomer in reply.newcomers:
+                self.peers.introduce(newcomer)
+        if reply.entries:
+            self.metrics.entries_received.add(len(reply.entries))
+        return reply
+
+    def verify(self, address: Address, own: NodeMeta, timeout: float) -> None:
+        """Asks who is there, if that is uncertain. Call it before anything else is sent.
+
+        Raises PeerFault if another node runs there than before. Such a node learns nothing of this one.
+        """
+        if not self.peers.is_uncertain(address):
+            return
+        question = Message(NodeMeta(own.cluster, own.node_id, own.time, 0, getrandbits(64), 0, leaving=False))
+        answer = codec.decode(self._transport.post(address, codec.encode(question), timeout, fail_fast=True))
+        self.answered(address, own, answer.sender)
+        if address not in self.peers:
+            raise PeerNotRunning(f"the node at {address} has gone")
+
+    def answered(self, address: Address, own: NodeMeta, peer: NodeMeta) -> None:
+        """Records what an answer says about its peer: that it is stopping, or healthy. Raises PeerIsSelf."""
+        if peer.node_id == own.node_id:
+            self.peers.mark_self(address)
+            raise PeerIsSelf(f"{address} leads to this node itself")
+        if peer.leaving:
+            self.peers.failed(address, State.LEFT)
+        else:
+            self.peers.succeeded(address, peer.node_id)
+
+    def greet(self, address: Address, greeting: Message, timeout: float = PUSH_TIMEOUT) -> bool:
+        """Sends a message that only shows something about this node. Returns whether the peer answered."""
+        try:
+            self.send(address, greeting, timeout, fail_fast=True)
+        except PeerFault as fault:
+            self.failed(address, fault)
+            return False
+        return True
+
+    def greet_all(
+        self, addresses: Collection[Address], greeting: Message, deadline: float, timeout: float = PUSH_TIMEOUT
+    ) -> list[Address]:
+        """Greets several peers at the same time, and returns those that answered.
+
+        Begins with no further one after the deadline (monotonic clock).
+        """
+
+        def greet(address: Address) -> bool:
+            return self._now() < deadline and self.greet(address, greeting, timeout)
+
+        with ThreadPoolExecutor(GREETERS, "greet") as pool:
+            try:
+                answers = [*pool.map(greet, addresses)]
+            except RuntimeError:  # the system allows no more threads, or the process ends
+                return []
+        return [address for address, answered in zip(addresses, answers, strict=True) if answered]
+
+    def failed(self, address: Address, fault: PeerFault) -> None:
+        """Records that a request failed because of the peer. Nothing failed if this node itself is there."""
+        if not isinstance(fault, PeerIsSelf):
+            self.peers.failed(address, fault.state)
+            self.faults.note(fault.kind, str(fault))

@@ -1,0 +1,297 @@
+"""Pushes the writes that don't wait for acks, and pub/sub publications, over the broadcast tree. Relays peers' pushes.
+
+Invariants:
+
+- Best effort: pushing makes replication fast, not safe. So every queue is bounded; a push that doesn't fit is dropped
+  and counted, and anti-entropy repairs it.
+- Batching: the first write is sent at once. Later writes are collected for 20 to 40 ms, so batches grow under load.
+  Only a bulk load is sent without pauses.
+- Publication order: no peer gets a publication before the earlier writes of this node. A link is FIFO, but two
+  broadcasts take different paths through the cluster. So the writes that may still be on their way travel in the same
+  message as the publication, or, if they are too many, go straight to each peer before the publication is sent.
+"""
+
+import math
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from gossip.metrics import Metrics
+from gossip.pubsub.bridge import Bridge
+from gossip.store.entry import entry_size
+from gossip.store.outbox import BATCH_KEYS, BULK_KEYS
+from gossip.store.store import Store
+from gossip.sync.broadcast import Broadcaster, Delivery
+from gossip.sync.group_commit import GroupCommit
+from gossip.sync.links import MAX_LINKS, Links
+from gossip.sync.membership import Membership
+from gossip.sync.peer_client import PUSH_TIMEOUT
+from gossip.sync.wire.codec import ENTRY_BYTES
+from gossip.sync.wire.messages import MESSAGE_BUDGET, Message
+
+FIRST_WRITE_SECONDS = 0.001
+"""Delay of the first push after a quiet time. The writing thread meanwhile replies to its client, or claims the key
+for a group commit."""
+
+WRITE_PAUSE, BATCH_PAUSE = 0.02, 0.04
+"""Seconds for which writes are collected after a push of one key, and of several. Larger batches cost less CPU."""
+
+PUBLICATION_PAUSE = 0.01
+"""Seconds for which publications are collected after a push. With less, a node would run out of keys for batches."""
+
+ALONE_PAUSE = 0.1
+"""Seconds between two looks into the outbox while there are no peers. Each look takes the GIL from the event loop."""
+
+RETRY_PAUSE = 0.5
+"""Seconds before writes are pushed again that no peer has acked, if some peers are only busy."""
+
+GOSSIP_ONLY_PAUSE = 1.0
+"""Seconds for which publications are collected if pushes are off, so that only gossip rounds carry them."""
+
+RELAY_SECONDS = 2.0
+"""How long after its first hop a broadcast is assumed to have reached all peers."""
+
+BULK_SECONDS = 2.0
+"""How long a bulk load is assumed to go on after a push that announces more pushes."""
+
+MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES = 16, 64 * 1024
+"""No further broadcast starts while this many, or this many bytes, wait for acks. Own and relayed ones count apart."""
+
+MAX_QUEUED_RELAYS, MAX_QUEUED_RELAY_BYTES = 100, 4 * 2**20
+"""Messages that may wait to be relayed, and the memory for their keys. A single message may exceed the memory."""
+
+_KEY_OVERHEAD = 64
+"""Bytes of memory that a queued key takes besides its content."""
+
+
+class _Broadcast:
+    """One batch of keys on its way to the first hops of the broadcast tree."""
+
+    def __init__(self, steps: Iterator[list[Delivery]], on_end: Callable[["_Broadcast"], None]) -> None:
+        self.steps = steps
+        """Yields the deliveries to make together. The next ones depend on the acks of these."""
+        self.on_end = on_end
+        self.deliveries: list[Delivery] = []
+        """The deliveries of the current step."""
+        self.missing_acks = 0
+        self.is_acked = False
+        """Whether any peer has acked any of its messages."""
+        self.ended_at = math.inf
+
+
+def _has_capacity(in_flight: set[_Broadcast]) -> bool:
+    size = sum(len(broadcast.deliveries[0].message.encoded) for broadcast in in_flight if broadcast.deliveries)
+    return len(in_flight) < MAX_IN_FLIGHT and size < MAX_IN_FLIGHT_BYTES
+
+
+class Pusher:
+    """Decides when to broadcast which keys. Only the replicator thread uses it, unless a method says otherwise."""
+
+    def __init__(
+        self,
+        store: Store,
+        bridge: Bridge,
+        broadcaster: Broadcaster,
+        peers: Membership,
+        links: Links,
+        group_commit: GroupCommit,
+        metrics: Metrics,
+        now: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._store = store
+        self._outbox = store.outbox
+        self._bridge = bridge
+        self._broadcaster = broadcaster
+        self._peers = peers
+        self._links = links
+        self._group_commit = group_commit
+        self._metrics = metrics
+        self._now = now
+        self.is_scheduled = False
+        """Whether `step` will look for new writes and publications by itself, so the thread needs no wake-up."""
+        self.is_polling = False
+        """Whether `step` will soon look for new writes, because group commits are frequent. Waiting writes pass
+        through the outbox, too, and should not wake the thread twice."""
+        self._push_at = 0.0
+        """When the pause after the last push ends. All times are seconds on the monotonic clock."""
+        self._bulk_until = 0.0
+        self._own: set[_Broadcast] = set()
+        """Broadcasts of this node's writes that wait for acks."""
+        self._barrier: _Broadcast | None = None
+        """The broadcast of earlier writes that the sealed publications wait for."""
+        self._overtakable: deque[tuple[_Broadcast, list[bytes]]] = deque()
+        """Recent own broadcasts, with their keys, that a later message could overtake."""
+        self._relaying: set[_Broadcast] = set()
+        self._relay_queue: deque[tuple[Iterator[list[Delivery]], int]] = deque()
+        """Peers' pushes that wait to be relayed, each with its memory in bytes."""
+        self._relay_bytes = 0
+        self._relay_lock = threading.Lock()
+        """Guards `_relay_queue` and `_relay_bytes`."""
+        self.is_draining = False
+        """Whether the node is stopping. Pushes then have no pauses, and are not retried."""
+
+    def relay(self, message: Message) -> bool:
+        """Queues a peer's push if it asks to be relayed. Returns whether `step` must be called for it. Thread-safe."""
+        self._note_bulk_load(message)
+        steps = self._broadcaster.relay(message)
+        if steps is None:
+            return False
+        size = sum(_KEY_OVERHEAD + len(key) for key, _ in message.entries)
+        with self._relay_lock:
+            fits = not self._relay_bytes or self._relay_bytes + size <= MAX_QUEUED_RELAY_BYTES
+            if fits and len(self._relay_queue) < MAX_QUEUED_RELAYS:
+                self._relay_bytes += size
+                self._relay_queue.append((steps, size))
+                return True
+        self._metrics.pushes_dropped.add()
+        return False
+
+    def in_bulk_load(self) -> bool:
+        """Returns whether this node or a peer probably has many more writes to push. Thread-safe."""
+        return self._now() < self._bulk_until
+
+    def _note_bulk_load(self, message: Message) -> None:
+        if message.truncated and message.relay_to:
+            self._bulk_until = self._now() + BULK_SECONDS
+
+    @property
+    def has_own_work(self) -> bool:
+        """Whether writes or publications of this node are still to be pushed, or wait for acks."""
+        return bool(self._own or self._barrier) or (self._has_unsent and self._push_at < math.inf)
+
+    @property
+    def has_relays(self) -> bool:
+        """Whether pushes of peers are still to be relayed, or wait for acks."""
+        return bool(self._relaying or self._relay_queue)
+
+    @property
+    def _has_unsent(self) -> bool:
+        return self._outbox.has_keys or (self._bridge.has_changes and not self._barrier)
+
+    def drain(self) -> None:
+        """Pushes everything without pauses from now on."""
+        self.is_draining, self.is_scheduled, self._push_at = True, True, 0.0
+
+    def step(self, now: float) -> float:
+        """Starts the broadcasts that are due. Returns when to call this again, unless an ack or a write comes first."""
+        while self._relay_queue and _has_capacity(self._relaying):
+            with self._relay_lock:
+                steps, size = self._relay_queue.popleft()
+                self._relay_bytes -= size
+            broadcast = _Broadcast(steps, self._relaying.discard)
+            self._relaying.add(broadcast)
+            self._advance(broadcast)
+        if now < self._push_at:
+            return self._push_at
+        was_scheduled = self.is_scheduled
+        self.is_scheduled = self.is_polling = False  # before looking, so that a write either is seen or wakes us
+        if not self._has_unsent:
+            poll_at = self._group_commit.last_sent + WRITE_PAUSE
+            self.is_polling = now < poll_at
+            return poll_at if self.is_polling else math.inf
+        self.is_scheduled = True
+        if not was_scheduled:
+            self._push_at = now + FIRST_WRITE_SECONDS
+        elif _has_capacity(self._own):
+            self._push(now)
+        else:
+            return math.inf
+        return self._push_at
+
+    def _push(self, now: float) -> None:
+        """Broadcasts one batch of writes, or the pending publications, and starts the pause after it."""
+        while self._overtakable and self._overtakable[0][0].ended_at + RELAY_SECONDS < now:
+            self._overtakable.popleft()
+        may_publish = self._bridge.has_changes and not self._barrier
+        publication_bytes = self._bridge.seal() if may_publish else 0
+        self._push_at = now
+        if publication_bytes:
+            self._push_publications(publication_bytes)
+            pause = PUBLICATION_PAUSE
+        else:
+            keys = self._outbox.take() + (self._bridge.write_sealed() if may_publish else [])
+            self._push_writes(keys)
+            pause = 0.0 if self._outbox.has_backlog else BATCH_PAUSE if len(keys) > 1 else WRITE_PAUSE
+        if not self._broadcaster.fanout:
+            pause = GOSSIP_ONLY_PAUSE
+        elif not self._peers.healthy() and not self._outbox.has_backlog:
+            pause = ALONE_PAUSE
+        if not self.is_draining:
+            self._push_at = max(self._push_at, now + pause)
+
+    def _push_writes(self, keys: list[bytes]) -> None:
+        is_bulk = len(keys) >= BULK_KEYS and self._outbox.has_backlog
+        # A stopping node may run out of time, so it sends its latest writes first.
+        broadcast = self._start_own(keys[::-1] if self.is_draining else keys, more=is_bulk)
+        first = broadcast.deliveries
+        if first and (len(first) < len(self._peers.healthy()) or len(first[0].message.entries) < len(keys)):
+            self._overtakable.append((broadcast, keys))
+
+    def _push_publications(self, publication_bytes: int) -> None:
+        earlier = [key for _, keys in self._overtakable for key in keys] + self._outbox.take_all()
+        earlier = [*dict.fromkeys(earlier)]
+        self._overtakable.clear()
+        if not earlier or self._fit_one_message(earlier, publication_bytes):
+            # A group commit goes straight to each peer, so only a message on the same link can't overtake it.
+            fanout = self._direct_fanout if self._group_commit.is_sending else None
+            self._start_own(earlier + self._bridge.write_sealed(), fanout=fanout)
+            return
+
+        def publish(barrier: _Broadcast) -> None:
+            self._barrier = None
+            self._on_own_end(earlier, barrier)
+            self._start_own(self._bridge.write_sealed())
+
+        steps = self._broadcaster.deliver(earlier, more=len(earlier) > BATCH_KEYS, fanout=self._direct_fanout)
+        self._barrier = _Broadcast(steps, publish)
+        self._advance(self._barrier)
+
+    @property
+    def _direct_fanout(self) -> int | None:
+        """The fanout with which no peer relays; None if pushes are off or the cluster is too large for that."""
+        return MAX_LINKS if self._broadcaster.fanout and len(self._peers.healthy()) <= MAX_LINKS else None
+
+    def _fit_one_message(self, keys: list[bytes], publication_bytes: int) -> bool:
+        if len(keys) > BATCH_KEYS:
+            return False
+        size = sum(ENTRY_BYTES + entry_size(key, entry) for key, entry in self._store.get_all_stored(keys))
+        return size + publication_bytes <= MESSAGE_BUDGET // 2  # leaves a margin for values that grow meanwhile
+
+    def _start_own(self, keys: list[bytes], more: bool = False, fanout: int | None = None) -> _Broadcast:
+        steps = self._broadcaster.deliver(keys, more=more, fanout=fanout)
+        broadcast = _Broadcast(steps, partial(self._on_own_end, keys))
+        self._own.add(broadcast)
+        self._advance(broadcast)
+        return broadcast
+
+    def _on_own_end(self, keys: list[bytes], broadcast: _Broadcast) -> None:
+        self._own.discard(broadcast)
+        if keys and not broadcast.is_acked and (self.is_draining or self._peers.any_is_busy()):
+            self._outbox.requeue(keys)
+            self.is_scheduled = True
+            # At a stop, the handoff to one peer sends the rest.
+            self._push_at = math.inf if self.is_draining else self._now() + RETRY_PAUSE
+
+    def _advance(self, broadcast: _Broadcast) -> None:
+        """Sends the next deliveries of a broadcast, or ends it."""
+        broadcast.deliveries = []
+        try:
+            broadcast.deliveries = next(broadcast.steps, [])
+        finally:
+            if not broadcast.deliveries:  # also after an exception, or the broadcast would use capacity forever
+                broadcast.ended_at = self._now()
+                broadcast.on_end(broadcast)
+        broadcast.missing_acks = len(broadcast.deliveries)
+        for delivery in broadcast.deliveries:
+            self._note_bulk_load(delivery.message)
+            on_ack = partial(self._on_ack, broadcast, delivery)
+            self._links.send(delivery.address, [delivery.message], PUSH_TIMEOUT, on_ack)
+
+    def _on_ack(self, broadcast: _Broadcast, delivery: Delivery, ack: Message | None) -> None:
+        delivery.accepted = ack is not None
+        broadcast.is_acked |= delivery.accepted
+        broadcast.missing_acks -= 1
+        if not broadcast.missing_acks:
+            self._advance(broadcast)

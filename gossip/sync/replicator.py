@@ -1,0 +1,131 @@
+"""The replicator: one thread that sends every write of this node to its peers, on one persistent link per peer.
+
+Writes that wait for acks go through `GroupCommit`. Other writes, publications and relayed pushes go through `Pusher`.
+Both send on `Links`. Other threads only queue work and wake this thread, so a stuck replicator blocks no client.
+"""
+
+import logging
+import random
+import threading
+import time
+from collections.abc import Callable
+
+from gossip.pubsub.bridge import Bridge
+from gossip.store.store import Store
+from gossip.sync.acks import PendingWrite
+from gossip.sync.anti_entropy import AntiEntropy
+from gossip.sync.broadcast import Broadcaster
+from gossip.sync.group_commit import GroupCommit
+from gossip.sync.links import Links
+from gossip.sync.peer_client import PeerClient
+from gossip.sync.pusher import Pusher
+from gossip.sync.wire.messages import Message
+
+MAX_LEAVE_MESSAGES = 100
+"""Peers that a stopping node tells that it is leaving. The others find out when they push to it."""
+
+_PAUSE_AFTER_BUG = 0.01
+"""Seconds that the thread sleeps after an unexpected exception, so that a repeating one doesn't take a whole CPU."""
+
+log = logging.getLogger("gossipcar.push")
+
+
+class Replicator:
+    """Owns the replicator thread. Safe to use from any thread."""
+
+    def __init__(
+        self, store: Store, bridge: Bridge, anti_entropy: AntiEntropy, client: PeerClient, links: Links, fanout: int
+    ) -> None:
+        """With a `fanout` of 0, only writes that wait for acks are sent."""
+        self._store = store
+        self._bridge = bridge
+        self._anti_entropy = anti_entropy
+        self._client = client
+        self._links = links
+        self._fanout = fanout
+        self._group_commit = GroupCommit(store.outbox, anti_entropy, client.peers, links, fanout)
+        broadcaster = Broadcaster(anti_entropy, client.peers, fanout, random.Random())
+        self._pusher = Pusher(store, bridge, broadcaster, client.peers, links, self._group_commit, client.metrics)
+        self._drain_is_requested = self._is_stopping = False
+        self._stepped = threading.Condition()
+        """Notified after each step once `drain` was called."""
+        self._thread = threading.Thread(target=self._run, name="replicator", daemon=True)
+
+    def start(self) -> None:
+        """Starts the thread, and the collection of writes in the outbox."""
+        if self._fanout:
+            self._store.outbox.start(self._on_new_write)
+        self._bridge.start(self._on_new_publication)
+        self._thread.start()
+
+    @property
+    def alive(self) -> bool:
+        """Whether the thread runs."""
+        return self._thread.is_alive()
+
+    def replicate(self, write: PendingWrite) -> None:
+        """Sends a write to the peers, and finishes it once enough of them have acked. Returns at once."""
+        if self._group_commit.submit(write):
+            self._links.wake()
+
+    def relay(self, message: Message) -> None:
+        """Passes a peer's push on to the next hops of its broadcast tree, if it asks for that. Returns at once."""
+        if self._pusher.relay(message):
+            self._links.wake()
+
+    def in_bulk_load(self) -> bool:
+        """Returns whether this node or a peer probably has many more writes to push."""
+        return self._pusher.in_bulk_load()
+
+    def drain(self, timeout: float) -> None:
+        """Pushes the remaining writes, and then tells the peers that this node is leaving. Blocks up to `timeout` s.
+
+        The thread goes on until `stop`, for clients that still wait for acks.
+        """
+        deadline = time.monotonic() + timeout
+        self._drain_is_requested = True
+        self._wait_until(lambda: not (self._pusher.has_own_work or self._group_commit.is_sending), deadline)
+        # This address may stay in DNS for 30 s and drop all packets, so peers should route no broadcast through it.
+        peers = self._client.peers.healthy()[:MAX_LEAVE_MESSAGES] if self._fanout else []
+        self._client.greet_all(peers, self._anti_entropy.greeting(), deadline)
+        self._wait_until(lambda: not self._pusher.has_relays, deadline)
+
+    def stop(self) -> None:
+        """Ends the thread soon, without waiting for it."""
+        self._is_stopping = True
+        self._links.wake()
+
+    def _wait_until(self, condition: Callable[[], bool], deadline: float) -> None:
+        """Waits until a condition holds between two steps of the thread."""
+        with self._stepped:
+            self._links.wake()
+            while self.alive and self._stepped.wait(max(0.0, deadline - time.monotonic())) and not condition():
+                pass
+
+    def _on_new_write(self) -> None:
+        if not (self._pusher.is_scheduled or self._pusher.is_polling):
+            self._links.wake()
+
+    def _on_new_publication(self) -> None:
+        if not self._pusher.is_scheduled:
+            self._links.wake()
+
+    def _run(self) -> None:
+        while not self._is_stopping:
+            try:
+                self._links.poll(until=self._step())
+            except Exception:  # a bug may cost some messages, but never the thread
+                log.exception("pushing updates failed")
+                time.sleep(_PAUSE_AFTER_BUG)
+        self._links.close()
+
+    def _step(self) -> float:
+        """Queues the messages that are due on the links. Returns when the next ones are due."""
+        now = time.monotonic()
+        if not self._drain_is_requested:
+            return min(self._group_commit.step(now), self._pusher.step(now))
+        with self._stepped:
+            if not self._pusher.is_draining:
+                self._pusher.drain()
+            self._stepped.notify_all()
+            return min(self._group_commit.step(now), self._pusher.step(now))

@@ -1,0 +1,149 @@
+"""A link: the persistent, non-blocking HTTP connection on which this node sends pushes to one peer.
+
+Invariants:
+
+- FIFO: pushes are pipelined, and the peer merges and acks them in order.
+- No blocking: a link only does what its socket allows now. `gossip.sync.links` polls the sockets, and reconnects.
+- A push that was sent but not acked stays on the link, so that it can be sent again after a reconnect.
+"""
+
+import math
+import socket
+import ssl
+from collections import deque
+from collections.abc import Callable, Iterator
+
+from gossip.address import Address
+from gossip.security.signing import Challenge, NonceSequence
+from gossip.sync.wire.http_heads import body_length, parse_head
+from gossip.sync.wire.messages import Message
+from gossip.sync.wire.pool import RECEIVE_BYTES
+from gossip.sync.wire.transport import Transport
+
+OnAck = Callable[[Message | None], None]
+"""Is called with the peer's ack of a push, or with None if the push has failed."""
+
+_WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+
+
+class Push:
+    """An encoded message on its way to one peer."""
+
+    __slots__ = ("challenge", "message", "on_ack", "timeout")
+
+    def __init__(self, message: Message, timeout: float, on_ack: OnAck) -> None:
+        self.message = message
+        self.timeout = timeout
+        """Seconds that the peer has for the ack, counted from the ack of the previous push."""
+        self.on_ack = on_ack
+        self.challenge: Challenge | None = None
+        """The values that the ack must be signed with; None without a peer secret."""
+
+
+class Link:
+    """The queue of pushes for one peer, and the socket that carries them. Only the replicator thread uses it."""
+
+    def __init__(self, address: Address, transport: Transport) -> None:
+        self.address = address
+        self.socket: socket.socket | None = None
+        """None until the link is connected."""
+        self.unsent: deque[Push] = deque()
+        self.unacked: deque[Push] = deque()
+        """The pushes that were passed to the socket, oldest first."""
+        self.queued_bytes = 0
+        """Size of the messages in `unsent` and `unacked`."""
+        self.output: bytes | memoryview = b""
+        """The rest of a request that the socket has not taken yet."""
+        self.ack_deadline = math.inf
+        """When the oldest unacked push times out. All times are seconds on the monotonic clock."""
+        self.send_interval = 0.0
+        """Minimum seconds between two pushes, for peers that limit their rate."""
+        self.next_send = 0.0
+        """When `send_interval` allows the next push."""
+        self.expires_at = math.inf
+        """From when the socket carries no further push, and is replaced."""
+        self.last_ack = -math.inf
+        """When the current socket last carried an ack; -inf before its first."""
+        self._transport = transport
+        self._input = b""
+        self._nonces = NonceSequence()
+        self._network_seconds = 0.0
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no push is queued or waits for its ack."""
+        return not (self.unsent or self.unacked)
+
+    def add(self, push: Push) -> None:
+        """Queues a push for the next `write`."""
+        self.unsent.append(push)
+        self.queued_bytes += len(push.message.encoded)
+
+    def attach(self, connected: socket.socket, expires_at: float) -> None:
+        """Uses a new non-blocking socket."""
+        self.socket, self.expires_at = connected, expires_at
+        self._nonces = NonceSequence()
+        self._network_seconds = self._transport.dialer.round_trips.network_seconds(self.address)
+
+    def detach(self) -> None:
+        """Closes the socket. Unacked pushes are queued again, ahead of the unsent ones."""
+        if self.socket:
+            self.socket.close()
+        self.socket, self.output, self._input = None, b"", b""
+        self.ack_deadline, self.last_ack = math.inf, -math.inf
+        while self.unacked:
+            self.unsent.appendleft(self.unacked.pop())
+
+    def take_unsent(self) -> deque[Push]:
+        """Removes and returns all pushes of a link that has no socket."""
+        pushes, self.unsent, self.queued_bytes = self.unsent, deque(), 0
+        return pushes
+
+    def write(self, now: float) -> None:
+        """Sends as many pushes as the socket takes. Raises OSError."""
+        assert self.socket
+        while self.output or (self.unsent and self.next_send <= now < self.expires_at):
+            if not self.output:
+                self._encode_next(now)
+            try:
+                sent = self.socket.send(self.output)
+            except _WOULD_BLOCK:
+                return
+            self.output = memoryview(self.output)[sent:] if sent < len(self.output) else b""
+
+    def _encode_next(self, now: float) -> None:
+        push = self.unsent.popleft()
+        self.unacked.append(push)
+        if len(self.unacked) == 1:
+            self.ack_deadline = now + push.timeout + self._network_seconds
+        self.next_send = now + self.send_interval
+        self.output, push.challenge = self._transport.encode_push(self.address, push.message.encoded, self._nonces)
+
+    def read(self, now: float) -> Iterator[tuple[Push, bytes]]:
+        """Yields each push whose ack has arrived, with the encoded ack.
+
+        Raises PeerFault, OSError, or ValueError if a response isn't valid.
+        """
+        assert self.socket
+        try:
+            received = self.socket.recv(RECEIVE_BYTES)
+        except _WOULD_BLOCK:
+            return
+        if not received:
+            raise ConnectionError("the connection was closed")
+        self._input += received
+        while self._input and (head := parse_head(self._input)):
+            if not self.unacked:
+                raise ValueError("it has sent a response without a request")
+            end = head.size + body_length(head, self._transport.max_message_bytes)
+            if len(self._input) < end:
+                return
+            body, self._input = self._input[head.size : end], self._input[end:]
+            if head.status < 200:  # an interim response, such as 100 Continue
+                continue
+            ack = self._transport.decode_response(self.address, self.unacked[0].challenge, head, body)
+            push = self.unacked.popleft()
+            self.queued_bytes -= len(push.message.encoded)
+            self.last_ack = now
+            self.ack_deadline = now + self.unacked[0].timeout + self._network_seconds if self.unacked else math.inf
+            yield push, ack

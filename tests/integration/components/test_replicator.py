@@ -1,0 +1,235 @@
+"""The replicator with its links, on real sockets to the peer ports of nodes in this process, or to scripted peers."""
+
+import random
+import socket
+import threading
+import time
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from gossip.address import Address
+from gossip.api.routes import PEER_ROUTES
+from gossip.http.server import HttpServer
+from gossip.logs import FaultReporter
+from gossip.metrics import Metrics
+from gossip.net.limits import Limits
+from gossip.pubsub.broker import Broker
+from gossip.security.signing import Signer
+from gossip.sync import links
+from gossip.sync.acks import PendingWrite
+from gossip.sync.links import Links
+from gossip.sync.membership import Membership
+from gossip.sync.peer_client import PeerClient
+from gossip.sync.replicator import Replicator
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import Message, NodeMeta, State
+from gossip.sync.wire.transport import Transport
+from tests.support.fakes import TinyServer, make_anti_entropy, make_store, receive_request
+from tests.support.nodes import wait_until
+from tests.unit.api.api import Api
+
+ACK = codec.encode(Message(NodeMeta("cars", 2, 0, 0, 0, 2**20, leaving=False), supports_links=True))
+ACK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(ACK), ACK)
+
+
+def make_signer():
+    return Signer(lambda: [b"a secret of 25 bytes here"], "test")
+
+
+class Writer:
+    """A node that has only a store and a running replicator."""
+
+    def __init__(self, addresses, signer=None):
+        self.store, self.metrics, self.faults = make_store(1000), Metrics(), FaultReporter()
+        self.peers = Membership(lambda: addresses, (), random.Random(1))
+        transport = Transport(2**22, self.metrics, signer)
+        client = PeerClient(self.peers, transport, self.faults, self.metrics)
+        bridge = Broker(self.store).bridge
+        self.replicator = Replicator(
+            self.store, bridge, make_anti_entropy(self.store), client, Links(transport, client), fanout=8
+        )
+
+    def __enter__(self):
+        self.replicator.start()
+        return self
+
+    def __exit__(self, *_):
+        self.replicator.stop()
+        wait_until(lambda: not self.replicator.alive)
+
+    def start_write(self, key=b"k", value=b"v", wanted="all", seconds=30.0):
+        self.store.put(key, value)
+        self.store.outbox.claim([key])
+        write = PendingWrite([key], wanted, time.monotonic() + seconds)
+        self.replicator.replicate(write)
+        return write
+
+    def write(self, *arguments, **options):
+        return self.start_write(*arguments, **options).wait()
+
+
+@contextmanager
+def peer_ports(count, signed=False):
+    """Yields the addresses and stores of nodes that have only a peer port."""
+    with ExitStack() as stack:
+        addresses, stores = [], []
+        for number in range(1, count + 1):
+            api = Api(PEER_ROUTES, node_id=number, signer=make_signer() if signed else None)
+            server = HttpServer("127.0.0.1", 0, api.route, Limits())
+            server.start()
+            stack.callback(server.stop)
+            addresses.append(Address("127.0.0.1", server.port))
+            stores.append(api.store)
+        yield addresses, stores
+
+
+@pytest.mark.parametrize("signed", [False, True])
+def test_writes_share_one_connection_per_peer_and_start_no_thread(signed, monkeypatch):
+    with peer_ports(2, signed) as (addresses, stores), Writer(addresses, make_signer() if signed else None) as node:
+        assert node.write(b"large", random.Random(1).randbytes(2**20)) == (2, True)
+        names, start = [], threading.Thread.start
+        monkeypatch.setattr(threading.Thread, "start", lambda thread: (names.append(thread.name), start(thread)))
+        assert {node.write(b"%d" % number) for number in range(200)} == {(2, True)}
+        assert [store.key_count for store in stores] == [201, 201]
+        assert (node.metrics.links_opened.total, names.count("dial"), node.faults.counts) == (2, 0, {})
+
+
+@pytest.mark.parametrize(("peers", "reconnects"), [(63, False), (70, True)])
+def test_write_for_all_reconnects_only_beyond_64_pods(peers, reconnects):
+    with peer_ports(peers) as (addresses, _), Writer(addresses) as node:
+        assert [node.write() for _ in range(3)] == [(peers, True)] * 3
+        assert (node.metrics.links_opened.total > peers) == reconnects
+
+
+def test_writes_are_pipelined_while_acks_are_outstanding():
+    def ack_after_three_requests(connection):
+        received = b""
+        while received.count(b"POST /exchange") < 3:
+            received += connection.recv(65536)
+            requests[0] = received.count(b"POST /exchange")
+        for byte in ACK_RESPONSE * 3:
+            connection.sendall(bytes([byte]))
+        peer.over.wait()
+
+    requests = [0]
+    with TinyServer(ack_after_three_requests) as peer, Writer([peer.address]) as node:
+        writes = []
+        for number in range(1, 4):
+            writes.append(node.start_write())
+            wait_until(lambda: requests[0] == number)  # noqa: B023 - called before the next turn
+        assert [write.wait() for write in writes] == [(1, True)] * 3
+        assert peer.connections == 1
+
+
+def test_unacked_push_is_sent_again_if_the_peer_closes_the_link():
+    def ack_one_of_two(connection):
+        receive_request(connection)
+        connection.sendall(ACK_RESPONSE)
+        receive_request(connection)
+
+    with TinyServer(ack_one_of_two) as peer, Writer([peer.address]) as node:
+        assert [node.write() for _ in range(3)] == [(1, True)] * 3
+        assert (peer.connections, node.faults.counts) == (3, {})
+
+
+@pytest.mark.parametrize(
+    ("response", "fault"),
+    [
+        (b"", "exchange failed"),
+        (b"SSH-2.0\r\n\r\n", "exchange failed"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\n", "exchange failed"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nno", "malformed message"),
+        (b"HTTP/1.1 503 Busy\r\nContent-Length: 4\r\n\r\nbusy", "peer refused"),
+    ],
+)
+def test_faulty_response_is_no_ack_and_the_write_is_tried_again(response, fault):
+    def act(connection):
+        receive_request(connection)
+        connection.sendall(response if peer.connections == 1 else ACK_RESPONSE)
+
+    with TinyServer(act) as peer, Writer([peer.address]) as node:
+        assert node.write() == (1, True)
+        assert node.faults.counts == {fault: 1}
+
+
+@pytest.mark.parametrize("state", [State.SUSPECT, State.UNREACHABLE])
+def test_missing_ack_makes_a_peer_suspect_or_unreachable(state, monkeypatch):
+    def ack_once(connection):
+        receive_request(connection)
+        connection.sendall(ACK_RESPONSE)
+        peer.over.wait()
+
+    def drop_packets(*_):
+        raise TimeoutError("timed out")
+
+    with TinyServer(ack_once) as peer, Writer([peer.address]) as node:
+        assert node.write() == (1, True)
+        if state is State.UNREACHABLE:
+            monkeypatch.setattr(socket, "create_connection", drop_packets)
+        node.store.put(b"a", b"1")
+        wait_until(lambda: node.peers[peer.address].state is state)
+
+
+def test_queue_of_a_peer_that_reads_nothing_is_bounded(monkeypatch):
+    monkeypatch.setattr("gossip.sync.group_commit.ACK_SECONDS", 60)
+    hung = TinyServer(lambda _: hung.over.wait())
+    with hung, peer_ports(1) as ([healthy], _), Writer([hung.address, healthy]) as node:
+        for _ in range(6):
+            assert node.write(value=bytes(2**20), wanted="1") == (1, True)
+        assert node.metrics.own_pushes_dropped.total == 2
+
+
+def test_idle_link_is_closed(monkeypatch):
+    def ack_and_wait_for_the_end(connection):
+        receive_request(connection)
+        connection.sendall(ACK_RESPONSE)
+        ends.append(connection.recv(1))
+
+    ends = []
+    monkeypatch.setattr(links, "IDLE_SECONDS", 0.05)
+    with TinyServer(ack_and_wait_for_the_end) as peer, Writer([peer.address]) as node:
+        assert node.write() == (1, True)
+        wait_until(lambda: ends == [b""])
+
+
+@pytest.mark.parametrize("is_legacy", [False, True])
+def test_signed_pushes_are_paced_only_for_releases_that_limit_their_rate(is_legacy, monkeypatch):
+    monkeypatch.setattr(links, "LEGACY_SIGNED_RATE", 0.01)
+    if is_legacy:
+        monkeypatch.setattr(codec, "_SUPPORTS_LINKS", 0)
+    with peer_ports(1, signed=True) as (addresses, _), Writer(addresses, make_signer()) as node:
+        assert node.write() == (1, True)
+        assert node.write(seconds=0.3 if is_legacy else 30) == ((0, False) if is_legacy else (1, True))
+
+
+def test_write_survives_a_lack_of_threads(monkeypatch):
+    def start(_):
+        raise RuntimeError("can't start new thread")
+
+    with peer_ports(1) as (addresses, _), Writer(addresses) as node:
+        with monkeypatch.context() as patch:
+            patch.setattr(threading.Thread, "start", start)
+            assert node.write(wanted="1", seconds=0.2) == (0, False)
+        assert node.write(wanted="1") == (1, True)
+
+
+def test_thread_survives_a_bug(monkeypatch, caplog):
+    with peer_ports(1) as (addresses, [store]), Writer(addresses) as node:
+        with monkeypatch.context() as patch:
+            patch.setattr(node.peers, "healthy", None)
+            node.store.put(b"a", b"1")
+            wait_until(lambda: "pushing updates failed" in caplog.text)
+        node.store.put(b"b", b"1")
+        wait_until(lambda: store.get(b"b"))
+
+
+def test_stopping_node_pushes_its_writes_then_leaves_and_still_counts_acks():
+    with peer_ports(3) as (addresses, stores), Writer(addresses) as node:
+        node.store.put(b"a", b"1")
+        node.store.freeze()
+        node.replicator.drain(30)
+        assert [store.get(b"a").value for store in stores] == [b"1"] * 3
+        late = PendingWrite([b"a"], "all", time.monotonic() + 30)
+        node.replicator.replicate(late)
+        assert late.wait() == (3, True)
