@@ -39,6 +39,7 @@ class KeyFilter(NamedTuple):
     prefixes: tuple[bytes, ...] = ()
 
     def includes(self, key: bytes) -> bool:
+        """Returns whether the client watches `key`."""
         return key in self.keys or key.startswith(self.prefixes) or self == _ALL_KEYS
 
 

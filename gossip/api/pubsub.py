@@ -155,6 +155,7 @@ class Subscription:
 
     @property
     def deadline(self) -> float:
+        """The monotonic time at which the next batch of messages, or else the next keep-alive comment, is due."""
         return self._next_at if self._is_awake else self._keepalive_at
 
     def subscribe(self) -> None:

@@ -76,6 +76,8 @@ class Connection(PipelinedConnection):
                 response, self.lingering = error.response, error.close
             except Exception:
                 response, self.lingering = _internal_error(), True
+            if self.server.stopping:
+                self.lingering = True
             self._loop_tally.count(routed.method_label, response.status)
             self._send(response, head, "close" if self.lingering else "")
             start = end

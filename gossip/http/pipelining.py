@@ -56,14 +56,17 @@ class PipelinedConnection(TlsConnection):
 
     @property
     def client_ip(self) -> str:
+        """The client's IP address; empty if the client has already disconnected."""
         return self.reader.client_ip
 
     @property
     def is_busy(self) -> bool:
+        """Whether a request has arrived in part, so that the connection does not count as idle."""
         return self.partial is not None
 
     @property
     def is_late(self) -> bool:
+        """Whether a partly received request has passed its deadline."""
         return self.partial is not None and self.partial.is_late
 
     def serve_ready(self) -> None:
@@ -132,6 +135,7 @@ class PipelinedConnection(TlsConnection):
             self.flush()
 
     def prepare_for_thread(self) -> None:
+        """Moves a partly received request back into the reader, for the worker thread that takes over."""
         self.work_started = time.monotonic()
         if self.partial:
             self.work_started = self.partial.started
@@ -139,6 +143,7 @@ class PipelinedConnection(TlsConnection):
             self.partial = None
 
     def serve_blocking(self) -> bool:
+        """Serves the buffered requests on a worker thread. Returns whether the connection stays open."""
         self.reader.may_block = True
         try:
             self.flush()
@@ -149,6 +154,7 @@ class PipelinedConnection(TlsConnection):
             self.socket.setblocking(False)
 
     def serve_decrypted(self, received: bytes, ends_at: float) -> None:
+        """Serves bytes from a TLS connection on a worker thread. No read goes past the monotonic time `ends_at`."""
         self.reader.ends_at = ends_at
         self.reader.feed(received)
         self.serve_blocking()

@@ -116,6 +116,7 @@ class Reader:
 
     @property
     def has_unread_bytes(self) -> bool:
+        """Whether the buffer holds received bytes that have not been read yet."""
         return self._position < len(self._buffer)
 
     @property

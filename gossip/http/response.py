@@ -96,6 +96,7 @@ class StreamResponse(Takeover):
         """
 
     def take_over(self) -> None:
+        """Hands the client's connection from the worker thread to the streaming thread."""
         # Drop the reference to the connection, so that no reference cycle keeps the connection alive.
         connection, self.connection = self.connection, None
         assert connection is not None
