@@ -47,8 +47,10 @@ class Changes:
         """Whether changes were recorded since watchers were last woken."""
 
     def start(self, wake: Callable[[], None]) -> None:
-        """Starts recording changes. `wake` is called on the first change after each `wake_after_latest`, and must not
-        block."""
+        """Starts recording changes.
+
+        `wake` is called on the first change after each `wake_after_latest`, and must not block.
+        """
         with self._lock:
             self.recording = True
             self._wake = wake

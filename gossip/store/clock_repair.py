@@ -47,8 +47,7 @@ class ClockRepair:
 
     @property
     def lead(self) -> int:
-        """Microseconds by which this node's timestamps exceed the latest timestamp that peers accept; 0 if they
-        don't."""
+        """Microseconds by which this node's timestamps are too far ahead for peers to accept; 0 if they aren't."""
         return max(0, self._table.clock.latest - self._table.max_time)
 
     def correct(self, peers_wall: int) -> None:

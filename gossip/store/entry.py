@@ -179,8 +179,10 @@ def encode_attributes(expiry: int = 0, content_type: bytes = b"", flags: int | N
 
 
 def replace_expiry(attributes: bytes, expiry: int) -> bytes:
-    """Returns the attributes with a new expiry, in microseconds since the Unix epoch. An expiry of 0 removes the
-    TTL."""
+    """Returns the attributes with a new expiry, in microseconds since the Unix epoch.
+
+    An expiry of 0 removes the TTL.
+    """
     others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag != _EXPIRY]
     return encode_attributes(expiry) + _join(others)
 
@@ -203,8 +205,7 @@ def revision_of(attributes: bytes) -> int:
 
 
 def split_attributes(attributes: bytes) -> tuple[bytes, bytes]:
-    """Returns (the attributes that clients control, the attributes that the store adds: revision and shadowed
-    expiry)."""
+    """Returns (attributes that clients control, attributes that the store adds: revision and shadowed expiry)."""
     if _REVISION_HEAD not in attributes and _SHADOWED_HEAD not in attributes:
         return attributes, b""
     controlled = history = b""
@@ -235,15 +236,16 @@ def version_of(entry: Entry) -> int:
 
 
 def lease_flags_of(attributes: bytes) -> int:
-    """Returns the bits that memcached clients have set to agree on which of them recomputes the value; 0 if none are
-    set."""
+    """Returns the bits by which memcached clients agree on which client recomputes the value; 0 if none are set."""
     _, lease_flags = _version_mask_and_lease_flags(attributes)
     return lease_flags
 
 
 def replace_lease_flags(attributes: bytes, lease_flags: int) -> bytes:
-    """Returns the attributes with new memcached lease flags. Attributes with more flags set win a merge on every
-    node."""
+    """Returns the attributes with new memcached lease flags.
+
+    Attributes with more flags set win a merge on every node.
+    """
     mask, _ = _version_mask_and_lease_flags(attributes)
     others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag not in (_EXPIRY, _VERSION)]
     if mask or lease_flags:  # this attribute goes first, where its high tag makes the attributes compare greater
@@ -286,16 +288,14 @@ def flags_of(attributes: bytes) -> int | None:
 
 
 def has_no_evict(attributes: bytes) -> bool:
-    """Returns whether the attributes include `NO_EVICT`, which marks a value that a Redis client wrote without a
-    TTL."""
+    """Returns whether the attributes include `NO_EVICT`: a Redis client wrote the value without a TTL."""
     return attributes == NO_EVICT or (
         NO_EVICT in attributes and any(tag == _NO_EVICT for tag, _ in _decode_attributes(attributes))
     )
 
 
 def has_rebases(attributes: bytes) -> bool:
-    """Returns whether a counter shard's attributes say that its node keeps shards across TTL changes (see
-    `REBASES`)."""
+    """Returns whether a counter shard's attributes say that its node keeps shards across TTL changes."""
     if REBASES not in attributes:
         return False
     return attributes in (REBASES, NO_EVICT + REBASES) or any(
@@ -309,14 +309,12 @@ def is_flushable(attributes: bytes) -> bool:
 
 
 def is_renewable(attributes: bytes) -> bool:
-    """Returns whether any node may change these attributes in place, which holds for values with a TTL and cache
-    entries."""
+    """Returns whether any node may change the attributes in place: true for values with a TTL and cache entries."""
     return expiry_of(attributes) > 0 or flags_of(attributes) is not None
 
 
 def last_use(entry: Entry) -> int:
-    """Returns the time by which LRU eviction orders a cache entry: its write or latest promotion; 0 for other
-    entries."""
+    """Returns the time by which LRU eviction orders a cache entry: its write or last replicated read; else 0."""
     attributes = entry.attributes
     if not attributes or attributes == NO_EVICT:
         return 0
@@ -386,8 +384,7 @@ def renew_use(attributes: bytes, time: int) -> bytes:
 
 
 def _cache_content(attributes: bytes) -> bytes:
-    """Returns the content of the cache attribute: flags (4 bytes) and an optional last use (8); empty if there is
-    none."""
+    """Returns the cache attribute's content: flags (4 bytes) and an optional last use (8); empty if absent."""
     start = EXPIRY_BYTES if attributes.startswith(_EXPIRY_HEAD) else 0
     left = len(attributes) - start
     if not left or attributes == NO_EVICT:
@@ -398,8 +395,7 @@ def _cache_content(attributes: bytes) -> bytes:
 
 
 def _find(attributes: bytes, tag: int, *sizes: int) -> bytes:
-    """Returns the content of the first attribute with this tag, and with one of `sizes` if given; empty if there is
-    none."""
+    """Returns the content of the first attribute with this tag, and one of `sizes` if given; empty if absent."""
     at, end = 0, len(attributes)
     for _ in range(MAX_ATTRIBUTES):
         start = at + _ATTRIBUTE.size
@@ -425,8 +421,7 @@ def _decode_attributes(attributes: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 def has_value(entry: Entry | None, now: int) -> bool:
-    """Returns whether a read at the time `now` gets a value: the entry exists, is not a tombstone, and has not
-    expired."""
+    """Returns whether a read at the time `now` gets a value: the entry exists, is no tombstone, and is unexpired."""
     return entry is not None and entry.value is not None and not 0 < effective_expiry(entry) <= now
 
 
@@ -458,8 +453,7 @@ def is_premature_tombstone(tombstone: Entry, old: Entry | None, now: int) -> boo
 
 
 def last_expiry(entry: Entry) -> int:
-    """Returns the later of the entry's own expiry and its shadowed expiry; NEVER if a value of the key may live
-    forever."""
+    """Returns when the entry and all values that it has replaced have expired; NEVER if one may live forever."""
     if not entry.attributes:
         return NEVER
     expiry = expiry_of(entry.attributes)
@@ -479,8 +473,10 @@ def encode_older_expiry(expiry: int) -> bytes:
 
 
 def encode_deleted(old: Entry | None, expiry: int) -> bytes:
-    """Returns the attributes for the tombstone that deletes `old`. `expiry` is when the key's last value would
-    expire."""
+    """Returns the attributes for the tombstone that deletes `old`.
+
+    `expiry` is when the key's last value would expire.
+    """
     encoded = encode_older_expiry(expiry)
     return encoded + encode_attributes(flags=0) if old and _is_only_cache(old) else encoded
 

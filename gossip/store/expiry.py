@@ -92,8 +92,10 @@ class Expiry:
     # Dropping tombstones
 
     def shed_tombstones(self) -> None:
-        """Drops the oldest tombstones until the rest fit, or each pool is down to its reserve. Takes the lock
-        itself."""
+        """Drops the oldest tombstones until the rest fit, or each pool is down to its reserve.
+
+        Takes the lock itself.
+        """
         for pool in self.tombstones.pools:
             while pool.exceeds_reserve() and not self._capacity.tombstones_fit():
                 with self._table.lock:

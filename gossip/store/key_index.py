@@ -101,11 +101,10 @@ class KeyListing:
         """The sorted index once it is complete and may answer listings; None before."""
 
     def keys_from(self, first: bytes, limit: int, exclusive: bool = False) -> list[bytes]:
-        """Returns up to `limit` sorted keys from `first` on, or after it if `exclusive`. Keys of tombstones are
-        included.
+        """Returns up to `limit` sorted keys from `first` on, or after it if `exclusive`.
 
-        The first call starts a thread that builds the sorted index, at about a million keys per second. Until the index
-        is complete, each call scans all keys, which takes about 0.2 s per million.
+        Keys of tombstones are included. The first call starts a thread that builds the sorted index, at about a million
+        keys per second. Until the index is complete, each call scans all keys, which takes about 0.2 s per million.
         """
         if self._full_index:
             with self._table.lock:

@@ -89,8 +89,10 @@ class PatternIndex:
 
 
 def discard_and_shrink(table: dict[K, V], key: K) -> None:
-    """Removes a key from a dict, and frees the dict's memory if it is now mostly empty. Takes amortized constant
-    time."""
+    """Removes a key from a dict, and frees the dict's memory if it is now mostly empty.
+
+    Takes amortized constant time.
+    """
     table.pop(key, None)
     if sys.getsizeof(table) > 128 * (len(table) + 1):
         items = [*table.items()]
@@ -151,17 +153,15 @@ def _tokens(pattern: bytes) -> Iterator[bytes]:
 
 
 def _encode_set(allowed: set[int]) -> bytes:
-    """Returns a regex character class for the bytes, as ranges, because a list of up to 256 bytes is slow to
-    compile."""
+    """Returns a regex character class for the bytes. It uses ranges, which compile faster than a long list."""
     runs = [[*run] for is_allowed, run in groupby(range(256), key=lambda byte: byte in allowed) if is_allowed]
     return b"[%b]" % b"".join(b"\\x%02x-\\x%02x" % (run[0], run[-1]) for run in runs)
 
 
 def _parse_set(pattern: bytes, at: int) -> tuple[set[int], int]:
-    """Parses a glob's `[...]` set, starting at `at`, just after the `[`. Returns (allowed bytes, position after the
-    set).
+    """Parses a glob's `[...]` set, starting at `at`, just after the `[`.
 
-    A set without a closing bracket extends to the end of the pattern.
+    Returns (allowed bytes, position after the set). A set without a closing bracket extends to the end of the pattern.
     """
     is_negated = pattern[at : at + 1] == b"^"
     if is_negated:

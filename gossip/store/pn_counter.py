@@ -136,8 +136,7 @@ def part_key(tag: bytes, node_id: int, name: bytes) -> bytes:
 
 
 def client_key(key: bytes) -> bytes:
-    """Returns the key under which clients see an entry: the counter's key for a shard; empty for other internal
-    keys."""
+    """Returns the key that clients see for an entry: the counter's key for a shard; empty for other internal keys."""
     if key[0] != INTERNAL:
         return key
     match = _PREFIX.match(key)
@@ -195,8 +194,7 @@ def follow_ttl_change(shard: CounterShard, plain: Entry, now: int) -> CounterSha
 
 
 def _rebase(shard: CounterShard, plain: Entry, now: int) -> CounterShard | None:
-    """Returns the shard moved onto the entry `plain`; None unless `plain` is a revision of the entry the shard adds
-    to."""
+    """Returns the shard moved onto the entry `plain`; None unless `plain` is a revision of the shard's base."""
     revision = revision_of(plain.attributes)
     if not revision or (not shard.is_bound and 0 < shard.expiry <= now):
         return None
@@ -251,8 +249,7 @@ class CounterShards:
         self._shared: BoundedDict[tuple[bytes, ...], tuple[bytes, ...]] = BoundedDict(MAX_SHARED)
 
     def own_key(self, tag: bytes, name: bytes) -> bytes:
-        """Returns the internal key of this node's shard of the counter or rate limit `name`, whose type tag is
-        `tag`."""
+        """Returns the internal key of this node's shard of the counter or rate limit `name` of the type `tag`."""
         return part_key(tag, self.own_id, name)
 
     def keys_of(self, name: bytes) -> list[bytes]:
@@ -279,14 +276,18 @@ class CounterShards:
         self._decoded[name][key] = shard
 
     def trim_decoded(self) -> None:
-        """Empties the cache of decoded shards if it is too large. Call this only when no shard has unwritten
-        changes."""
+        """Empties the cache of decoded shards if it is too large.
+
+        Call this only when no shard has unwritten changes.
+        """
         if len(self._decoded) > MAX_DECODED:
             self._decoded = {}
 
     def on_change(self, key: bytes, entry: Entry | None) -> bytes:
-        """Updates the index after an internal key's entry was stored or removed. Returns the counter's key, or
-        empty."""
+        """Updates the index after an internal key's entry was stored or removed.
+
+        Returns the counter's key, or empty.
+        """
         name = client_key(key)
         shard = decode_part(key, entry) if name and entry else None
         prefix, prefixes = key[:_PREFIX_BYTES], self.counter_keys.get(name, ())
@@ -435,8 +436,10 @@ class CounterShards:
 
 
 def _last_expiry_of(shards: list[CounterShard], start: Entry | None) -> int:
-    """Returns when the last of the shards expires; 0 for never. Bound shards expire with the live plain entry
-    `start`."""
+    """Returns when the last of the shards expires; 0 for never.
+
+    Bound shards expire with the live plain entry `start`.
+    """
     bound_expiry = expiry_of(start.attributes) if start else 0
     expiries = [bound_expiry if start and shard.is_bound else shard.expiry for shard in shards]
     return 0 if 0 in expiries else max(expiries, default=0)

@@ -50,8 +50,7 @@ class NodeHits(NamedTuple):
     """The total cost of the requests that the node admitted in the window before `window`."""
 
     def at(self, window: int) -> tuple[int, int]:
-        """Returns the (current, previous) hits as seen from `window`, which is the window of the hits or a later
-        one."""
+        """Returns the (current, previous) hits as seen from `window`, which is the hits' window or a later one."""
         if window == self.window:
             return self.current, self.previous
         return 0, self.current if window == self.window + 1 else 0
@@ -101,11 +100,10 @@ class SharedHits:
             self.window = window
 
     def count(self, quota: int, micros: int, cost: int, now: int) -> tuple[bool, int, int]:
-        """Counts a request if it fits into `quota` per window of `micros`. A cost of 0 is checked like 1, but not
-        counted.
+        """Counts a request if it fits into `quota` per window of `micros`.
 
-        Returns (is allowed, remaining quota, seconds until more quota is available). After a refusal, the seconds are
-        those until the same request would be allowed.
+        A cost of 0 is checked like 1, but not counted. Returns (is allowed, remaining quota, seconds until more quota
+        is available). After a refusal, the seconds are those until the same request would be allowed.
         """
         left = (self.window + 1) * micros - now  # microseconds until the current window ends
         used = self.current

@@ -116,8 +116,7 @@ class Store:
         return self._table.total_bytes
 
     def get(self, key: bytes) -> Entry | None:
-        """Returns the entry that a client sees: the unexpired value, or a counter's total; None if there is no
-        value."""
+        """Returns the entry that a client sees: the unexpired value, or a counter's total; None without a value."""
         if key not in self.counter_keys:
             return self._unexpired(self.get_stored(key))
         while True:
@@ -134,8 +133,7 @@ class Store:
         return None if entry is None or self.cache.is_flushed(entry) else entry
 
     def get_all_stored(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
-        """Returns (key, stored entry) for each key that has an unflushed entry, even a tombstone or an expired
-        value."""
+        """Returns (key, stored entry) for each key with an unflushed entry, even a tombstone or an expired value."""
         if not self.cache.is_flushing:
             return self._table.find_all(keys)
         return [(key, entry) for key, entry in self._table.find_all(keys) if not self.cache.is_flushed(entry)]
@@ -172,8 +170,10 @@ class Store:
         return self._maintenance.items(subtree, first)
 
     def plain_keys(self, step: int = 1) -> Iterator[bytes]:
-        """Yields the non-internal keys that have an entry, unordered. With a `step`, samples about one key in
-        `step`."""
+        """Yields the non-internal keys that have an entry, unordered.
+
+        With a `step`, samples about one key in `step`.
+        """
         return self._table.keys(step)
 
     def keys_from(self, first: bytes, limit: int, exclusive: bool = False) -> list[bytes]:
@@ -417,8 +417,10 @@ class Store:
         self._table.attach(extension)
 
     def write_internal(self, key: bytes, value: bytes, attributes: bytes) -> None:
-        """Writes an extension's entry, even while the node drains. The caller holds `lock`, and replicates the
-        entry."""
+        """Writes an extension's entry, even while the node drains.
+
+        The caller holds `lock`, and replicates the entry.
+        """
         self._table.set_next(key, Entry(self.clock.issue(), self.node_id, value, attributes))
 
     # Replication

@@ -94,8 +94,10 @@ class Extension(Protocol):
     """The type tags of the extension's keys. A type tag is the second byte of an internal key."""
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """Notes a change of an extension's entry, under the lock. Returns the change in quota-exempt (bytes,
-        entries)."""
+        """Notes a change of an extension's entry, under the lock.
+
+        Returns the change in quota-exempt (bytes, entries).
+        """
 
     def after_change(self) -> None:
         """Does the extension's follow-up work after a merge or a sweep, once the store's lock is released."""
@@ -338,8 +340,10 @@ class Table:
                     listener(key)
 
     def in_batches(self, items: Iterable[T], handle: Callable[[list[T]], object], size: int = SLICE) -> None:
-        """Calls `handle` with up to `size` items at a time. Takes the lock for each batch, and releases it in
-        between."""
+        """Calls `handle` with up to `size` items at a time.
+
+        Takes the lock for each batch, and releases it in between.
+        """
         source = iter(items)
         while batch := list(islice(source, size)):
             with self.lock:
@@ -357,8 +361,10 @@ class Table:
     # The Merkle tree
 
     def sync_merkle_tree(self) -> None:
-        """Brings every level of the Merkle tree up to date with the entries. Takes the lock itself, if there is
-        work."""
+        """Brings every level of the Merkle tree up to date with the entries.
+
+        Takes the lock itself, if there is work.
+        """
         if self._dirty or self.merkle_tree.pending:
             with self.lock:
                 self.update_hash_tree()

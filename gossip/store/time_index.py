@@ -54,8 +54,10 @@ class TimeIndex:
         self.move(key, time, 0)
 
     def move(self, key: bytes, old_time: int, new_time: int) -> None:
-        """Changes a key's time, and forgets its read time. An old time of 0 adds the key; a new time of 0 removes
-        it."""
+        """Changes a key's time, and forgets its read time.
+
+        An old time of 0 adds the key; a new time of 0 removes it.
+        """
         unsorted = self._unsorted
         if old_time:
             if unsorted.get(key) == old_time:
@@ -91,8 +93,7 @@ class TimeIndex:
         return 0
 
     def read_items(self, after: tuple[int, bytes], until: int, limit: int) -> list[tuple[int, bytes]]:
-        """Returns up to `limit` sorted (time, key) items that have a read time, from past `after` up to the time
-        `until`."""
+        """Returns up to `limit` sorted (time, key) items with a read time, from past `after` up to the time `until`."""
         found: list[tuple[int, bytes]] = []
         for block in self._blocks[bisect_right(self._last_items, after) :]:
             start, end = bisect_left(block.times, after[0]), bisect_right(block.times, until)
@@ -186,8 +187,7 @@ class TimeIndex:
             self._last_items[-1] = appended[-1]
 
     def _insert(self, item: tuple[int, bytes]) -> None:
-        """Inserts a (time, key) item that belongs within the existing blocks, and splits its block if it gets too
-        long."""
+        """Inserts a (time, key) item that belongs within the existing blocks. Splits a block that gets too long."""
         time, key = item
         at = bisect_left(self._last_items, item)
         block = self._blocks[at]
@@ -220,8 +220,7 @@ class TimeIndex:
         return (at, block, position) if block.times[position] == time else None
 
     def _on_removed(self, at: int) -> None:
-        """Updates the recorded last item of block number `at` after keys were removed, or deletes the block if
-        empty."""
+        """Updates the recorded last item of block number `at` after a removal, or deletes the block if it is empty."""
         block = self._blocks[at]
         if block.keys:
             self._last_items[at] = block.times[-1], block.keys[-1]
@@ -247,8 +246,10 @@ class ExpiryQueue(TimeIndex):
 
 
 def _position(block: _Block, time: int, key: bytes) -> int:
-    """Returns the position at which (time, key) belongs in a block. The item must not come after the block's last
-    item."""
+    """Returns the position at which (time, key) belongs in a block.
+
+    The item must not come after the block's last item.
+    """
     position = bisect_left(block.times, time)
     if block.times[position] != time or block.keys[position] >= key:
         return position

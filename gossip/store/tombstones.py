@@ -60,8 +60,10 @@ watermark has caught up. This is part of the protocol: peers compute the pool's 
 
 
 class Pool:
-    """One kind of tombstones, either deletes or leftovers of expiry and eviction. A full store sheds the oldest
-    first."""
+    """One kind of tombstones, either deletes or leftovers of expiry and eviction.
+
+    A full store sheds the oldest first.
+    """
 
     def __init__(self, watermark_key: bytes, limits: StoreLimits, quota: int) -> None:
         self.watermark_key = watermark_key
@@ -76,8 +78,7 @@ class Pool:
         self._reserved_count, self._reserved_size = limits.entries // quota, limits.store_bytes // quota
 
     def exceeds_reserve(self, shed_count: int = 0, shed_size: int = 0) -> bool:
-        """Returns whether the pool would still exceed its never-shed reserve after losing these tombstones and
-        bytes."""
+        """Returns whether the pool would exceed its never-shed reserve even without these tombstones and bytes."""
         return self.count - shed_count > self._reserved_count or self.size - shed_size > self._reserved_size
 
     @property
@@ -214,16 +215,14 @@ class Tombstones:
         self.gc_watermark = max(self.gc_watermark, self._clamp(gc_watermark, now))
 
     def collected_early(self, gc_watermark: int, now: int) -> list[bytes]:
-        """Returns the keys of the tombstones that adopting this GC watermark would drop before the end of their
-        lifetime."""
+        """Returns the keys of the tombstones that this GC watermark would drop before the end of their lifetime."""
         gc_watermark = self._clamp(gc_watermark, now)
         if gc_watermark <= max(self.gc_watermark, now - self.lifetime):
             return []  # the next sweep drops all tombstones up to this watermark anyway
         return [key for pool in self.pools for key in pool.by_age.until(gc_watermark, pool.count)]
 
     def _clamp(self, gc_watermark: int, now: int) -> int:
-        """Returns a GC watermark rounded down to a whole second, and capped so that tombstones get their minimum
-        lifetime."""
+        """Returns a GC watermark rounded down to a second, and capped so that tombstones get their minimum lifetime."""
         return min(gc_watermark, now - self.min_lifetime) // MICROS * MICROS
 
     def _collect_until(self, now: int) -> int:

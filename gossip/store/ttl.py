@@ -131,8 +131,7 @@ class TtlChanger:
         return entry._replace(attributes=inherit_expiry(attributes, plain, shadowed_expiry))
 
     def _anchor(self, base: WriteId, wanted: bytes) -> Entry:
-        """Returns the anchor: the entry that holds the TTL of a counter whose shards add to a `base` without a
-        value."""
+        """Returns the anchor: the entry that holds the TTL of a counter whose `base` entry has no value."""
         attributes = renew_use(wanted, self._table.clock.issue()) + encode_revision(1)
         attributes = inherit_expiry(attributes, old=None, expiry=NEVER)
         return Entry(*next_revision(anchor_base(base)), value=ANCHOR_VALUE, attributes=attributes)

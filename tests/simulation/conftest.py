@@ -11,6 +11,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.fixture(autouse=True)
 def no_yielding(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Disables the store's `time.sleep(0)` between batches. Simulations have one thread, and yielding is slow under
-    load."""
+    """Disables the store's `time.sleep(0)` between batches.
+
+    Simulations have one thread, and yielding is slow under load.
+    """
     monkeypatch.setattr(time, "sleep", lambda _: None)

@@ -38,8 +38,10 @@ def test_each_node_receives_a_write_once(seed: int, fanout: int) -> None:
 
 
 def make_known(writer: Node, world: World) -> None:
-    """Lets all nodes learn the writer's address. Otherwise one of them sends the write back, and the writer relays
-    it."""
+    """Lets all nodes learn the writer's address.
+
+    Otherwise one of them sends the write back, and the writer relays it.
+    """
     for node in world.nodes:
         node.peers.succeeded(writer.address, writer.store.node_id)
 

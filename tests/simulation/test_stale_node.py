@@ -72,8 +72,7 @@ def cluster() -> Cluster:
 
 @pytest.fixture
 def stale(cluster: Cluster) -> Cluster:
-    """Returns the cluster in which the partitioned node 2 has missed a delete whose tombstone has since been
-    dropped."""
+    """Returns a cluster whose partitioned node 2 has missed a delete, whose tombstone has since been dropped."""
     cluster.keep_in_sync(0, 1, seconds=150)
     return cluster
 
@@ -225,8 +224,7 @@ LIMITS_OF_FEW = StoreLimits(
 
 @pytest.fixture
 def busy() -> Cluster:
-    """Returns a cluster whose node 2 has missed a delete, and whose many later deletes made GC drop that tombstone
-    early."""
+    """Returns a cluster whose node 2 has missed a delete, and where many later deletes displaced its tombstone."""
     cluster = Cluster(3, LIMITS_OF_FEW)
     cluster.stores[0].put_all(dict.fromkeys([b"deleted", b"deleted alone", b"kept"], (b"", b"")))
     cluster.keep_in_sync(0, 1, 2)

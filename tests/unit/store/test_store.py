@@ -294,8 +294,7 @@ def test_concurrent_writes_never_get_the_same_time() -> None:
 
 
 def test_number_of_entries_is_limited_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each entry takes about 300 bytes of overhead that the byte limit doesn't count, so entries have their own
-    limit."""
+    """Entries have their own limit, because the byte limit doesn't count about 300 bytes of overhead for each."""
     monkeypatch.setattr("gossip.store.table.MIN_ENTRY_LIMIT", 3)
     store = make_store(limits=StoreLimits(store_bytes=256))
     for key in (b"a", b"b", b"c", b"d"):
