@@ -133,7 +133,7 @@ def _date_header(seconds: int) -> str:
 def http_date(seconds: int) -> str:
     """Formats a Unix time for HTTP headers, such as `Sun, 06 Nov 1994 08:49:37 GMT`.
 
-    Only the day is formatted by `email.utils.formatdate`, which takes as much CPU as a third of a request.
+    Only the day is formatted by `email.utils.formatdate`, and memoized: a call adds over 10 % to the CPU of a GET.
     """
     day = _format_day(seconds // _DAY_SECONDS)
     hour, minute, second = seconds // 3600 % 24, seconds // 60 % 60, seconds % 60
