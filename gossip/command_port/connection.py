@@ -1,16 +1,18 @@
-"""A Redis or memcached client's connection: it receives, runs the commands in order, and sends the replies.
+"""A Redis or memcached client's connection: it receives commands, runs them in order, and sends the replies.
 
 Invariants:
 
-- A command is parsed once and runs once, through the protocol's `_dispatch`.
-- The event loop never blocks. A step that may block is returned as `Deferred`, and a worker thread takes the connection
-  over at that step. Nothing is read or run again.
-- A client whose writes wait for acks is parked on the event loop, and needs no thread. Its later commands still run.
-- Backpressure: while replies wait for the socket, no further command runs, so a slow reader costs little memory.
-- But many clients send a whole pipeline before they read. If input piles up behind waiting replies, commands go on, and
-  their replies are queued within the limits of `memory.py`. If the client still doesn't read then, its remaining
-  commands get an error instead of running. The connection stays open, because clients repeat a pipeline whose
-  connection was lost.
+- Run once: a command is parsed once and runs once, through the protocol's `_dispatch`, also on the fast path.
+- Non-blocking event loop: a step that may block is returned as a `Deferred`, and a worker thread takes over the
+  connection at that step. No input is read or run again.
+- Parking: a client whose writes wait for acks stays on the event loop, and needs no thread. Its later commands still
+  run, and their replies are held in order.
+- Backpressure: while the socket does not accept the replies, no further command runs, so a slow reader costs little
+  memory.
+- Pipelining: many clients send a whole pipeline before they read. If input piles up behind unsent replies, commands run
+  despite the backpressure, and their replies are queued within the limits of `memory.py`.
+- Load shedding: if the client still doesn't read when that queue is full, its remaining commands get an error instead
+  of running. The connection stays open, because clients resend a pipeline whose connection was lost.
 """
 
 import logging
@@ -39,15 +41,15 @@ from gossip.store.errors import WriteRefused
 Reply = TypeVar("Reply")
 
 _MAX_BACKLOG_BYTES = 64 * 1024
-"""With more unsent replies than this, the connection is backed up: its commands wait."""
+"""With more bytes of unsent replies than this, a connection is backed up, and its further commands wait."""
 
 _MAX_UNREAD_BYTES = 64 * 1024
-"""With more input than this behind a backlog, the client is taken to be sending a pipeline without reading."""
+"""A backed-up client with more bytes of unparsed input than this is assumed to be pipelining without reading."""
 
 STALL_SECONDS = 1.0
-"""How long a client with a full queue may read nothing before its remaining commands are refused."""
+"""Seconds that a client with a full reply queue may read nothing before its remaining commands are shed."""
 
-_ERRORS_AT_ONCE = 100
+_ERRORS_PER_BATCH = 100
 
 NO_MAJORITY = "the write is stored in this pod, but a majority of the pods has not acknowledged it; it may be lost"
 BACKLOG = "not run, because too many replies are waiting; read them while you send, or send shorter pipelines"
@@ -56,7 +58,7 @@ log = logging.getLogger("gossipcar.serving")
 
 
 class Deferred(Generic[Reply]):
-    """The part of a command that may block. A worker thread calls `finish`, which returns the reply."""
+    """The rest of a command, which may block. A worker thread calls `finish`, which returns the command's reply."""
 
     __slots__ = ("finish",)
 
@@ -65,14 +67,17 @@ class Deferred(Generic[Reply]):
 
 
 class CommandConnection(ClientConnection, Generic[Request, Reply]):
-    """Runs the requests of a parser. A subclass has the protocol: how to run a request, and how to encode a reply."""
+    """The protocol-independent half of a Redis or memcached connection: I/O, flow control, and waiting for acks.
+
+    A subclass supplies the protocol: its parser, how to run a request, and how to encode a reply.
+    """
 
     disconnected: str
-    """The log message for when a client's mistake ends the connection."""
+    """The log message for a connection that is closed because of the client's error."""
     no_majority_error: bytes
-    """The encoded reply with `NO_MAJORITY`."""
+    """The protocol's encoded error reply for a write that a majority of the nodes has not acked."""
     backlog_error: bytes
-    """The encoded reply with `BACKLOG`."""
+    """The protocol's encoded error reply for a command that is shed because the client does not read its replies."""
 
     def __init__(
         self, port: Port, parser: Parser[Request], login: Login, client: socket.socket, address: Any, server: Host
@@ -89,60 +94,68 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._keyspace = port.services.keyspace.recording(self._replies.record)
         self._budget = server.memory_budgets.for_client(address)
         self._reserved = 0
-        """Bytes of the budget for large requests that the current command holds."""
+        """Bytes that the current command has reserved in the server's memory budget for large requests."""
         self._call = Call(0.0)
-        """The current command."""
+        """The current command's label, keys and start time, for metrics and the access log."""
         self._blocking_step: Callable[[], None] | None = None
-        """The step that may block, with which a worker thread continues."""
+        """The step that the event loop could not run because it may block. The worker thread runs this step first."""
         self._may_block = False
+        """Whether a worker thread, rather than the event loop, is serving the connection now."""
         self._has_input = False
-        """Whether the parser may have a whole command."""
+        """Whether the parser has input that may contain a complete command."""
         self._input_has_ended = False
         self._is_closing = False
-        """Whether the last command has run. The connection ends when its replies are sent."""
+        """Whether the connection runs no more commands, and is closed once its replies are sent."""
         self._command_deadline = 0.0
-        """When the rest of a partly received command must be there, on the monotonic clock; 0 without one."""
+        """Monotonic time by which the rest of a partly received command must arrive; 0 if there is no such command."""
         self._stall_deadline = 0.0
-        """When a client with a full queue must have read something; 0 while the queue is not full."""
+        """Monotonic time by which a client with a full reply queue must read some bytes; 0 while the queue is not
+        full."""
         self._is_shedding = False
-        """Whether commands are refused, until the client has read all replies and errors so far."""
+        """Whether commands get `backlog_error` instead of running, until the client has caught up with its replies."""
         self._errors_owed = 0
-        """Commands that were refused because of the backlog, and have not got their error yet."""
+        """Number of shed commands whose error reply is not in the output yet. Only a count is kept, to bound memory."""
         self._work_started = 0.0
 
-    # The protocol
+    # Hooks that the Redis and memcached subclasses implement
 
     @abstractmethod
     def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
-        """Runs a command, and describes it in `_call`. Raises WriteRefused if it has changed nothing."""
+        """Runs a request, records its label and keys in `_call`, and returns its reply or a `Deferred`.
+
+        Raises WriteRefused if the command fails without changing anything.
+        """
 
     @abstractmethod
     def _refusal(self, error: WriteRefused) -> Reply:
-        """Returns the reply to the current command, which has raised this."""
+        """Returns the error reply for the exception that the current command has raised."""
 
     @abstractmethod
-    def _error(self, status: int, sentence: str) -> Reply:
-        """Returns the reply for a failure of the connection. `status` is the one that HTTP would have."""
+    def _error(self, status: int, message: str) -> Reply:
+        """Returns the protocol's error reply for a connection-level failure. `status` is the equivalent HTTP status."""
 
     @abstractmethod
     def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
-        """Returns the bytes of a reply, in pieces, and the status that HTTP would have for it."""
+        """Returns a reply as chunks of bytes, and the equivalent HTTP status for metrics and the access log."""
 
     @abstractmethod
     def _shed(self, request: Request) -> bool:
-        """Notes that a command gets `backlog_error` instead of running. Returns False to run it, if it has no reply."""
+        """Prepares to answer a request with `backlog_error` instead of running it.
+
+        Returns False if the request must run anyway, because it has no reply that could carry the error.
+        """
 
     def _session_bytes(self) -> int:
-        """Returns the memory that the client holds between commands, such as for an open transaction."""
+        """Returns the bytes of memory that the client holds between commands, such as for an open transaction."""
         return 0
 
     def _send_messages(self) -> None:
-        """Adds waiting pub/sub messages to the replies, unless the connection is backed up."""
+        """Adds undelivered pub/sub messages to the output, unless the connection is backed up."""
 
     def _before_reply(self) -> None:
-        """Adds what the client must get before the reply to the current command."""
+        """Adds any output that must precede the current command's reply, such as undelivered pub/sub messages."""
 
-    # What the server calls
+    # Methods that the server calls
 
     @property
     def is_busy(self) -> bool:
@@ -186,8 +199,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         return not (is_over and is_sent)
 
     def _park(self) -> None:
-        """Sends the client's writes to the peers. The event loop serves it again when they are acked, or time out."""
-        # In these rare states the event loop would spin, for example on the socket of a client that has sent its end.
+        """Sends the client's writes to the peers, and has the event loop resume the client on their acks or timeout."""
+        # In these rare states a worker thread waits instead. The event loop would spin, for example on a socket at EOF.
         if self._is_closing or self._input_has_ended or self._is_shedding or self._replies.record.is_large:
             self._block(self._await_acks)
             return
@@ -205,10 +218,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         try:
             if step := self._blocking_step:
                 self._blocking_step = None
-                self._send()  # the replies before it
+                self._send()  # earlier replies must not wait for the blocking step
                 step()
             self._run_commands()
-            if self.server.stopping:  # no event loop will send the rest
+            if self.server.stopping:  # the event loop has ended, so this thread sends the remaining replies
                 self._await_acks()
                 self._is_closing = True
                 self._wait_to_send(self.server.limits.request_seconds, until=lambda: not self._output.backlog_bytes)
@@ -232,8 +245,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._output.add(self._encode(self._error(503, message))[0])
 
     def _disconnect(self) -> None:
-        """Ends the connection of a client that takes too much memory. Any thread may call this."""
-        with suppress(OSError):  # it may be gone already
+        """Shuts down the socket and frees the backlog of a client that holds too much memory. Thread-safe."""
+        with suppress(OSError):  # the client may have disconnected already
             self.socket.shutdown(socket.SHUT_RDWR)
         self._output.discard()
         self.server.notify(self)
@@ -265,7 +278,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         return True
 
     def _reserve_input(self, size: int) -> None:
-        """Waits for memory for a large command, so that many clients which send large values take turns. Blocks."""
+        """Blocks until `size` bytes are reserved for a large command, so that clients with large values take turns."""
         try:
             self._budget.acquire(size, self.server.limits.request_seconds)
         except Overloaded as error:
@@ -286,10 +299,11 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     @property
     def _is_pipelining(self) -> bool:
-        """Whether input piles up behind the backlog of a client that may have its replies queued."""
+        """Whether an authenticated client has so much unparsed input that it seems to be sending without reading."""
         return self._parser.unread_bytes > _MAX_UNREAD_BYTES and self._login.is_valid()
 
     def _may_run(self) -> bool:
+        """Whether backpressure allows the next command to run, or to be shed."""
         if not self._is_backed_up:
             return True
         if self._is_shedding:
@@ -313,15 +327,15 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 self._block(self._await_acks)
             now = time.monotonic()
             if now > started + TURN_SECONDS and self._may_block:
-                self._send_writes()  # their time limit is running
+                self._send_writes()  # the timeout for their acks runs while the pipeline continues
                 started = now
             elif now > started + TURN_SECONDS:
                 if now > started + 2 * TURN_SECONDS and self._parser.unread_bytes:
                     raise NeedsThread  # these commands take long, so a worker thread runs the rest
-                return  # `flush` asks for another turn
+                return  # other clients are served first; `flush` schedules this one's next turn
 
     def _run_next(self, now: float) -> bool:
-        """Runs the next command. Returns False if it has not arrived yet."""
+        """Parses and runs the next command. Returns False if no complete command has arrived, or parsing has failed."""
         try:
             request = self._parser.next_request()
         except (ProtocolError, ForeignProtocol) as error:
@@ -338,10 +352,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._replies.note(self._call, 503, (self.backlog_error,))
             self._release_input()
         else:
-            self._answer(self._dispatch, request)
+            self._run_and_reply(self._dispatch, request)
         return True
 
-    def _answer(self, run: Callable[..., Reply | Deferred[Reply]], *arguments: object) -> None:
+    def _run_and_reply(self, run: Callable[..., Reply | Deferred[Reply]], *arguments: object) -> None:
         """Runs the current command, or its deferred part, and adds the reply."""
         try:
             reply = run(*arguments)
@@ -354,16 +368,16 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._is_closing = True
             reply = self._error(500, "the node failed to process the command; see its log")
         if isinstance(reply, Deferred):
-            self._block(partial(self._answer, reply.finish))
+            self._block(partial(self._run_and_reply, reply.finish))
             return
         self._before_reply()
-        pieces, status = self._encode(reply)
-        self._replies.add(pieces, self._call, status)
+        chunks, status = self._encode(reply)
+        self._replies.add(chunks, self._call, status)
         if self._reserved:
             self._release_input()
 
     def _block(self, step: Callable[[], None]) -> None:
-        """Runs a step that may block: now on a worker thread, or else as the first thing that one does."""
+        """Runs a step that may block. On the event loop, saves the step for a worker thread and raises NeedsThread."""
         self._send_writes()
         if self._may_block:
             step()
@@ -378,42 +392,46 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._replies.send_writes(on_done=partial(self.server.notify, self))
 
     def _await_acks(self) -> None:
-        """Waits for peers if replies are held, and sends these. Blocks."""
+        """Blocks until the peers have acked the client's writes or the wait times out, then sends the held replies."""
         self._replies.await_acks((self.no_majority_error,))
         self.deadline = math.inf
         self._send()
 
-    def _wait_for_map(self) -> str | None:
-        """Waits until the node has copied the map. Returns what is still missing, as a sentence. Blocks."""
+    def _wait_for_bootstrap(self) -> str | None:
+        """Blocks until the node has bootstrapped, and returns None; after a timeout, returns the reason for the
+        delay."""
         if self._bootstrap.serves_reads:
             return None
         self._await_acks()
         return self._bootstrap.wait()
 
     def _fail(self, error: ProtocolError | ForeignProtocol) -> None:
-        """Ends the connection after a last reply."""
+        """Logs unparsable input, queues a final error reply, and marks the connection for closing."""
         self._is_closing, self._call = True, Call(time.monotonic())
         self._release_input()
-        if self._errors_owed:  # the last reply would be taken for that of an earlier command
+        if self._errors_owed:  # the client would take the final error for the reply to a shed command
             raise ClientGone
         if isinstance(error, ForeignProtocol):
             log.warning(error.warning)
             self._replies.add((error.reply,), self._call, 400)
         else:
             log.warning(self.disconnected, extra={"error": str(error)})
-            pieces, status = self._encode(self._error(error.status, str(error)))
-            self._replies.add(pieces, self._call, status)
+            chunks, status = self._encode(self._error(error.status, str(error)))
+            self._replies.add(chunks, self._call, status)
 
     # Sending
 
     def _send(self) -> None:
-        """Sends what the socket takes. Raises OSError, also if the client was evicted."""
+        """Sends as many reply bytes as the socket accepts. Raises OSError, also if the client was evicted."""
         if self._output.send():
             self._stall_deadline = 0.0
         self._count_memory()
 
     def _wait_to_send(self, seconds: float, until: Callable[[], bool]) -> None:
-        """Sends replies, and receives input, until a condition holds. Blocks. Raises OSError, also after `seconds`."""
+        """Sends replies and receives input until `until()` is true. Blocks.
+
+        Raises OSError if the connection fails, or if `seconds` pass first.
+        """
         deadline = time.monotonic() + seconds
         self._send()
         while not until():
@@ -429,14 +447,14 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _send_owed_errors(self) -> None:
         while self._is_shedding and not self._is_backed_up and not self._replies.held:
-            count = min(self._errors_owed, _ERRORS_AT_ONCE)
+            count = min(self._errors_owed, _ERRORS_PER_BATCH)
             self._errors_owed -= count
             self._is_shedding = self._errors_owed > 0
             self._replies.add((self.backlog_error * count,))
             self._send()
 
     def _count_memory(self) -> None:
-        """Brings the client's account up to date. Raises ClientGone if the client was evicted."""
+        """Updates the client's memory account, and enforces the limit. Raises ClientGone if this client is evicted."""
         parser, account = self._parser, self._account
         private = self._replies.private_bytes + self._session_bytes()
         if self._has_input or parser.is_within_command:
@@ -457,8 +475,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 self.server.update_events(self)
 
     def _set_deadlines(self) -> None:
-        """Starts the time limits that apply now, and ends the others."""
-        # Input that waits for us is not late, unless other clients may be waiting for the memory that it has reserved.
+        """Starts or clears the timeouts for a partly received command, and for a client that does not read."""
+        # Input that is waiting for this node to parse it does not time out, unless it holds reserved memory.
         if not self._parser.is_within_command or (self._has_input and not self._reserved) or self._is_closing:
             self._command_deadline = 0.0
         elif not self._command_deadline:
@@ -473,7 +491,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._fail(ProtocolError("the command didn't arrive in time; send it faster", 408))
             return
         self._send()
-        if self._stall_deadline and not self._account.make_room_to_queue():
+        if self._stall_deadline and not self._account.evict_larger_to_queue():
             limit = self._port.memory.max_reply_bytes
             log.warning("commands are refused, because a client does not read its replies", extra={"limit": limit})
             self._is_shedding = True

@@ -48,7 +48,7 @@ class ClientMemory:
         """Reference count of each object that accounts share, by the object's `id`."""
         self._evictions = evictions
 
-    def make_room(self, account: "Account", needed: int, limit: int) -> bool:
+    def evict_larger(self, account: "Account", needed: int, limit: int) -> bool:
         """Disconnects the largest clients until `account` can grow by `needed` bytes with the total within `limit`.
 
         Only clients larger than the grown `account` are disconnected. Returns False if that does not free enough.
@@ -122,21 +122,21 @@ class Account:
         """Whether the memory limit allows queueing more replies for this client although it is not reading them."""
         return max(self.size, self._memory.total) < self._memory.max_queued_bytes
 
-    def make_room_to_queue(self) -> bool:
+    def evict_larger_to_queue(self) -> bool:
         """Disconnects larger clients until more replies may be queued for this client. Returns whether they may."""
-        return self._memory.make_room(self, 1, self._memory.max_queued_bytes) and self.may_queue
+        return self._memory.evict_larger(self, 1, self._memory.max_queued_bytes) and self.may_queue
 
     def reserve(self, size: int) -> bool:
         """Charges `size` more private bytes, disconnecting larger clients if needed. Returns False if they don't
         fit."""
-        fits = self._memory.make_room(self, size, self._memory.max_bytes)
+        fits = self._memory.evict_larger(self, size, self._memory.max_bytes)
         if fits:
             self.set_private(self.private_bytes + size)
         return fits
 
     def enforce_limit(self) -> None:
         """Disconnects the largest clients, which may include this one, until the total is within the limit."""
-        if not self._memory.make_room(self, 0, self._memory.max_bytes):
+        if not self._memory.evict_larger(self, 0, self._memory.max_bytes):
             self._memory.evict(self)
 
     def close(self) -> bool:

@@ -2,10 +2,10 @@
 
 Invariants:
 
-- Replies keep their order. So the replies that follow a write's reply wait for its acks, too.
-- A pipeline waits once: its writes are sent while the earlier ones still wait, and each waits `WAIT_SECONDS` at most,
-  counted from when it ran.
-- Each command is counted and logged once, with the reply that the client gets.
+- Order: replies are sent in the order of their commands, so the replies behind a write's reply are held, too.
+- One wait per pipeline: later writes are sent to the peers while earlier ones still wait. Each write waits at most
+  `WAIT_SECONDS`, counted from when it ran.
+- Counted once: each command is counted and logged once, with the reply that the client actually gets.
 """
 
 import logging
@@ -23,88 +23,96 @@ from gossip.service.write_record import WAIT_SECONDS
 from gossip.sync.acks import Acks, PendingWrite
 
 MAX_HELD_BYTES = 1024 * 1024
-"""A pipeline waits for its acks when its held replies take this much memory, after about 5,000 small ones."""
+"""A pipeline pauses for its acks once its held replies take this many bytes, which is about 5,000 small replies."""
 _REPLY_OVERHEAD_BYTES = 200
 
 _MAX_LOGGED_BYTES = 200
-"""Keys are truncated in the access log. Most fit."""
+"""A command's keys are truncated to this many bytes in the access log."""
 
 access_log = logging.getLogger("gossipcar.access")
 
 
 class Call:
-    """The description of one command for the metrics and the access log. The dispatcher fills it in."""
+    """The details of one command that the metrics and the access log need. The dispatcher fills them in."""
 
     __slots__ = ("bytes_sent", "keys", "label", "started", "wants_acks")
 
     def __init__(self, started: float) -> None:
         self.started = started
-        """When the command began to arrive, on the monotonic clock."""
+        """Monotonic time at which the node began to process the command."""
         self.label = OTHER_METHOD
         self.keys: Sequence[bytes] = ()
         self.bytes_sent = 0
-        """Size of the parts of its reply that were sent before the last one."""
+        """Bytes of a streamed reply that were sent ahead of its final chunks."""
         self.wants_acks = True
-        """False if the client does not wait for the outcome of a write."""
+        """Whether a write waits for acks; False if the client reads no reply, as with memcached's `noreply`."""
 
 
 class _Held(NamedTuple):
-    pieces: Sequence[bytes]
+    """A reply that is held back until peers ack its own write or an earlier one."""
+
+    chunks: Sequence[bytes]
     call: Call | None
-    """None for bytes that end no command's reply, such as a pub/sub message."""
+    """The command that this reply completes; None for other output, such as a pub/sub message."""
     status: int
     is_write: bool
     size: int
     shared: Sequence[tuple[bytes, int]]
-    """The pieces that are charged to the client's account while the reply is held."""
+    """The (chunk, length) pairs of a large reply, which are charged to the client's account as shared objects."""
 
 
 class Replies:
-    """The replies of one connection. Only the thread that serves the connection uses it."""
+    """The replies of one connection, held in order while they wait for acks. Not thread-safe."""
 
     def __init__(self, port: Port, output: Output, account: Account, tally: Tally, client: str) -> None:
-        """`client` is the address for the access log."""
+        """`client` is the client's address, for the access log."""
         self._port = port
         self._output = output
         self._account = account
         self._client = client
         self.tally = tally
-        """Counts the commands; each thread has its own."""
+        """The request metrics of the thread that is serving the connection now."""
         self.record = port.services.new_write_record()
         self._writes_seen = 0
         self.held: deque[_Held] = deque()
-        """The reply of the first write that waits for acks, and all replies after it."""
+        """The reply of the oldest write that waits for acks, and all replies after it."""
         self._waits: deque[tuple[PendingWrite, int]] = deque()
         """The writes that were sent to peers, oldest first, each with the number of held replies that it releases."""
         self._unsent = 0
-        """Number of held replies, at the end, that belong to no wait yet."""
+        """Number of replies at the end of `held` that no entry of `_waits` covers yet."""
         self._unsent_deadline = math.inf
-        """The deadline of the first write among the unsent replies; infinite if there is no write among them."""
+        """Monotonic ack deadline of the oldest write that was not sent to the peers yet; infinite if there is none."""
         self._reachable_peers = 0
-        """Number of acks with which the wait of a long pipeline last timed out."""
+        """Number of peers that had acked when a long pipeline's wait last timed out."""
         self._impatient_until = -math.inf
-        """Until when the rest of that pipeline waits for only `_reachable_peers` acks, on the monotonic clock."""
+        """Monotonic time until which writes wait for only `_reachable_peers` acks, so that a hung peer delays a long
+        pipeline only once."""
         self.held_bytes = 0
         self.private_bytes = 0
-        """The part of `held_bytes` that the account does not hold as shared."""
+        """Bytes of `held_bytes` that only this client holds, as opposed to large values that clients may share."""
 
-    def add(self, pieces: Sequence[bytes], call: Call | None = None, status: int = 200) -> None:
-        """Adds the reply to a command, with the status that HTTP would have; without a `call`, any other bytes."""
+    def add(self, chunks: Sequence[bytes], call: Call | None = None, status: int = 200) -> None:
+        """Passes a command's reply to the output, or holds the reply if it must wait for acks.
+
+        `status` is the equivalent HTTP status. Without a `call`, the chunks are other output, such as a pub/sub
+        message.
+        """
         is_write = self.record.count != self._writes_seen and call is not None and self._needs_acks(call)
         if is_write or self.held:
-            self._hold(pieces, call, status, is_write)
+            self._hold(chunks, call, status, is_write)
             return
-        self._output.add(pieces)
+        self._output.add(chunks)
         if call:
-            self.note(call, status, pieces)
+            self.note(call, status, chunks)
 
     def _needs_acks(self, call: Call) -> bool:
+        """Whether the reply to a command that has just written must wait for acks. If not, tells the write record."""
         self._writes_seen = self.record.count
         wait = self._port.wait
         if self.held and call.wants_acks:
             return True
         if self._unsent_deadline < math.inf:
-            return False  # the write goes along with the earlier ones
+            return False  # a `noreply` write is sent together with the earlier writes that wait
         if wait in ("all", "majority") and self._port.services.peers.is_alone():
             self.record.mark_acked()
             return False
@@ -113,12 +121,12 @@ class Replies:
             return False
         return True
 
-    def _hold(self, pieces: Sequence[bytes], call: Call | None, status: int, is_write: bool) -> None:
-        size = sum(map(len, pieces))
-        shared = with_sizes(pieces) if size >= SHARED_BYTES else ()
+    def _hold(self, chunks: Sequence[bytes], call: Call | None, status: int, is_write: bool) -> None:
+        size = sum(map(len, chunks))
+        shared = with_sizes(chunks) if size >= SHARED_BYTES else ()
         if shared:
             self._account.hold(shared)
-        self.held.append(_Held(pieces, call, status, is_write, size, shared))
+        self.held.append(_Held(chunks, call, status, is_write, size, shared))
         self.held_bytes += size + _REPLY_OVERHEAD_BYTES
         self.private_bytes += _REPLY_OVERHEAD_BYTES + (0 if shared else size)
         self._unsent += 1
@@ -152,7 +160,10 @@ class Replies:
         self._unsent, self._unsent_deadline = 0, math.inf
 
     def release_acked(self, no_majority: Sequence[bytes]) -> None:
-        """Passes on the held replies whose wait has ended. `no_majority` is as in `await_acks`."""
+        """Passes the held replies whose wait has ended to the output. Does not block.
+
+        `no_majority` replaces the reply of each write that needed a majority of acks and missed it.
+        """
         while self.can_release:
             self._finish_oldest(no_majority)
 
@@ -194,7 +205,7 @@ class Replies:
         """Passes the oldest held replies to the output."""
         unacked_writes = 0
         for _ in range(count):
-            pieces, call, status, is_write, size, shared = self.held.popleft()
+            chunks, call, status, is_write, size, shared = self.held.popleft()
             self.held_bytes -= size + _REPLY_OVERHEAD_BYTES
             self.private_bytes -= _REPLY_OVERHEAD_BYTES + (0 if shared else size)
             if shared:
@@ -202,27 +213,28 @@ class Replies:
             if is_write and not acks.is_enough:
                 unacked_writes += 1
                 if self._port.wait == "majority":
-                    pieces, status = no_majority, 503
-            self._output.add(pieces)
+                    chunks, status = no_majority, 503
+            self._output.add(chunks)
             if call:
-                self.note(call, status, pieces)
+                self.note(call, status, chunks)
         if unacked_writes:
             self._port.report_missing_acks(unacked_writes, acks.peers)
 
-    def note(self, call: Call, status: int, pieces: Sequence[bytes]) -> None:
-        """Counts and logs a command that gets this reply."""
+    def note(self, call: Call, status: int, chunks: Sequence[bytes]) -> None:
+        """Counts a command in the metrics, and logs it with the status and size of its reply if the access log is
+        on."""
         self.tally.count(call.label, status)
         if self._port.logs_commands:
-            self._log(call, status, pieces)
-        call.keys = ()  # they may take megabytes, and an idle connection keeps its last call
+            self._log(call, status, chunks)
+        call.keys = ()  # the keys may take megabytes, and an idle connection keeps its last `Call`
 
-    def _log(self, call: Call, status: int, pieces: Sequence[bytes]) -> None:
+    def _log(self, call: Call, status: int, chunks: Sequence[bytes]) -> None:
         fields: dict[str, object] = {} if call.label == OTHER_METHOD else {"command": call.label}
         if call.keys:
             fields["keys"] = b" ".join(call.keys[:_MAX_LOGGED_BYTES])[:_MAX_LOGGED_BYTES].decode(errors="replace")
         fields |= {
             "status": status,
-            "bytes": call.bytes_sent + sum(map(len, pieces)),
+            "bytes": call.bytes_sent + sum(map(len, chunks)),
             "ms": round((time.monotonic() - call.started) * 1000, 3),
             "client": self._client,
         }

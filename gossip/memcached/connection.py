@@ -96,7 +96,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
 
     def _require_bootstrap(self) -> None:
         """Blocks until the node has bootstrapped. Raises CommandError if the wait times out."""
-        if missing := self._wait_for_map():
+        if missing := self._wait_for_bootstrap():
             raise _NotBootstrapped(f"SERVER_ERROR {missing}; try again later".encode())
 
     def _read_many(self, batches: Callable[[], Iterator[Line]]) -> Reply:

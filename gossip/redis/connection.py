@@ -147,7 +147,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
 
     def _require_bootstrap(self) -> None:
         """Blocks until the node has bootstrapped. Raises CommandError with the code LOADING if the wait times out."""
-        if missing := self._wait_for_map():
+        if missing := self._wait_for_bootstrap():
             raise CommandError(f"LOADING {missing}; try again later", 503)
 
     def _refusal(self, error: WriteRefused) -> Reply:
