@@ -2,7 +2,7 @@
 
 Invariants:
 
-- Run once: a command is parsed once and runs once, through the protocol's `_dispatch`, also on the fast path.
+- Run once: a command is parsed once and runs once, through the protocol's `_dispatch` or on the fast path.
 - Non-blocking event loop: a step that may block is returned as a `Deferred`, and a worker thread takes over the
   connection at that step. No input is read or run again.
 - Parking: a client whose writes wait for acks stays on the event loop, and needs no thread. Its later commands still
@@ -66,6 +66,10 @@ class Deferred(Generic[Reply]):
         self.finish = finish
 
 
+FastCommand = tuple[str, Callable[..., Reply], Sequence[object], bytes]
+"""A command for the fast path: its label for metrics, its handler, the handler's arguments, and its key."""
+
+
 class CommandConnection(ClientConnection, Generic[Request, Reply]):
     """The protocol-independent half of a Redis or memcached connection: I/O, flow control, and waiting for acks.
 
@@ -116,6 +120,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._errors_owed = 0
         """Number of shed commands whose error reply is not in the output yet. Only a count is kept, to bound memory."""
         self._work_started = 0.0
+        self._is_idle = False
+        """Whether all input is processed, and no reply is held or backed up. Only then may the fast path run."""
 
     # Hooks that the Redis and memcached subclasses implement
 
@@ -143,6 +149,13 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Prepares to answer a request with `backlog_error` instead of running it.
 
         Returns False if the request must run anyway, because it has no reply that could carry the error.
+        """
+
+    @abstractmethod
+    def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
+        """Returns the command in a packet that is exactly one plain read or write of a key; otherwise None.
+
+        The command must need none of the checks in `_dispatch` other than those that `_run_fast_path` makes.
         """
 
     def _session_bytes(self) -> int:
@@ -173,7 +186,13 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         return (self._has_input or self._errors_owed > 0) and not self._is_closing and self._may_run()
 
     def serve_ready(self) -> None:
-        if self._replies.held and self._replies.can_release:
+        if self._is_idle:
+            self._is_idle = False
+            packet = self._read_socket(RECEIVE_BYTES)
+            if self._run_fast_path(packet):
+                return
+            self._feed(packet)
+        elif self._replies.held and self._replies.can_release:
             self._replies.release_acked((self.no_majority_error,))
             self.deadline = self._replies.deadline
         else:
@@ -182,14 +201,37 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         if (self._command_deadline or self._stall_deadline) and self.is_late:
             self._on_timeout()
 
+    def _run_fast_path(self, packet: bytes) -> bool:
+        """Runs a packet that is exactly one GET or SET, as most are. Returns False, and does nothing, for any other.
+
+        Skips the incremental parser, the dispatcher, and the flow control that one command on an idle connection does
+        not need. The handler, and the reply's errors, acks, metrics and logs, are those of the general path.
+        """
+        if not self._bootstrap.serves_reads or self._keyspace.long_transactions or not self._login.is_valid():
+            return False
+        command = self._match_fast_path(packet)
+        if command is None:
+            return False
+        label, handler, args, key = command
+        self._call = Call(time.monotonic(), label, (key,))
+        self._run_and_reply(handler, *args)
+        self._is_idle = not (self._replies.held or self._is_closing)
+        return True
+
     def flush(self) -> bool:
+        if self._is_idle:  # the fast path has run, so its reply is the only thing to handle
+            self._output.send()
+            if not self._output.backlog_bytes:
+                return True
+            self._is_idle = False
         if self._replies.held:
             self._park()
         self._send()
         is_waiting = self._has_input or self._parser.is_within_command or self._output.backlog_bytes
         if not (is_waiting or self._is_closing or self._input_has_ended or self.waits_to_write or self.has_work):
             self._command_deadline = self._stall_deadline = 0.0
-            return True  # the usual case: all commands are answered
+            self._is_idle = self._parser.is_idle and not (self._replies.held or self._is_shedding)
+            return True  # no deadline and no change of socket events is needed
         is_over = self._is_closing or (self._input_has_ended and not self._has_input and not self._errors_owed)
         is_sent = not self._output.backlog_bytes
         self._set_deadlines()
@@ -260,22 +302,31 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             return True
         return self._is_backed_up and self._parser.unread_bytes <= _MAX_UNREAD_BYTES
 
-    def _receive(self) -> bool:
-        """Passes what has arrived to the parser, and returns whether there was anything. Raises OSError."""
+    def _receive(self) -> None:
+        """Passes the bytes that have arrived to the parser, unless backpressure forbids reading. Raises OSError."""
         if self._account.is_closed:
             raise ClientGone
-        if not self._may_receive():
-            return False
+        if self._may_receive():
+            self._feed(self._read_socket(SMALL_BODY_BYTES if self._parser.is_within_command else RECEIVE_BYTES))
+
+    def _read_socket(self, max_bytes: int) -> bytes:
+        """Returns the bytes that have arrived, possibly none, and notes the end of the input. Raises OSError."""
+        if self._account.is_closed:
+            raise ClientGone
         try:
-            received = self.socket.recv(SMALL_BODY_BYTES if self._parser.is_within_command else RECEIVE_BYTES)
+            packet = self.socket.recv(max_bytes)
         except BlockingIOError:
-            return False
-        if not received:
+            return b""
+        if packet:
+            self.idle_since = None
+        else:
             self._input_has_ended = True
-            return False
-        self.idle_since, self._has_input = None, True
-        self._parser.feed(received)
-        return True
+        return packet
+
+    def _feed(self, packet: bytes) -> None:
+        if packet:
+            self._has_input = True
+            self._parser.feed(packet)
 
     def _reserve_input(self, size: int) -> None:
         """Blocks until `size` bytes are reserved for a large command, so that clients with large values take turns."""
@@ -355,10 +406,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._run_and_reply(self._dispatch, request)
         return True
 
-    def _run_and_reply(self, run: Callable[..., Reply | Deferred[Reply]], *arguments: object) -> None:
-        """Runs the current command, or its deferred part, and adds the reply."""
+    def _run_and_reply(self, run: Callable[..., Reply | Deferred[Reply]], *args: object) -> None:
+        """Calls `run(*args)`, the current command or its deferred rest, and queues the reply or the error reply."""
         try:
-            reply = run(*arguments)
+            reply = run(*args)
         except WriteRefused as error:
             reply = self._refusal(error)
         except OSError:  # the client has disconnected during a long reply
@@ -387,7 +438,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         raise NeedsThread
 
     def _send_writes(self) -> None:
-        """Sends the writes of the held replies to the peers, unless `_await_acks` must send them in batches."""
+        """Sends the writes of the held replies to the peers, unless they have so many keys that `_await_acks` must send
+        them in batches."""
         if self._replies.held and not self._replies.record.is_large:
             self._replies.send_writes(on_done=partial(self.server.notify, self))
 

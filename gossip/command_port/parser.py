@@ -52,6 +52,8 @@ class Parser(ABC, Generic[Request]):
         """Bytes of memory that the parsed portion of the current, incomplete command takes."""
         self.is_within_command = False
         """Whether a command has partly arrived. The client must then send the rest within the request timeout."""
+        self.is_idle = False
+        """Whether the parser last stopped between two commands with no input left, and not, say, in a skipped value."""
         self._requests = self._parse()
         self.next_request = self._requests.__next__
         """Returns the next request, NeedsMemory, or None if more bytes are needed. Raises ProtocolError or
@@ -121,6 +123,7 @@ class Parser(ABC, Generic[Request]):
         """Resets the per-command state, and returns whether at least one byte of the next command has arrived."""
         self.command_bytes = 0
         self.is_within_command = self._position < len(self._buffer)
-        if not self.is_within_command:
+        self.is_idle = not self.is_within_command
+        if self.is_idle:
             self._buffer, self._position = b"", 0
         return self.is_within_command

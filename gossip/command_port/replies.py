@@ -37,11 +37,11 @@ class Call:
 
     __slots__ = ("bytes_sent", "keys", "label", "started", "wants_acks")
 
-    def __init__(self, started: float) -> None:
+    def __init__(self, started: float, label: str = OTHER_METHOD, keys: Sequence[bytes] = ()) -> None:
         self.started = started
         """Monotonic time at which the node began to process the command."""
-        self.label = OTHER_METHOD
-        self.keys: Sequence[bytes] = ()
+        self.label = label
+        self.keys = keys
         self.bytes_sent = 0
         """Bytes of a streamed reply that were sent ahead of its final chunks."""
         self.wants_acks = True
@@ -154,7 +154,7 @@ class Replies:
             is_impatient = self._impatient_until > time.monotonic()
             wanted = str(self._reachable_peers) if is_impatient else self._port.wait
             self._waits.append((self.record.start(wanted, self._unsent_deadline, on_done), self._unsent))
-        elif self._unsent:  # these replies only have to follow the last write
+        elif self._unsent:  # no write is among the new replies, so they are released with the latest wait
             write, count = self._waits.pop()
             self._waits.append((write, count + self._unsent))
         self._unsent, self._unsent_deadline = 0, math.inf
@@ -168,10 +168,11 @@ class Replies:
             self._finish_oldest(no_majority)
 
     def await_acks(self, no_majority: Sequence[bytes]) -> None:
-        """Waits for the peers, and passes on all held replies. Blocks.
+        """Blocks until every wait for acks has ended, and passes all held replies to the output.
 
-        If a majority was wanted and is missing, each write gets the reply `no_majority` instead of its own. With `all`
-        or a number it keeps its reply, so that the application goes on while a pod is down.
+        If the port waits for a majority and misses it, each write gets the error `no_majority` instead of its reply.
+        With `all` or a number of peers, a write keeps its reply, so that the application keeps working while a pod is
+        down.
         """
         is_full = self.held_bytes > MAX_HELD_BYTES
         if not self.record.is_large:

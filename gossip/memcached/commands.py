@@ -15,7 +15,7 @@ from gossip.service.keyspace import is_absent, is_present
 from gossip.store.entry import flags_of
 from gossip.store.store import Condition
 
-_OK, _STORED = (b"OK\r\n",), (STORED + b"\r\n",)
+_OK_REPLY, STORED_REPLY = (b"OK\r\n",), (STORED + b"\r\n",)
 _VERSION = f"VERSION {statistics.VERSION}\r\n".encode()
 
 CHUNKS_PER_VALUE = 3
@@ -44,19 +44,19 @@ def read(items: Items, command: Command, _: bytes) -> Reply:
 def write(items: Items, command: Command, value: bytes, condition: Condition | None = None) -> Reply:
     """Handles `set`, and with a condition `add` and `replace`."""
     items.write(command.key, value, command.flags, command.exptime, condition)
-    return _STORED
+    return STORED_REPLY
 
 
 def cas(items: Items, command: Command, value: bytes) -> Reply:
     """Handles `cas`: stores the value only if the key's CAS ID is still the one that the client read."""
     items.cas(command.key, value, command.flags, command.exptime, command.cas)
-    return _STORED
+    return STORED_REPLY
 
 
 def extend(items: Items, command: Command, value: bytes, at_end: bool) -> Reply:
     """Handles `append` (`at_end`) and `prepend`."""
     items.extend(command.key, value, at_end)
-    return _STORED
+    return STORED_REPLY
 
 
 def add(items: Items, command: Command, _: bytes, sign: int) -> Reply:
@@ -81,7 +81,7 @@ def flush(items: Items, command: Command, _: bytes) -> Reply:
     if command.exptime > 0:
         raise CommandError(b"SERVER_ERROR flush_all can't be delayed here; send it without a time")
     items.flush()
-    return _OK
+    return _OK_REPLY
 
 
 def _constant_reply(*reply: bytes) -> "Handler":
@@ -186,9 +186,11 @@ COMMANDS: dict[bytes, CommandSpec] = {
     b"delete": _change(arguments.delete, delete),
     b"flush_all": CommandSpec(arguments.flush, flush, accepts_noreply=True, always_waits=True, is_blocking=_always),
     b"version": CommandSpec(arguments.other, _constant_reply(_VERSION), needs_bootstrap=False),
-    b"verbosity": CommandSpec(arguments.verbosity, _constant_reply(*_OK), accepts_noreply=True, needs_bootstrap=False),
+    b"verbosity": CommandSpec(
+        arguments.verbosity, _constant_reply(*_OK_REPLY), accepts_noreply=True, needs_bootstrap=False
+    ),
     b"cache_memlimit": CommandSpec(
-        arguments.verbosity, _constant_reply(*_OK), accepts_noreply=True, needs_bootstrap=False
+        arguments.verbosity, _constant_reply(*_OK_REPLY), accepts_noreply=True, needs_bootstrap=False
     ),
     b"stats": CommandSpec(arguments.other, statistics.stats, is_blocking=_lists_keys, needs_bootstrap=False),
     b"lru_crawler": CommandSpec(arguments.other, statistics.metadump, is_blocking=_always),

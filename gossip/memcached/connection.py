@@ -13,15 +13,15 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, cast
 
-from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, Deferred
+from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, Deferred, FastCommand
 from gossip.command_port.login import Login
 from gossip.command_port.memory import ClientMemory
 from gossip.command_port.port import Port, open_command_port
 from gossip.command_port.replies import Call
 from gossip.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, CommandError
-from gossip.memcached.commands import CHUNKS_PER_VALUE, CommandSpec
-from gossip.memcached.items import STORED, TOO_LARGE, Items, Outcomes, Reply, error_reply
-from gossip.memcached.parser import Line, MemcachedParser, Request
+from gossip.memcached.commands import CHUNKS_PER_VALUE, STORED_REPLY, CommandSpec, values
+from gossip.memcached.items import TOO_LARGE, Items, Outcomes, Reply, error_reply
+from gossip.memcached.parser import Line, MemcachedParser, Request, match_get, match_set
 from gossip.metrics import OTHER_METHOD
 from gossip.net.connection import COPIED_BYTES, Host
 from gossip.net.server import Server
@@ -75,6 +75,23 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         reply = cast(Reply, self._run(line.spec, command, value))  # only blocking commands return iterators
         return Deferred(partial(self._stream_reply, _split_values(reply))) if _is_large(command, reply) else reply
 
+    def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
+        if (get := match_get(packet)) and get.end() == len(packet):
+            key = get[1]
+            return "get", self._get, (key,), key
+        if found := match_set(packet, 0, self._keyspace.max_value_bytes):
+            key, value, flags, exptime, end = found
+            if end == len(packet):
+                return "set", self._set, (key, value, flags, exptime), key
+        return None
+
+    def _get(self, key: bytes) -> Reply:
+        return values(self._items.read((key,)), with_cas=False)
+
+    def _set(self, key: bytes, value: bytes, flags: int, exptime: int) -> Reply:
+        self._items.write(key, value, flags, exptime)
+        return STORED_REPLY
+
     def _run(self, spec: CommandSpec, command: Command, value: bytes | None) -> Reply | Iterator[bytes]:
         """Calls a command's handler. `value` is None if the parser has skipped an oversized value."""
         if value is None:
@@ -106,13 +123,13 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
             self._call.keys = self._call.keys or keys
         self._require_bootstrap()
 
-        def values() -> Iterator[Reply]:
+        def value_replies() -> Iterator[Reply]:
             for part in batches():
                 assert part.spec, "a line that was validated has a known command"
                 yield from _split_values(cast(Reply, self._run(part.spec, part.parse(), b"")))
 
         # Sending has a time limit, because other clients may be waiting for the memory that this command's line holds.
-        return self._stream_reply(values(), self.server.limits.request_seconds)
+        return self._stream_reply(value_replies(), self.server.limits.request_seconds)
 
     def _stream_reply(self, items: Iterator[Reply], seconds: float = math.inf) -> Reply:
         """Sends a long reply as the client reads it, so that the reply is never in memory as a whole. Blocks.
@@ -144,7 +161,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
             raise CommandError(b"CLIENT_ERROR bad authentication token format")
         if not self._login.accept(args[1]):
             raise CommandError(b"CLIENT_ERROR authentication failure")
-        return (STORED, b"\r\n")
+        return STORED_REPLY
 
     def _refusal(self, error: WriteRefused) -> Reply:
         reply = error_reply(error)

@@ -30,9 +30,10 @@ _LONG_LINE_BYTES = 1024 * 1024
 """Bytes of memory reserved for a line once it exceeds 64 KiB. Nearly all such lines fit this reservation."""
 _MAX_LOGIN_BYTES = 1024
 
-_GET = re.compile(rb"get ([^\x00\r\n ][^\r\n ]{0,249})\r\n").match
+match_get = re.compile(rb"get ([^\x00\r\n ][^\r\n ]{0,249})\r\n").match
+"""Matches a `get` of one key, and captures the key."""
 _SET = re.compile(rb"set ([!-~]{1,250}) ([0-9]{1,9}) ([0-9]{1,9}) ([0-9]{1,4})\r\n").match
-"""Match the common forms of a single-key `get` and a small `set`, which make up most of the traffic."""
+"""Matches the command line of a small `set`, and captures its key, flags, exptime and length."""
 
 KEYS_PER_BATCH = 250
 """A read of more keys is run and sent in batches of this many, to bound memory and let other clients run."""
@@ -157,6 +158,20 @@ _BINARY_MAGIC, _TLS_HANDSHAKE = 0x80, 0x16
 _NOT_FOR_HTTP = "a client was disconnected, because MEMCACHED_PORT is not for HTTP or TLS; use CLIENT_PORT"
 
 
+def match_set(buffer: bytes, position: int, max_value_bytes: int) -> tuple[bytes, bytes, int, int, int] | None:
+    """Parses a valid, complete `set` of a small value at a position; returns None for any other input.
+
+    Returns the key, the value, the flags, the exptime, and the position behind the command.
+    """
+    if line := _SET(buffer, position):
+        key, flags, exptime, length = line.groups()
+        start = line.end()
+        end = start + int(length)
+        if end - start < max_value_bytes and buffer.startswith(b"\r\n", end):
+            return key, buffer[start:end], int(flags), int(exptime), end + len(b"\r\n")
+    return None
+
+
 class MemcachedParser(Parser[Request]):
     """Turns the bytes of one memcached connection into requests."""
 
@@ -178,19 +193,13 @@ class MemcachedParser(Parser[Request]):
             del request  # so that an idle connection does not keep its last value in memory
 
     def _match_get_or_set(self) -> Request | None:
-        """The fast path: consumes and returns a single-key `get` or a complete small `set`; None for other input."""
-        buffer = self._buffer
-        if get := _GET(buffer, self._position):
+        """Consumes and returns a single-key `get` or a complete small `set`, the most common commands; or else None."""
+        if get := match_get(self._buffer, self._position):
             self._position = get.end()
             return Request(_GET_LINE, Command(b"get", (get[1],)))
-        if (line := _SET(buffer, self._position)) and self._is_authenticated():
-            key, flags, exptime, length = line.groups()
-            start = line.end()
-            end = start + int(length)
-            if end - start < self._max_value_bytes and buffer.startswith(b"\r\n", end):
-                self._position = end + 2
-                command = Command(b"set", (key,), flags=int(flags), exptime=int(exptime))
-                return Request(_SET_LINE, command, buffer[start:end])
+        if (found := match_set(self._buffer, self._position, self._max_value_bytes)) and self._is_authenticated():
+            key, value, flags, exptime, self._position = found
+            return Request(_SET_LINE, Command(b"set", (key,), flags=flags, exptime=exptime), value)
         return None
 
     def _read_request(self) -> Generator[Request | NeedsMemory | None, None, None]:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
-from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, Deferred
+from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, Deferred, FastCommand
 from gossip.command_port.login import Login
 from gossip.command_port.memory import ClientMemory
 from gossip.command_port.output import coalesce
@@ -24,7 +24,7 @@ from gossip.net.errors import ClientGone
 from gossip.net.server import Server
 from gossip.redis.commands import COMMANDS, Args, CommandSpec, InTransaction
 from gossip.redis.database import Database, parse_integer
-from gossip.redis.parser import OversizedCommand, RedisParser, Request
+from gossip.redis.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
 from gossip.redis.replies import (
     OK,
     CommandError,
@@ -55,6 +55,7 @@ _WHILE_SUBSCRIBED = ("subscribe", "psubscribe", "unsubscribe", "punsubscribe", "
 _BATCHES_PER_TURN = 16
 """The most batches of pub/sub messages that a subscriber is sent before the event loop serves other connections."""
 
+_ENCODED_OK = (b"+OK\r\n",)
 _QUEUED = SimpleString(b"QUEUED")
 _COMMANDS_BY_SPELLING = {spelling: spec for name, spec in COMMANDS.items() for spelling in (name, name.lower())}
 """Command specs by upper-case and by lower-case name, so that common spellings need no call of `upper`."""
@@ -94,6 +95,17 @@ class RedisConnection(CommandConnection[Request, Reply]):
         if needs_bootstrap or may_be_locked or command.is_blocking or len(args) > command.max_nonblocking_args:
             return Deferred(partial(self._run_blocking, command, args))
         return self._run(command, args)
+
+    def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
+        if self._transaction or self._subscriber.subscriptions or len(packet) > self._keyspace.max_value_bytes:
+            return None
+        database = self._session.database
+        if key := parse_get(packet):
+            return "get", database.get, (key,), key
+        if args := parse_set(packet):
+            is_setex = len(args) == 3
+            return ("setex", database.setex, args, args[0]) if is_setex else ("set", database.set, args, args[0])
+        return None
 
     def _admit(self, request: Request) -> tuple[CommandSpec, Args]:
         """Looks up a request's command, and checks authentication, size, argument count and subscriber mode.
@@ -270,8 +282,10 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return CommandError(f"ERR {message}", status)
 
     def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
-        if type(reply) is bytes:  # the fast path for GET
+        if type(reply) is bytes:  # a bulk string, the reply to GET, needs none of the checks below
             return (b"$%d\r\n" % len(reply), reply, b"\r\n"), 200
+        if reply is OK:
+            return _ENCODED_OK, 200
         status = reply.status if isinstance(reply, CommandError) else 200
         return self._encode_within_limits(reply, self._call.label), status
 

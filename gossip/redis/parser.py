@@ -26,11 +26,13 @@ _MAX_UNAUTHENTICATED_BYTES = 16 * 1024
 """The most bytes in a command of a client that has not authenticated yet."""
 
 _GET = re.compile(rb"\*2\r\n\$3\r\n(?:GET|get)\r\n\$([0-9]{1,3})\r\n([^\r]{1,999})\r\n").fullmatch
-"""A lone GET, which makes up most of the traffic."""
+"""Matches a whole GET command, and captures the key's declared length and the key."""
+_SET = re.compile(rb"\*[35]\r\n\$3\r\n(?:SET|set)\r\n|\*4\r\n\$5\r\n(?:SETEX|setex)\r\n").match
+"""Matches the beginning of a SETEX, or of a SET with a key, a value and optionally two more arguments."""
 _TLS_HANDSHAKE = 0x16
 """The first byte that a TLS client sends."""
 _MAX_SPLIT_LINES = 2000
-"""The most lines that the parser's fast path splits off the input at a time."""
+"""The most lines that `_split_commands` splits off the input at a time."""
 _LINE_COUNTS = {b"*%d" % count: 2 * count + 1 for count in range(1, _MAX_SPLIT_LINES // 2)}
 """The number of lines in a RESP command, by its array header such as `*3`: the header, and two for each string."""
 
@@ -44,6 +46,25 @@ class OversizedCommand(NamedTuple):
 
 Request = list[bytes] | OversizedCommand
 """A parsed command, as its name followed by its arguments, or a command that was skipped for its size."""
+
+
+def parse_get(packet: bytes) -> bytes | None:
+    """Returns the key if a packet is exactly one GET command; otherwise None."""
+    if get := _GET(packet):
+        length, key = get.groups()
+        if len(key) == int(length):
+            return key
+    return None
+
+
+def parse_set(packet: bytes) -> list[bytes] | None:
+    """Returns the arguments if a packet is exactly one SET or SETEX with no CRLF in an argument; otherwise None."""
+    if not _SET(packet):
+        return None
+    *lines, rest = packet.split(b"\r\n")
+    headers, args = lines[3::2], lines[4::2]  # the first three lines are the array header and the command's name
+    is_one_command = not rest and len(lines) == _LINE_COUNTS[lines[0]]
+    return args if is_one_command and headers == [*map(bulk_header, map(len, args))] else None
 
 
 class RedisParser(Parser[Request]):
@@ -70,21 +91,18 @@ class RedisParser(Parser[Request]):
             if request:
                 yield request
             del request
-            # After the fast path has failed, it probably fails again. So it splits only the next command's lines.
+            # If splitting has failed once, it probably fails again. So only the next command's lines are split.
             first_line = self._buffer[self._position : self._position + 6].partition(b"\r")[0]
             max_lines = _LINE_COUNTS.get(first_line, 0) if first_line else _MAX_SPLIT_LINES
 
     def _split_commands(self, max_lines: int) -> list[list[bytes]]:
-        """The fast path: splits the input at CRLF, and consumes and returns the leading complete commands.
+        """Splits the input at CRLF, which is fast, and consumes and returns the leading complete commands.
 
         Stops at a command that is incomplete, inline, or has CRLF within an argument; `_read_request` parses that one.
         """
         unread = self._buffer[self._position :]
         if len(unread) > self._max_value_bytes:
             return []
-        if (get := _GET(unread)) and len(get[2]) == int(get[1]):
-            self._position = len(self._buffer)
-            return [[b"GET", get[2]]]
         lines = unread.split(b"\r\n", max_lines)
         commands = []
         at, last = 0, len(lines) - 1

@@ -109,6 +109,36 @@ def test_value_that_is_too_long_does_not_run_as_commands_while_a_write_waits(por
         assert node.api.values() == {b"other": b"1", b"small": b"1"}
 
 
+@pytest.mark.parametrize("size", [500, 5000], ids=["stored", "too long"])
+@pytest.mark.parametrize("port", [Redis, Memcached])
+def test_packet_within_a_value_does_not_run_although_it_is_a_whole_command(port: type, size: int) -> None:
+    if port is Redis:
+        head, inner = b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$%d\r\n" % size, encode("SET", "inner", "1")
+    else:
+        head, inner = b"set a 0 0 %d\r\n" % size, b"set inner 0 0 1\r\n1\r\n"
+    with port(store_limits=StoreLimits(value_bytes=1000)) as node, node.connect() as client:
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        for packet in (head, inner, bytes(size - len(inner)) + b"\r\n"):
+            client.sendall(packet)
+            for _ in range(2):  # after two round trips of other clients, the event loop has read the packet
+                node.talk(b"\r\n")
+        client.shutdown(socket.SHUT_WR)
+        assert receive_all(client).count(b"\r\n") == 1
+        assert [*node.api.values()] == ([b"a"] if size == 500 else [])
+
+
+def test_client_that_sends_one_get_at_a_time_without_reading_is_slowed_down() -> None:
+    with Redis() as node, ExitStack() as stack:
+        node.store.put(b"a", bytes(MIB))
+        client = slow_reader(node, stack)
+        for _ in range(30):
+            client.sendall(encode("GET", "a"))
+            node.talk(encode("PING"))
+        assert node.metrics.cache_hits.total < 20
+        client.shutdown(socket.SHUT_WR)
+        assert receive_all(client) == b"$1048576\r\n%b\r\n" % bytes(MIB) * 30
+
+
 @pytest.mark.parametrize(("port", "command"), [(Redis, encode("INCR", "n")), (Memcached, b"incr n 1\r\n")])
 def test_command_that_fails_after_its_write_runs_once(port: type, command: bytes, monkeypatch) -> None:
     with port() as node:
