@@ -400,7 +400,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._call, self._command_deadline = Call(now), 0.0
         if self._is_shedding and self._shed(request):
             self._errors_owed += 1
-            self._replies.note(self._call, 503, (self.backlog_error,))
+            self._replies.count_and_log(self._call, 503, (self.backlog_error,))
             self._release_input()
         else:
             self._run_and_reply(self._dispatch, request)

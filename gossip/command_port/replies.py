@@ -103,7 +103,7 @@ class Replies:
             return
         self._output.add(chunks)
         if call:
-            self.note(call, status, chunks)
+            self.count_and_log(call, status, chunks)
 
     def _needs_acks(self, call: Call) -> bool:
         """Whether the reply to a command that has just written must wait for acks. If not, tells the write record."""
@@ -217,11 +217,11 @@ class Replies:
                     chunks, status = no_majority, 503
             self._output.add(chunks)
             if call:
-                self.note(call, status, chunks)
+                self.count_and_log(call, status, chunks)
         if unacked_writes:
             self._port.report_missing_acks(unacked_writes, acks.peers)
 
-    def note(self, call: Call, status: int, chunks: Sequence[bytes]) -> None:
+    def count_and_log(self, call: Call, status: int, chunks: Sequence[bytes]) -> None:
         """Counts a command in the metrics, and logs it with the status and size of its reply if the access log is
         on."""
         self.tally.count(call.label, status)

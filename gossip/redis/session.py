@@ -14,7 +14,7 @@ from gossip.redis.subscriber import Subscriber
 VERSION = "7.2.0"
 """The Redis version that HELLO and INFO report. Some clients refuse to work with older versions."""
 
-MAX_NAME_BYTES = 1024
+MAX_CLIENT_NAME_BYTES = 1024
 """The most bytes in a name that CLIENT SETNAME accepts."""
 
 _KEYSPACE_EVENTS = (b"__keyspace@", b"__keyevent@")
@@ -156,8 +156,8 @@ class Session:
         return SimpleString(b"RESET")
 
     def _set_name(self, name: bytes) -> None:
-        if len(name) > MAX_NAME_BYTES:
-            raise OverLimit(f"the name is too long (limit {MAX_NAME_BYTES} bytes)")
+        if len(name) > MAX_CLIENT_NAME_BYTES:
+            raise OverLimit(f"the name is too long (limit {MAX_CLIENT_NAME_BYTES} bytes)")
         self._name = name
 
     def client(self, action: bytes, *args: bytes) -> Reply:
