@@ -10,7 +10,7 @@ from gossip.net.limits import Limits
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.unit.http.serving import IMPATIENT
-from tests.unit.memcached.serving import answers_to, serving
+from tests.unit.memcached.serving import replies_to, serving
 
 
 @pytest.mark.parametrize("beginning", [b"get", b"set a 0 0 5\r\nxy"])
@@ -64,6 +64,6 @@ def test_commands_without_answers_are_logged_while_the_client_goes_on(caplog: py
         lines_before_the_end.append(len(caplog.records))
         yield b"t a 0 0 1\r\n1\r\n"
 
-    assert answers_to(pieces(), logs_commands=True) == b"END\r\nSTORED\r\n"
+    assert replies_to(pieces(), logs_commands=True) == b"END\r\nSTORED\r\n"
     assert lines_before_the_end[0] > 5000
     assert len(caplog.records) == 10_002
