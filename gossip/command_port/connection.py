@@ -528,8 +528,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _set_deadlines(self) -> None:
         """Starts or clears the timeouts for a partly received command, and for a client that does not read."""
-        # Input that is waiting for this node to parse it does not time out, unless it holds reserved memory.
-        if not self._parser.is_within_command or (self._has_input and not self._reserved) or self._is_closing:
+        # The command timeout does not run while the client is waiting for this node: for a held reply, or for its input
+        # to be parsed. Unparsed input does time out if it holds reserved memory, which other clients may need.
+        is_waiting_for_node = self._replies.held or (self._has_input and not self._reserved)
+        if not self._parser.is_within_command or is_waiting_for_node or self._is_closing:
             self._command_deadline = 0.0
         elif not self._command_deadline:
             self._command_deadline = time.monotonic() + self.server.limits.request_seconds
