@@ -113,8 +113,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._command_deadline = 0.0
         """Monotonic time by which the rest of a partly received command must arrive; 0 if there is no such command."""
         self._stall_deadline = 0.0
-        """Monotonic time by which a client with a full reply queue must read some bytes; 0 while the queue is not
-        full."""
+        """Monotonic time by which a client with a full reply queue must read some bytes; 0 if the queue is not full."""
         self._is_shedding = False
         """Whether commands get `backlog_error` instead of running, until the client has caught up with its replies."""
         self._errors_owed = 0
@@ -438,8 +437,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         raise NeedsThread
 
     def _send_writes(self) -> None:
-        """Sends the writes of the held replies to the peers, unless they have so many keys that `_await_acks` must send
-        them in batches."""
+        """Sends the held replies' writes to the peers, unless they are so large that `_await_acks` must batch them."""
         if self._replies.held and not self._replies.record.is_large:
             self._replies.send_writes(on_done=partial(self.server.notify, self))
 
@@ -450,8 +448,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._send()
 
     def _wait_for_bootstrap(self) -> str | None:
-        """Blocks until the node has bootstrapped, and returns None; after a timeout, returns the reason for the
-        delay."""
+        """Blocks until the node has bootstrapped. Returns None, or after a timeout the reason for the delay."""
         if self._bootstrap.serves_reads:
             return None
         self._await_acks()

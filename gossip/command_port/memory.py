@@ -97,8 +97,10 @@ class Account:
                 self._memory.total += growth
 
     def hold(self, objects: Iterable[tuple[object, int]]) -> None:
-        """Charges (object, size in bytes) pairs to this client. An object that several clients hold counts once in the
-        total of all clients."""
+        """Charges (object, size in bytes) pairs to this client.
+
+        An object that several clients hold counts only once in the total of all clients.
+        """
         self._count(objects, 1)
 
     def release(self, objects: Iterable[tuple[object, int]]) -> None:
@@ -127,8 +129,7 @@ class Account:
         return self._memory.evict_larger(self, 1, self._memory.max_queued_bytes) and self.may_queue
 
     def reserve(self, size: int) -> bool:
-        """Charges `size` more private bytes, disconnecting larger clients if needed. Returns False if they don't
-        fit."""
+        """Charges `size` more private bytes, disconnecting larger clients if needed. Returns whether the bytes fit."""
         fits = self._memory.evict_larger(self, size, self._memory.max_bytes)
         if fits:
             self.set_private(self.private_bytes + size)

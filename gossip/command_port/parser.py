@@ -53,11 +53,13 @@ class Parser(ABC, Generic[Request]):
         self.is_within_command = False
         """Whether a command has partly arrived. The client must then send the rest within the request timeout."""
         self.is_idle = False
-        """Whether the parser last stopped between two commands with no input left, and not, say, in a skipped value."""
+        """Whether the parser has consumed all input, and stands between two commands rather than in a skipped value."""
         self._requests = self._parse()
         self.next_request = self._requests.__next__
-        """Returns the next request, NeedsMemory, or None if more bytes are needed. Raises ProtocolError or
-        ForeignProtocol."""
+        """Returns the next request, NeedsMemory, or None if more bytes are needed.
+
+        Raises ProtocolError or ForeignProtocol.
+        """
 
     @abstractmethod
     def _parse(self) -> Generator[Request | NeedsMemory | None, None, None]:

@@ -222,8 +222,7 @@ class Replies:
             self._port.report_missing_acks(unacked_writes, acks.peers)
 
     def count_and_log(self, call: Call, status: int, chunks: Sequence[bytes]) -> None:
-        """Counts a command in the metrics, and logs it with the status and size of its reply if the access log is
-        on."""
+        """Counts a command in the metrics, and writes it to the access log if that is on. `chunks` is its reply."""
         self.tally.count(call.label, status)
         if self._port.logs_commands:
             self._log(call, status, chunks)

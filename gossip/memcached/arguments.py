@@ -40,8 +40,7 @@ class Command(NamedTuple):
 
     name: bytes
     keys: tuple[bytes, ...] = ()
-    """The command's keys; several only for `get`, `gets`, `gat` and `gats`. For `stats` and `lru_crawler`, the
-    arguments."""
+    """The command's keys, of which only reads have several. For `stats` and `lru_crawler`, the command's arguments."""
     flags: int = 0
     exptime: int = 0
     """memcached's expiration time: 0 for none, a TTL in seconds up to 30 days, and a Unix time above that."""

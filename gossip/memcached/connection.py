@@ -36,8 +36,7 @@ _MAX_WHOLE_BYTES = 8 * 2**20
 
 
 class MemcachedConnection(CommandConnection[Request, Reply]):
-    """One memcached client's connection: authenticates the client, dispatches its commands, and streams long
-    replies."""
+    """One memcached client's connection: handles its login, dispatches its commands, and streams long replies."""
 
     disconnected = "memcached client disconnected"
     no_majority_error = f"SERVER_ERROR {NO_MAJORITY}\r\n".encode()
@@ -152,8 +151,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         return (*part, b"END\r\n")
 
     def _log_in(self, line: Line, value: bytes | None) -> Reply:
-        """Handles a command of an unauthenticated client. Only a login succeeds: a `set` of the value `<user>
-        <token>`."""
+        """Handles an unauthenticated client's command. Only a login succeeds: a `set` of `<user> <token>`."""
         if not line.is_login or value is None:
             raise CommandError(b"CLIENT_ERROR unauthenticated")
         args = value.split()

@@ -164,8 +164,7 @@ class Items:
         return entry
 
     def cas(self, key: bytes, value: bytes, flags: int, exptime: int, cas: int) -> Entry:
-        """Writes a value if the key's current CAS ID is `cas`. Otherwise raises CommandError with EXISTS or
-        NOT_FOUND."""
+        """Writes a value if the key's CAS ID is `cas`. Otherwise raises CommandError with EXISTS or NOT_FOUND."""
         try:
             return self.write(key, value, flags, exptime, lambda entry: entry is not None and cas_id(entry) == cas)
         except ConditionFailed:
@@ -266,8 +265,7 @@ class Items:
         return self._update(key, change, NOT_FOUND)
 
     def delete(self, key: bytes, cas: int | None = None) -> None:
-        """Deletes a value; with `cas`, only if the value has this CAS ID. Raises CommandError otherwise, or for a
-        miss."""
+        """Deletes a value. Raises CommandError if the key is missing, or if `cas` is given and is not its CAS ID."""
         condition = None if cas is None else lambda entry: entry is None or cas_id(entry) == cas
         try:
             if not self._keyspace.delete([key], condition):

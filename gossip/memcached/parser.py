@@ -147,8 +147,7 @@ class Request(NamedTuple):
     command: Command | CommandError
     """The validated command, or the error that its line gets. For a read in batches, the command has no keys."""
     value: bytes | None = b""
-    """The value after the command line, without its CRLF; None if the parser skips it, as it does an oversized
-    value."""
+    """The value after the command line, without its CRLF; None if the parser skips it, for example as too large."""
 
 
 _GET_LINE, _SET_LINE = Line([b"get"], COMMANDS[b"get"]), Line([b"set"], COMMANDS[b"set"])

@@ -1,5 +1,4 @@
-"""The commands of memcached monitoring tools: `stats`, with the node's metrics under memcached's names, and key
-dumps."""
+"""The commands of memcached monitoring tools: `stats`, with the node's metrics in memcached's names, and key dumps."""
 
 import os
 import threading

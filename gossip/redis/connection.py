@@ -170,8 +170,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return self._report(error, self._call.label)
 
     def _report(self, error: WriteRefused, label: str) -> CommandError:
-        """Returns the error reply for a refused command, and logs and counts the refusal if real Redis would have run
-        it."""
+        """Returns a refused command's error reply. Logs and counts the refusal if real Redis would run the command."""
         refusal = error_for(error)
         if refusal.is_reported:
             self._port.report_refusal(label, str(refusal))

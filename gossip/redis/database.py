@@ -448,8 +448,7 @@ def _expiry(entry: Entry | None) -> int:
 
 
 def _attributes(expires_at: int) -> bytes:
-    """Returns the attributes for a new value: an evictable cache entry with an expiry, NO_EVICT if `expires_at` is
-    0."""
+    """Returns a new value's attributes: those of an evictable cache entry, or NO_EVICT if `expires_at` is 0."""
     return encode_attributes(expires_at, flags=0) if expires_at else NO_EVICT
 
 
@@ -477,8 +476,7 @@ def _parse_conditions(options: Sequence[bytes]) -> set[bytes]:
 
 
 def check_pattern(pattern: bytes) -> bytes:
-    """Returns a glob pattern unchanged. Raises OverLimit if it is so long that matching would take much CPU and
-    memory."""
+    """Returns a glob pattern unchanged. Raises OverLimit if it is too long to match with little CPU and memory."""
     if len(pattern) > MAX_CHANNEL_BYTES:
         raise OverLimit(f"the pattern is too long (limit {MAX_CHANNEL_BYTES} bytes)")
     return pattern

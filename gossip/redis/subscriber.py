@@ -18,8 +18,7 @@ Redis has the same limit."""
 
 _MESSAGE_OVERHEAD_BYTES = 200
 _OWN_SUBSCRIPTION_BYTES = 200
-"""Bytes that a subscription takes in `Subscriber` and in its confirmation, excluding its name and the broker's
-entry."""
+"""Bytes that a subscription takes in `Subscriber` and in its confirmation, without its name and the broker's entry."""
 
 log = logging.getLogger("gossipcar.serving")
 
@@ -126,8 +125,7 @@ class Subscriber:
         return wake
 
     def take_batch(self) -> tuple[tuple[Publication, ...], bytes | None]:
-        """Dequeues the oldest batch of messages, and returns it with the pattern that matched; empty if there is
-        none."""
+        """Dequeues and returns the oldest batch of messages, empty if there is none, and the pattern that matched."""
         try:
             messages, pattern = self.waiting.popleft()
         except IndexError:  # another thread has disconnected the client and emptied the queue

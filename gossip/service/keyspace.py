@@ -325,8 +325,7 @@ class Keyspace:
                 self.delete([*filter(self._store.is_flushable, batch)])
 
     def flush_cache(self) -> None:
-        """Deletes all cache entries (the values that LRU may evict) at once, without a tombstone for each. May
-        block."""
+        """Deletes all cache entries (values that LRU may evict) at once, without a tombstone for each. May block."""
         with self._locks.reserve(None):
             self._store.flush_cache()
         self._record_write(())

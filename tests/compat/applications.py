@@ -98,8 +98,7 @@ class Pods:
 
 @contextmanager
 def running(command: list[str], port: int, what: str) -> Iterator[str]:
-    """Runs the command of an application, waits until it serves `port`, and yields its URL. `what` names it in
-    errors."""
+    """Starts an application, waits until it serves `port`, and yields its URL. `what` names it in errors."""
     environ = {"PATH": "/usr/local/bin:/usr/bin:/bin", "SESSION_SECRET": "secret"}
     process = subprocess.Popen(command, env=environ)
     url = f"http://127.0.0.1:{port}"

@@ -83,8 +83,7 @@ commands = st.one_of(
 
 
 class Client:
-    """A memcached client that sends one command at a time, and normalizes the replies so that servers can be
-    compared."""
+    """A memcached client that sends one command at a time, and normalizes replies to make servers comparable."""
 
     def __init__(self, stream: BinaryIO) -> None:
         self._stream = stream
