@@ -3,8 +3,8 @@
 With a PEER_SECRET_FILE each message must be signed. The headers are verified before the body is read, and the body
 before it is decompressed, so that unauthenticated clients use little memory.
 
-The event loop answers small pushes at once, and peers that are in sync, because passing them to a worker thread would
-take longer. All other messages get a thread.
+The event loop answers small pushes at once, and gossip from peers that are in sync, because a switch to a worker
+thread would take longer than the answer. All other messages are answered on a worker thread.
 """
 
 import threading
@@ -21,17 +21,20 @@ ACCEPTED_CODING: Headers = (("Accept-Encoding", CODING),)
 """Tells the peer that it may compress its messages (RFC 9110, section 12.5.3)."""
 _CHALLENGE: Headers = (("WWW-Authenticate", SIGNATURE_HEADER),)
 _BROWSER_HEADERS = {b"origin", b"sec-fetch-site"}
-"""Peers don't send these headers. Browsers add them to every POST, and no page can prevent that."""
+"""Headers that identify a request from a browser. Peers never send them, and a web page can't suppress them on a
+POST."""
 
 _RECENT_SECONDS = 60.0
-"""A node that synced within this time is not stale. Stale nodes drop their entries first, which takes long."""
+"""Seconds after its last exchange during which this node can't be stale. A stale node drops its entries before it
+answers, which is too slow for the event loop."""
 
 _answering = threading.Lock()
-"""Held by worker threads while they answer: a few kilobytes can decompress to tens of megabytes, and two threads would
-not be faster than one."""
+"""Lets only one worker thread at a time decompress and answer a peer's message. This bounds memory, as a few
+kilobytes can decompress to tens of megabytes; under the GIL, more threads would not be faster."""
 
 
 def exchange_limit(services: ApiServices) -> BodyLimit:
+    """Returns the size limit for the body of `POST /exchange`, with the error text for exceeding it."""
     return BodyLimit(
         message_limit(services.store.limits),
         "the message is too long (limit {} bytes); use the same MAX_VALUE_BYTES on all nodes",
@@ -40,11 +43,17 @@ def exchange_limit(services: ApiServices) -> BodyLimit:
 
 
 def takes_long(services: ApiServices, request: Request) -> bool:
-    """Whether a message is anything but a small push, or one from a peer that is in sync."""
+    """Returns whether a peer's message needs a worker thread.
+
+    The event loop answers only small, uncompressed messages that are pushes or whose fingerprint matches this store's,
+    and only while this node is bootstrapped and has synced recently.
+    """
     length, last = request.head.framing.length, services.gossiper.last_exchange
-    in_touch = last is not None and services.monotonic() - last < _RECENT_SECONDS and services.bootstrap.serves_reads
+    synced_recently = (
+        last is not None and services.monotonic() - last < _RECENT_SECONDS and services.bootstrap.serves_reads
+    )
     is_small = length and length <= SMALL_MESSAGE_BYTES and not _coding(request)
-    if not (in_touch and is_small):
+    if not (synced_recently and is_small):
         return True
     body, store = request.body, services.store
     if codec.asks_for_nothing(body):
@@ -53,7 +62,7 @@ def takes_long(services: ApiServices, request: Request) -> bool:
 
 
 def answer_peer(services: ApiServices, request: Request) -> Response:
-    """Returns the answer to a message.
+    """Handles `POST /exchange`: verifies a peer's message, and returns the HTTP response with this node's answer.
 
     The status is 400 for malformed messages, 401 for messages without a valid signature, 403 for other clusters and for
     browsers, and 415 for unknown versions of the protocol.
@@ -71,7 +80,7 @@ def answer_peer(services: ApiServices, request: Request) -> Response:
         services.faults.note(fault.kind, f"from {request.client_ip}: {fault}")
         headers = _CHALLENGE if isinstance(fault, SignatureError) else ()
         raise HttpError(_status(fault), str(fault), headers) from None
-    del body  # frees the memory while the request waits for its budget
+    del body  # frees the request body before waiting for the response's memory budget
     request.reserve_memory(len(response.body[0]))
     return response
 

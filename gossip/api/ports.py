@@ -1,4 +1,4 @@
-"""The ports of a node: who may use them, for which endpoints, and within which limits."""
+"""Opens a node's HTTP ports (client, peer and health), each with its routes, access control and limits."""
 
 from functools import partial
 
@@ -17,20 +17,21 @@ from gossip.sync.wire.messages import TlsFailed
 
 
 def open_peer_port(settings: Settings, services: ApiServices, credentials: Credentials) -> list[HttpServer]:
+    """Opens PEER_PORT, with mutual TLS if certificates are configured. Returns one server per bind address."""
     certificates = credentials.certificates
     tls = ServerTls(certificates.server, partial(services.faults.note, TlsFailed.kind)) if certificates else None
     make = partial(
         HttpServer,
         route=Router(PEER_ROUTES, services),
         limits=PEER_LIMITS,
-        heads_repeat=credentials.signer is None,  # a signed request's head never repeats
+        heads_repeat=credentials.signer is None,  # signatures make each request head unique, so caching is useless
         tls=tls,
     )
     return open_servers(settings.peer_host, settings.peer_port, make, name="PEER_PORT")
 
 
 def open_health_port(settings: Settings, services: ApiServices) -> list[HttpServer]:
-    """Opens a port for kubelets and Prometheus, if there is one besides the peer port."""
+    """Opens HEALTH_PORT for kubelet probes and Prometheus. Returns no servers if there is no separate health port."""
     if not settings.opens_health_port:
         return []
     make = partial(HttpServer, route=Router(HEALTH_ROUTES, services), limits=PEER_LIMITS)
@@ -38,6 +39,7 @@ def open_health_port(settings: Settings, services: ApiServices) -> list[HttpServ
 
 
 def open_client_port(settings: Settings, services: ApiServices, credentials: Credentials) -> list[HttpServer]:
+    """Opens CLIENT_PORT, the HTTP API for applications. Returns one server per bind address."""
     router = Router(CLIENT_ROUTES, services)
     access = AccessControl(router, settings.client_hosts, settings.client_origins, credentials.tokens)
     make = partial(

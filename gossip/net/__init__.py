@@ -1,1 +1,1 @@
-"""Sockets, the event loop and limits, for any protocol."""
+"""The protocol-independent TCP server: listening sockets, the event loop, worker threads, TLS and resource limits."""

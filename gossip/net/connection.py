@@ -10,15 +10,16 @@ from gossip.metrics import RequestMetrics
 from gossip.net.limits import SMALL_BODY_BYTES, Limits, MemoryBudgets
 
 RECEIVE_BYTES = 16 * 1024
-"""Buffer size while waiting for a request. Most fit, and idle TLS connections keep one each."""
+"""Bytes to read per `recv` while waiting for a request. Most requests fit, and each idle TLS connection holds a
+buffer of this size."""
 
 
 COPIED_BYTES = 16 * 1024
-"""Small pieces are joined into writes of up to this size. Larger ones are sent as they are, without a copy: a thousand
-clients may ask for the same value, and read nothing."""
+"""Maximum bytes of small reply chunks that are joined into one socket write. Larger chunks are sent without a copy,
+because a thousand clients may request one large value and never read it."""
 
 TURN_SECONDS = 0.002
-"""How long the requests of one connection may run on the event loop before other connections have their turn."""
+"""Seconds for which one connection's requests may run on the event loop before other connections are served."""
 
 
 class Host(Protocol):
@@ -30,29 +31,34 @@ class Host(Protocol):
     stopping: bool
 
     def notify(self, connection: "ClientConnection") -> None:
-        """Has the event loop serve a connection although nothing was received. Thread-safe."""
+        """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
 
     def update_events(self, connection: "ClientConnection") -> None:
-        """Applies a change of `waits_to_read` or `waits_to_write`. Call this on the event loop."""
+        """Makes the poller follow the connection's current `waits_to_read` and `waits_to_write`. Event loop only."""
 
     def wake_at(self, deadline: float) -> None:
-        """Applies a change of a connection's `deadline`. Call this on the event loop."""
+        """Makes the event loop wake up by a connection's new `deadline` (monotonic seconds). Event loop only."""
 
     def serve_in_thread(self, connection: "ClientConnection") -> None:
-        """Serves a connection, which the event loop must not have, on a worker thread. Thread-safe."""
+        """Moves a connection to a worker thread. The connection must not be registered with the poller. Thread-safe."""
 
     def close_connection(self, connection: "ClientConnection") -> None:
-        """Closes a connection that the event loop does not have. Thread-safe."""
+        """Closes a connection that is not registered with the poller. Thread-safe."""
 
 
 class ClientConnection(ABC):
-    """Reads requests and answers them in order. Only one thread uses it at a time: the event loop or a worker."""
+    """One client's connection, which answers requests in order.
+
+    Only one thread uses a connection at a time: the event loop or a worker thread.
+    """
 
     waits_to_read = True
+    """Whether the event loop serves the connection when its socket is readable."""
     waits_to_write = False
-    """Whether the event loop serves the connection when its socket has input, and when it has room for output."""
+    """Whether the event loop serves the connection when its socket is writable; set while output is unsent."""
     deadline = math.inf
-    """When the event loop serves the connection at the latest, on the monotonic clock. A parked client has one."""
+    """Monotonic time at which the event loop serves the connection even without socket activity. Finite while a
+    request waits with a timeout, for example for acks."""
 
     def __init__(self, client: socket.socket, address: Any, server: Host) -> None:
         client.setblocking(False)
@@ -61,19 +67,21 @@ class ClientConnection(ABC):
         self.address = address
         self.server = server
         self.idle_since: float | None = time.monotonic()
-        """When it became idle or began to linger, on the monotonic clock. None from a request until the next sweep."""
+        """Monotonic time at which the connection became idle or began its lingering close. A request resets it to
+        None, and the next timeout sweep sets it again."""
         self.lingering = False
-        """Whether the last response was made. What still arrives is discarded."""
+        """Whether the connection is in a lingering close: its final response is queued or sent, and further input is
+        discarded."""
 
     @property
     @abstractmethod
     def is_busy(self) -> bool:
-        """Whether the connection is in use although the client is silent, such as within a request."""
+        """Whether the connection is exempt from the idle timeout, for example because a request is in progress."""
 
     @property
     @abstractmethod
     def is_late(self) -> bool:
-        """Whether a time limit has passed, so that `serve_ready` must be called although nothing has arrived."""
+        """Whether a request has timed out, so that the server must call `serve_ready` even without new input."""
 
     @property
     def has_work(self) -> bool:
@@ -87,36 +95,45 @@ class ClientConnection(ABC):
 
     @abstractmethod
     def serve_ready(self) -> None:
-        """Answer what has arrived, on the event loop; `flush` sends it. Raises NeedsThread or OSError."""
+        """Handles the received requests without blocking, and buffers their responses for `flush`.
+
+        Runs on the event loop. Raises NeedsThread or OSError.
+        """
 
     @abstractmethod
     def flush(self) -> bool:
-        """Send the responses. Returns whether the connection stays open. Raises NeedsThread or OSError."""
+        """Sends the buffered responses. Returns whether the connection stays open. Raises NeedsThread or OSError."""
 
     @abstractmethod
     def prepare_for_thread(self) -> None:
-        """Call this before a worker thread serves the connection."""
+        """Prepares the connection for blocking I/O. The server calls this before handing it to a worker thread."""
 
     @abstractmethod
     def serve_blocking(self) -> bool:
-        """Continue on a worker thread where the event loop would have blocked. Returns and raises as `flush`."""
+        """Continues, on a worker thread, the request that would have blocked the event loop.
+
+        Returns whether the connection stays open. Raises OSError.
+        """
 
     @abstractmethod
     def _send_overloaded(self, message: str) -> None:
         """Queues the protocol's error for a client that should try again later, as the last reply."""
 
     def reject(self, message: str) -> None:
-        """Tells the client to try again later, before any request, and lingers. Raises NeedsThread or OSError."""
+        """Refuses a new connection: sends a "try again later" error and begins a lingering close.
+
+        Raises NeedsThread or OSError.
+        """
         self.lingering = True
         self._send_overloaded(message)
         self.flush()
         self.linger()
 
-    def on_close(self) -> None:  # noqa: B027 - most have nothing to do
-        """The connection is closed. Any thread may call this."""
+    def on_close(self) -> None:  # noqa: B027 - an optional hook
+        """Releases the protocol's resources when the server closes the connection. May run on any thread."""
 
     def linger(self) -> None:
-        """Begin a lingering close: end our side, and let the client finish.
+        """Begins a lingering close: shuts down the sending side, and lets the client finish sending.
 
         Closing a socket with unread bytes resets the connection, and the client might lose the response (RFC 9112,
         section 9.6).
@@ -126,7 +143,7 @@ class ClientConnection(ABC):
         self.socket.shutdown(socket.SHUT_WR)
 
     def discard_input(self) -> bool:
-        """Discard what has arrived during a lingering close. Returns whether to go on."""
+        """Reads and discards input during a lingering close. Returns False once the client has closed its side."""
         try:
             received = self.socket.recv(SMALL_BODY_BYTES)
         except BlockingIOError:

@@ -1,4 +1,4 @@
-"""Exceptions with which a connection tells its server how to go on."""
+"""Exceptions that a connection raises to make its server close it, reject a request, or switch threads."""
 
 from abc import abstractmethod
 
@@ -12,12 +12,12 @@ class NeedsThread(Exception):
 
 
 class Overloaded(Exception):
-    """The server lacks a resource for now. The text is a message for the client, who may try again."""
+    """The server is temporarily out of a resource. The exception's text is sent to the client, which may retry."""
 
 
 class Takeover(Exception):
-    """Another thread serves the connection from now on, such as the one that streams responses."""
+    """Raised to hand a connection over to a thread outside the server, such as the response-streaming thread."""
 
     @abstractmethod
     def take_over(self) -> None:
-        """Passes the connection to its new owner. The server calls this once it has let go of the connection."""
+        """Passes the connection to its new owner. The server calls this after it has stopped using the connection."""

@@ -1,4 +1,4 @@
-"""What a server allows its clients, the memory budget that large messages share, and how many files may be open."""
+"""Per-port limits on clients, the memory budget for large messages, and the process's file descriptor limit."""
 
 import math
 import threading
@@ -12,55 +12,60 @@ from gossip.net.errors import Overloaded
 
 
 class Limits(NamedTuple):
-    """The limits of one port. In brackets: the status of requests that exceed them."""
+    """The resource limits of one port. A number in parentheses is the HTTP status for exceeding that limit."""
 
     connections: int = 512
-    """Open connections (503). Each may need a worker thread for a while."""
+    """Maximum number of open connections (503). Each connection may temporarily need a worker thread."""
     reserved_files: int = 0
-    """Files that connections leave for the rest of the process (503), but at most half of those that it may open."""
+    """File descriptors kept free for the rest of the process, capped at half of `ulimit -n`. New connections that
+    would use them are rejected (503)."""
     head_bytes: int = 16 * 1024
-    """Size of the request line and headers (431). Leaves space for long queries."""
+    """Maximum bytes of the request line and headers together (HTTP 431). Allows for long query strings."""
     target_bytes: int = 8 * 1024
-    """Length of path and query (414). RFC 9112, section 3, recommends to support 8,000 bytes."""
+    """Maximum bytes of path and query (HTTP 414). RFC 9112, section 3, recommends supporting 8,000 bytes."""
     fields: int = 100
-    """Number of header lines (431)."""
+    """Maximum number of header lines in a request (HTTP 431)."""
     chunk_line_bytes: int = 1024
-    """Length of a line in a chunked body: a chunk's size with its extensions, or a trailer (400)."""
+    """Maximum bytes of a chunk-size line, with its extensions, or of a trailer line in a chunked body (HTTP 400)."""
     idle_seconds: float = 75.0
-    """When to close idle connections. Common proxies keep theirs for 60 s, and must be the first to close them.
-    Infinity: only when another connection needs the place. Then the one that has been idle for longest goes."""
+    """Seconds after which an idle connection is closed. The default exceeds the 60 s of common proxies, so that the
+    proxy closes first. With infinity, the longest-idle connection is closed only when a new one exceeds the
+    connection limit."""
     request_seconds: float = 10.0
-    """Time to receive a request head once it has begun, then its body (408), and to send the response. Clients that are
-    slow to read, or to send a large body, occupy worker threads."""
+    """Timeout in seconds for each of: receiving a started request head, receiving the body (HTTP 408), and sending
+    the response. It bounds how long a slow client occupies a worker thread."""
     handshake_seconds: float = 2.0
-    """Time for the TLS handshake. It occupies a worker thread, so it must be short."""
+    """Timeout in seconds for the TLS handshake. Short, because a handshake occupies a worker thread."""
     tls_seconds: float = 10.0
-    """How long a TLS connection stays open, however busy it is. So a client whose certificate has expired, or whose
-    authority was removed, soon has to show another one. Nodes keep their connections for as long."""
+    """Maximum lifetime of a TLS connection in seconds, even a busy one. Certificates are checked only in the
+    handshake, so this bounds how long an expired or no longer trusted certificate stays usable. Nodes reuse their
+    outgoing connections for equally long."""
     large_bytes: int = 32 * 1024 * 1024
-    """Memory budget of all request bodies over 64 KiB and of large responses. Requests wait up to `request_seconds` for
-    it (503)."""
+    """Memory budget in bytes, shared by all request bodies over 64 KiB and all large responses. A request waits up
+    to `request_seconds` for its share (then HTTP 503)."""
     client_bytes: int = large_bytes
-    """The part of `large_bytes` that one IP address may use. No limit by default, because all clients may share one."""
+    """Bytes of `large_bytes` that one IP address may use. The default is the whole budget, because all clients may
+    share one address."""
     drain_seconds: float = 2.0
-    """For how long a lingering close discards what the client still sends. Many clients, such as nginx, read the
-    response only when they have sent everything."""
+    """Seconds for which a lingering close reads and discards the client's input. Many clients, such as nginx, read
+    the response only after sending their whole request."""
 
 
 SMALL_BODY_BYTES = 64 * 1024
-"""Messages up to this size need no memory budget, because the number of connections bounds them."""
+"""Messages of up to this many bytes bypass the memory budget, because the connection limit bounds their total size."""
 
 
 class MemoryBudget:
     """Bytes of memory that connections reserve before they hold a large message. Thread-safe.
 
-    - A reservation is granted as a whole. Otherwise connections that hold half of theirs could wait for each other.
-    - A reservation that exceeds the budget is granted once nothing else is reserved.
-    - Reservations are granted in order. Otherwise small ones could delay a large one forever.
+    - All or nothing: a reservation is granted whole, because partial reservations could deadlock.
+    - Oversized reservations: one that exceeds the budget is granted once nothing else is reserved.
+    - FIFO: reservations are granted in order. Otherwise small ones could delay a large one forever.
     """
 
     def __init__(self, size: int, parent: "MemoryBudget | None" = None) -> None:
-        """`parent` is a budget that each reservation is taken from as well."""
+        """Creates a budget of `size` bytes. Each reservation is also charged to the `parent` budget, if there is
+        one."""
         self._free = self._size = size
         self._parent = parent
         self._changed = threading.Condition()
@@ -69,10 +74,11 @@ class MemoryBudget:
 
     @property
     def waiting(self) -> int:
+        """The number of reservations that are waiting for memory."""
         return len(self._queue)
 
     def acquire(self, count: int, seconds: float) -> None:
-        """Reserve `count` bytes. Raises Overloaded if they are not free within `seconds`."""
+        """Reserves `count` bytes. Raises Overloaded if they are not free within `seconds`."""
         deadline = time.monotonic() + seconds
         ticket = object()
         with self._changed:
@@ -94,6 +100,7 @@ class MemoryBudget:
                 raise
 
     def release(self, count: int) -> None:
+        """Returns `count` reserved bytes to this budget and its parent, and wakes waiting reservations."""
         if self._parent:
             self._parent.release(count)
         self._release_own(count)
@@ -105,7 +112,7 @@ class MemoryBudget:
 
 
 class MemoryBudgets:
-    """The memory budget of a port, and the quota of each client while it has connections. Thread-safe."""
+    """A port's shared memory budget, plus a quota within it for each connected IP address. Thread-safe."""
 
     def __init__(self, size: int, per_client: int) -> None:
         self._shared = MemoryBudget(size)
@@ -136,13 +143,13 @@ def open_files_limit() -> float:
 
 
 def raise_open_files_limit(count: int) -> float:
-    """Raises that limit to `count`, or as far as this process may, and returns it."""
+    """Increases the soft `ulimit -n` to `count`, or as far as the hard limit allows. Returns the resulting limit."""
     if open_files_limit() < count:
         import resource
 
-        _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+        _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         with suppress(OSError, ValueError):  # macOS has further limits
             resource.setrlimit(
-                resource.RLIMIT_NOFILE, (count if most == resource.RLIM_INFINITY else min(count, most), most)
+                resource.RLIMIT_NOFILE, (count if hard == resource.RLIM_INFINITY else min(count, hard), hard)
             )
     return open_files_limit()

@@ -1,4 +1,4 @@
-"""Opens a port at each of its addresses."""
+"""Binds one port number on several local addresses, with one server per address."""
 
 import errno
 from collections.abc import Callable, Sequence

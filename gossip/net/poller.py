@@ -1,6 +1,6 @@
-"""The sockets that the event loop waits for: the listening one, and connections that are idle, sending or lingering.
+"""The event loop's readiness polling (epoll), for the listening socket and all connections not on a worker thread.
 
-Only the event loop's thread uses a `Poller`, except for `hand_back`, `notify` and `wake`, which are thread-safe.
+Invariant: only the event loop's thread uses a `Poller`, except for the thread-safe `hand_back`, `notify` and `wake`.
 """
 
 import math
@@ -19,11 +19,12 @@ _READ = selectors.EVENT_READ
 _WRITE = select.EPOLLOUT if _HAS_EPOLL else selectors.EVENT_WRITE
 
 _UNUSED_SECONDS = 1.0
-"""A connection that has been idle for less is in use: its next request may be on the way."""
+"""Minimum idle seconds before a connection may be closed to admit a new one. A more recently used connection may
+have its next request in flight."""
 
 
 class Waker:
-    """A socket that ends a wait for sockets. Any thread may wake the thread that waits."""
+    """A socket pair with which any thread can interrupt another thread's `poll` (the self-pipe trick)."""
 
     def __init__(self) -> None:
         self._sender, self._receiver = socket.socketpair()
@@ -31,17 +32,18 @@ class Waker:
         self._receiver.setblocking(False)
 
     def fileno(self) -> int:
+        """Returns the descriptor to poll, which becomes readable after `wake`."""
         return self._receiver.fileno()
 
     def wake(self) -> None:
-        """End the current or the next wait. Does not block."""
+        """Makes the polling thread's current or next poll return. Does not block."""
         try:
             self._sender.send(b"\0")
         except OSError:
-            pass  # enough wake-ups are buffered, or it is closed
+            pass  # a full buffer already holds a wake-up, and a closed waker has no thread to wake
 
     def clear(self) -> None:
-        """Forget past wake-ups."""
+        """Consumes pending wake-ups, so that the next poll blocks again."""
         try:
             self._receiver.recv(4096)
         except BlockingIOError:
@@ -53,7 +55,7 @@ class Waker:
 
 
 class Poller:
-    """Waits for new connections, and for the sockets of existing ones."""
+    """Tells the event loop which connections are ready to be served, and when a new connection can be accepted."""
 
     def __init__(self, listener: socket.socket, limits: Limits) -> None:
         self._limits = limits
@@ -64,7 +66,7 @@ class Poller:
         self._is_waiting = False
         """Whether the event loop is blocked in `wait`, so that `notify` must wake it."""
         self._next_deadline = math.inf
-        """No connection has an earlier `deadline` than this."""
+        """Lower bound of all connections' `deadline` values, in monotonic seconds. The next poll must end by then."""
         self._closed = False
         self._lock = threading.Lock()
         self._waker = Waker()
@@ -73,13 +75,13 @@ class Poller:
         self._listener = listener.fileno()
         self._accepting = False
         self._connections: dict[int, ClientConnection] = {}
-        # the bookkeeping of `selectors` takes as long as the epoll call itself
+        # Use epoll directly, because the `selectors` wrapper costs as much CPU as the system call.
         self._selector = select.epoll() if _HAS_EPOLL else _Selector()
         self._selector.register(self._waker.fileno(), _READ)
         self._resume_accepting()
 
     def wait(self, seconds: float) -> list[ClientConnection | None]:
-        """Returns the connections that are ready or notified, and None if a new connection can be accepted.
+        """Waits up to `seconds`, and returns the ready or notified connections. A None item means: call `accept`.
 
         Without connections, nothing can time out. The wait then has no limit, so that an idle node takes less CPU time.
         """
@@ -88,21 +90,21 @@ class Poller:
             self._notify_due()
             limit = min(seconds, max(0.0, self._next_deadline - time.monotonic()))
         self._is_waiting = True
-        if self._notified:  # while other connections were served
+        if self._notified:  # notified connections already have work, so the poll must not block
             limit = 0
         events = self._selector.poll(limit)
         self._is_waiting = False
         ready = [self._connections.get(number) for number, _ in events if number != self._waker_number]
-        if len(ready) < len(events):
+        if len(ready) < len(events):  # the waker fired, so a worker thread may have handed a connection back
             self._add_returned()
         if not self._notified:
             return ready
         notified = [self._notified.popleft() for _ in range(len(self._notified))]
         ready += [each for each in notified if self._connections.get(each.socket.fileno()) is each]
-        return [*dict.fromkeys(ready)]
+        return [*dict.fromkeys(ready)]  # removes duplicates: a connection can be both ready and notified
 
     def notify(self, connection: ClientConnection) -> None:
-        """Have the event loop serve a connection although nothing was received. Thread-safe."""
+        """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
         self._notified.append(connection)
         if self._is_waiting:
             self._is_waiting = False  # one wake-up is enough for all connections that a group commit notifies
@@ -120,23 +122,27 @@ class Poller:
             self._next_deadline = min((each.deadline for each in connections if each.deadline > now), default=math.inf)
 
     def add(self, connection: ClientConnection) -> None:
+        """Registers a connection, so that `wait` reports its socket events and its deadline."""
         number = connection.socket.fileno()
         self._connections[number] = connection
         self._selector.register(number, _events(connection))
         self.wake_at(connection.deadline)
 
     def update(self, connection: ClientConnection) -> None:
-        """Wait for the events that a connection asks for now."""
+        """Re-registers a connection's socket for its current `waits_to_read` and `waits_to_write`."""
         self._selector.modify(connection.socket.fileno(), _events(connection))
 
     def remove(self, connection: ClientConnection) -> None:
-        """Stop waiting for a connection, if it was added."""
+        """Unregisters a connection. Does nothing if the connection is not registered."""
         number = connection.socket.fileno()
         if self._connections.pop(number, None):
             self._selector.unregister(number)
 
     def hand_back(self, connection: ClientConnection) -> bool:
-        """Return a connection from a worker thread. Thread-safe. Returns False after `close`."""
+        """Moves a connection from a worker thread back to the event loop. Thread-safe.
+
+        Returns False if the poller is closed; the caller must then close the connection.
+        """
         with self._lock:
             if self._closed:
                 return False
@@ -145,7 +151,7 @@ class Poller:
         return True
 
     def _add_returned(self) -> None:
-        """Add the connections that were handed back."""
+        """Registers the connections that worker threads have handed back, and schedules any with pending work."""
         self._waker.clear()
         while self._returned:
             connection = self._returned.popleft()
@@ -170,13 +176,13 @@ class Poller:
         return self._connections[min(idle)[1]] if idle else None
 
     def pause_accepting(self) -> None:
-        """Ignore new connections until the next call of `sweep`."""
+        """Stops polling the listening socket until the next `sweep`. New clients wait in the listen backlog."""
         if self._accepting:
             self._accepting = False
             self._selector.unregister(self._listener)
 
     def late(self) -> list[ClientConnection]:
-        """Returns the connections on which a time limit has passed."""
+        """Returns the connections whose current request has timed out."""
         return [each for each in self._connections.values() if each.is_late]
 
     def sweep(self) -> list[ClientConnection]:
@@ -200,7 +206,7 @@ class Poller:
             self._selector.register(self._listener, _READ)
 
     def close(self) -> list[ClientConnection]:
-        """Stop waiting for anything. Returns the connections that were left."""
+        """Closes the poller. Returns its remaining connections, which the caller must finish or close."""
         with self._lock:
             self._closed = True
         self._selector.close()

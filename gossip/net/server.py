@@ -28,7 +28,7 @@ from gossip.net.poller import Poller
 from gossip.net.tls import ServerTls, TlsConnection
 
 _SWEEP_SECONDS = 0.5
-"""How often the event loop closes connections that timed out."""
+"""Seconds between the event loop's sweeps for connections that have timed out."""
 
 _MAX_IDLE_THREADS = 32
 _IDLE_THREAD_SECONDS = 5.0
@@ -41,7 +41,7 @@ class Server(socketserver.ThreadingTCPServer):
 
     daemon_threads = True
     block_on_close = False
-    allow_reuse_address = sys.platform not in ("win32", "cygwin")  # there, it allows binding a port that is in use
+    allow_reuse_address = sys.platform not in ("win32", "cygwin")  # Windows would bind a port that is in use
     allow_reuse_port = False  # two nodes on one port would each get half of the requests
     request_queue_size = 1024
 
@@ -60,10 +60,11 @@ class Server(socketserver.ThreadingTCPServer):
         self.memory_budgets = MemoryBudgets(limits.large_bytes, limits.client_bytes)
         self.stopping = False
         self.before_serving: Callable[[], object] = lambda: None
-        """Called by the event loop after each wait, before it serves anything. It must be quick."""
+        """Hook that the event loop calls after each poll, before serving any connection. Must not block."""
         files = open_files_limit()
         self._first_reserved = max(files / 2, files - limits.reserved_files)
-        """The lowest descriptor that connections leave for others."""
+        """The lowest file descriptor number reserved for the rest of the process. A new connection with this or a
+        higher number is rejected."""
         self._connection_class = connection_class
         self._tls = tls
         self._connections: dict[socket.socket, ClientConnection] = {}
@@ -71,26 +72,26 @@ class Server(socketserver.ThreadingTCPServer):
         self._idle_threads = _IdleThreads()
         self._thread = threading.Thread(target=self.serve_forever, name="serve", daemon=True)
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        super().__init__((host, port), socketserver.BaseRequestHandler)  # which is not used; see `ClientConnection`
+        super().__init__((host, port), socketserver.BaseRequestHandler)  # a placeholder; connections serve requests
         self._poller = Poller(self.socket, limits)
 
     def notify(self, connection: ClientConnection) -> None:
-        """Has the event loop serve a connection although nothing was received. Thread-safe."""
+        """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
         self._poller.notify(connection)
 
     def update_events(self, connection: ClientConnection) -> None:
-        """Applies a change of `waits_to_read` or `waits_to_write`. Call this on the event loop."""
+        """Makes the poller follow the connection's current `waits_to_read` and `waits_to_write`. Event loop only."""
         self._poller.update(connection)
 
     def wake_at(self, deadline: float) -> None:
-        """Applies a change of a connection's `deadline`. Call this on the event loop."""
+        """Makes the event loop wake up by a connection's new `deadline` (monotonic seconds). Event loop only."""
         self._poller.wake_at(deadline)
 
     def server_bind(self) -> None:
         if self.address_family == socket.AF_INET6:
             dual_stack = self.server_address[0] == ALL_INTERFACES
             self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, not dual_stack)
-        socketserver.TCPServer.server_bind(self)  # HTTPServer's waits for a reverse DNS lookup
+        socketserver.TCPServer.server_bind(self)  # skips HTTPServer's override, which blocks on reverse DNS
         self.socket.setblocking(False)
 
     def get_request(self) -> tuple[socket.socket, object]:
@@ -114,10 +115,11 @@ class Server(socketserver.ThreadingTCPServer):
         return self._thread.is_alive()
 
     def start(self) -> None:
+        """Starts the event loop on its own thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Stop listening, and close each connection after its current response."""
+        """Stops listening, and lets each connection close after its current response."""
         self.stopping = True
         self._poller.wake()
         if self.alive:
@@ -127,10 +129,10 @@ class Server(socketserver.ThreadingTCPServer):
             clients = list(self._connections)
         for client in clients:
             with suppress(OSError):  # the client may have disconnected
-                socket.socket.shutdown(client, socket.SHUT_RD)  # the SSL socket's method would end encryption as well
+                socket.socket.shutdown(client, socket.SHUT_RD)  # `SSLSocket.shutdown` would also turn off encryption
 
     def serve_forever(self, poll_interval: float = _SWEEP_SECONDS) -> None:
-        """Run the event loop until `stop`."""
+        """Runs the event loop until `stop` is called, sweeping for timeouts every `poll_interval` seconds."""
         next_sweep = 0.0
         tally = self.requests.of_this_thread
         while not self.stopping:
@@ -140,11 +142,11 @@ class Server(socketserver.ThreadingTCPServer):
             is_sweep_due = started >= next_sweep
             if is_sweep_due:
                 next_sweep = started + poll_interval
-                self.service_actions()  # before serving, because the wait may have been long
+                self.service_actions()  # refreshes time-dependent state, which a long poll has left stale
             self._serve_ready(ready)
             if is_sweep_due:
                 self._serve_ready(self._poller.late())
-            tally.time(started)  # one time for all, because they are answered together
+            tally.time(started)  # one latency for the whole batch, because its responses are sent together
             if is_sweep_due:
                 for connection in self._poller.sweep():
                     self._close(connection)
@@ -155,7 +157,11 @@ class Server(socketserver.ThreadingTCPServer):
                 self.close_connection(connection)
 
     def _serve_ready(self, ready: Sequence[ClientConnection | None]) -> None:
-        """Answer all requests first, then send all responses: clients that wake up one by one are slow to ask again."""
+        """Handles the requests of all ready connections, then flushes all their responses.
+
+        Batching the flushes raises throughput, because clients that wake up one by one are slower to send their next
+        request. A None item accepts a new connection.
+        """
         served = []
         for connection in ready:
             try:
@@ -176,7 +182,7 @@ class Server(socketserver.ThreadingTCPServer):
                 self._handle_failure(connection, error)
 
     def _handle_failure(self, connection: ClientConnection | None, error: Exception) -> None:
-        """Move a connection to a worker thread if it needs one, or else close it."""
+        """Moves a connection to a worker thread if `error` is NeedsThread, and closes the connection otherwise."""
         if not isinstance(error, (NeedsThread, OSError)):
             log.error("connection failed", exc_info=error)
         if connection is None:
@@ -193,11 +199,11 @@ class Server(socketserver.ThreadingTCPServer):
             connection = self._connection_class(client, address, self)
         except OSError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE):
-                self._poller.pause_accepting()  # the client still waits, so the event loop would spin
+                self._poller.pause_accepting()  # the listener stays readable, so the event loop would spin
                 self._warn_about_files()
             return
         is_full = len(self._connections) >= self.limits.connections
-        files_run_out = client.fileno() >= self._first_reserved  # the system gives the lowest that is free
+        files_run_out = client.fileno() >= self._first_reserved  # the OS assigns the lowest free descriptor
         if files_run_out and not is_full:
             self._warn_about_files()
         elif is_full:
@@ -209,7 +215,7 @@ class Server(socketserver.ThreadingTCPServer):
                 self._close(idle)
                 is_full = False
         if files_run_out or is_full:
-            self._reject(connection, most=0 if files_run_out else 2 * self.limits.connections)
+            self._reject(connection, max_polled=0 if files_run_out else 2 * self.limits.connections)
             return
         with self._lock:
             self._connections[client] = connection
@@ -224,20 +230,24 @@ class Server(socketserver.ThreadingTCPServer):
             extra={"limit": open_files_limit()},
         )
 
-    def _reject(self, connection: ClientConnection, most: int) -> None:
-        """Answer 503 and linger. Beyond `most` connections, a new one like this replaces the oldest."""
-        if self._tls:  # there is no response before a handshake
+    def _reject(self, connection: ClientConnection, max_polled: int) -> None:
+        """Refuses a new connection with an overload error (HTTP 503), and begins its lingering close.
+
+        If the poller holds more than `max_polled` connections, the oldest lingering one is closed, which bounds the
+        file descriptors that rejected clients hold.
+        """
+        if self._tls:  # an error can't be sent before the TLS handshake
             self.close_connection(connection)
             return
         self.requests.of_this_thread.count(OTHER_METHOD, 503)
         with suppress(NeedsThread, OSError):  # the client may have disconnected
             connection.reject("too many connections; try again later")
-        if oldest := self._poller.oldest_lingering(most):
+        if oldest := self._poller.oldest_lingering(max_polled):
             self._close(oldest)
         self._poller.add(connection)
 
     def serve_in_thread(self, connection: ClientConnection) -> None:
-        """Serve a connection, which the poller must not have, on a worker thread. Thread-safe."""
+        """Moves a connection to a worker thread. The connection must not be registered with the poller. Thread-safe."""
         connection.prepare_for_thread()
         if self._idle_threads.offer(connection.socket):
             return
@@ -248,7 +258,7 @@ class Server(socketserver.ThreadingTCPServer):
             self.close_connection(connection)
 
     def process_request_thread(self, request, client_address) -> None:  # type: ignore[no-untyped-def]
-        """Run a worker thread: serve one connection after the other, until there is no work for a while."""
+        """Runs a worker thread, which serves one connection after another and exits when it stays idle."""
         while request is not None:
             self._work_on(self._connections[request])
             request = self._idle_threads.wait()
@@ -278,12 +288,12 @@ class Server(socketserver.ThreadingTCPServer):
         self.close_connection(connection)
 
     def close_connection(self, connection: ClientConnection) -> None:
-        """Close a connection that the poller does not have. Thread-safe."""
+        """Closes a connection that is not registered with the poller. Thread-safe."""
         with self._lock:
             self._connections.pop(connection.socket, None)
         try:
             connection.on_close()
-        except Exception:  # the event loop must survive it
+        except Exception:  # a failing `on_close` hook must not end the event loop
             log.exception("closing a connection failed")
         self.shutdown_request(connection.socket)
 
@@ -301,7 +311,7 @@ class _IdleThreads:
         self._lock = threading.Lock()
 
     def offer(self, client: socket.socket) -> bool:
-        """Pass a connection to an idle thread. Returns False if there is none."""
+        """Passes a client's socket to an idle worker thread. Returns False if no thread is idle."""
         with self._lock:
             if not self._waiting:
                 return False
@@ -310,7 +320,7 @@ class _IdleThreads:
             return True
 
     def wait(self) -> socket.socket | None:
-        """Returns the next connection, or None if the thread should end."""
+        """Blocks a worker thread until it is offered a socket. Returns None if the thread should exit instead."""
         with self._lock:
             if self._waiting >= _MAX_IDLE_THREADS:
                 return None
@@ -321,7 +331,7 @@ class _IdleThreads:
             pass
         with self._lock:
             try:
-                return self._work.get_nowait()  # offered since the timeout
+                return self._work.get_nowait()  # a socket may have been offered between the timeout and the lock
             except queue.Empty:
                 self._waiting -= 1
                 return None

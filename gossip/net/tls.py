@@ -21,11 +21,14 @@ class TlsConnection(ClientConnection):
 
     @abstractmethod
     def serve_decrypted(self, received: bytes, ends_at: float) -> None:
-        """Answers the requests that begin with these bytes. Blocks, but not beyond `ends_at` on the monotonic clock."""
+        """Answers requests, starting with the decrypted bytes in `received` and reading more as needed.
+
+        Blocks until `ends_at` (monotonic seconds) at the latest.
+        """
 
 
 class ServerTls(NamedTuple):
-    """What a server needs for TLS.
+    """A server's TLS configuration, and the loop that serves one TLS connection.
 
     Each TLS connection keeps a worker thread from its handshake to its end, because the TLS layer may hold received
     bytes that no poller sees. That suits a few connections that are rarely idle.
@@ -36,10 +39,10 @@ class ServerTls(NamedTuple):
     context: Callable[[], ssl.SSLContext]
     """Returns the context for the next connection. Certificates may change while the node runs."""
     failed: Callable[[str], None]
-    """Called with a sentence about each handshake that failed."""
+    """Callback that receives an error message for each failed TLS handshake."""
 
     def serve(self, connection: TlsConnection, limits: Limits) -> None:
-        """Serve a connection to its end. Raises OSError."""
+        """Performs the TLS handshake, then serves requests until the connection ends. Blocks. Raises OSError."""
         client = connection.socket
         assert isinstance(client, ssl.SSLSocket)
         ends_at = time.monotonic() + limits.tls_seconds
@@ -64,7 +67,7 @@ class ServerTls(NamedTuple):
 
 
 def _linger(connection: ClientConnection, seconds: float) -> None:
-    """Do a whole lingering close, which the event loop does for other connections. Input is no longer decrypted."""
+    """Performs a blocking lingering close: stops sending, then discards raw input until EOF or for `seconds`."""
     connection.linger()
     deadline = time.monotonic() + seconds
     while (left := deadline - time.monotonic()) > 0:

@@ -14,7 +14,7 @@ from gossip.store.store import Store
 
 
 class Bridge:
-    """The pub/sub entries of a store, as its `Extension`. Safe to use from any thread."""
+    """The store extension that turns publications into replicated entries, and back. Thread-safe."""
 
     tags: tuple[bytes, ...] = (BATCH, NOTICE)
 
@@ -30,7 +30,7 @@ class Bridge:
             skew_micros=limits.skew_micros,
         )
         self.max_message_bytes = min(limits.value_bytes, self.batches.limit) - HEAD_BYTES
-        """How long a message and the name of its channel may be together."""
+        """Maximum bytes of a publication's payload and channel name together."""
         self._store = store
         self._on_arrival = on_arrival
         self._wake: Callable[[], None] = lambda: None
@@ -39,7 +39,8 @@ class Bridge:
     # For the broker
 
     def has_room_for(self, publication: Publication) -> bool:
-        """Whether a publication fits into this node's batches now. Raises StoreDraining or MessageTooLong."""
+        """Returns whether the outgoing buffer has capacity for a publication. Raises StoreDraining or
+        MessageTooLong."""
         with self._store.lock:
             self._check(publication)
             return self.batches.has_room(publication)
@@ -47,7 +48,7 @@ class Bridge:
     def publish(self, publication: Publication, force: bool = False) -> None:
         """Queues a publication for all other nodes.
 
-        Raises StoreDraining, MessageTooLong, or TooManyMessages if there is no room and `force` is not set.
+        Raises StoreDraining, MessageTooLong, or TooManyMessages if the buffer is full and `force` is not set.
         """
         with self._store.lock:
             self._check(publication)
@@ -71,7 +72,8 @@ class Bridge:
         self._wake()
 
     def retire_old_batches(self) -> None:
-        """Frees the room of batches that no peer waits for any more. Call this each second."""
+        """Frees the buffer capacity of publication batches old enough that no peer still needs them. Call this every
+        second."""
         with self._store.lock:
             self.batches.retire_old()
         if self.has_changes:
@@ -80,7 +82,8 @@ class Bridge:
     # For the replicator
 
     def start(self, wake: Callable[[], None]) -> None:
-        """Calls `wake`, which must not block, whenever `has_changes` may have become true."""
+        """Registers the replicator's `wake` callback, which must not block. It is called whenever there may be new
+        pub/sub data to replicate."""
         self._wake = wake
 
     @property
@@ -89,7 +92,7 @@ class Bridge:
         return self.batches.has_changes
 
     def seal(self) -> int:
-        """Selects the publications so far for the next `write_sealed`. Returns their size in bytes."""
+        """Marks the publications queued so far as the ones that the next `write_sealed` stores. Returns their bytes."""
         with self._store.lock:
             return self.batches.seal()
 
@@ -105,10 +108,13 @@ class Bridge:
     # For the store
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """Notes a change of a batch or notice. Returns the change in quota-exempt (bytes, entries)."""
+        """Accounts for a changed pub/sub entry (a publication batch or a subscriber-count notice).
+
+        Returns the change in the (bytes, entries) that don't count against the store's limits.
+        """
         return self.batches.on_change(key, old, new)
 
     def after_change(self) -> None:
-        """Passes the batches and notices that a merge has brought to the broker."""
+        """Notifies the broker if a merge has brought publications or subscriber counts from peers."""
         if self.batches.arrived:
             self._on_arrival()

@@ -27,17 +27,20 @@ from gossip.clock import MICROS, wall_micros
 SIGNATURE_HEADER = "Gossip-Proof"
 
 MAX_AGE = 60 * MICROS
-"""Maximum difference between the sender's clock and this one, like the default of MAX_CLOCK_SKEW."""
+"""Maximum difference, in microseconds, between a request's signed time and this node's clock. Equals the default of
+MAX_CLOCK_SKEW."""
 
 _SLOT = MAX_AGE // 20
 """The replay cache groups requests by their time, in slots of this many microseconds: 3 s."""
 _MAX_SESSIONS_PER_SLOT = 4_800
-"""Sessions that may send in one slot. All slots together then take about 15 MB."""
+"""Maximum number of sessions in one time slot of the replay cache. Bounds the whole cache to about 15 MB."""
 _MAX_SESSIONS_PER_DISTANT_SLOT = _MAX_SESSIONS_PER_SLOT // 8
-"""The limit for a slot that is not about now, so that a sender with a wrong clock can't fill the slots to come."""
+"""Session limit for replay-cache slots more than one slot away from now. It is lower, so that a sender with a wrong
+clock can't fill future slots."""
 
 _SESSION_BYTES, _COUNTER_BYTES = 10, 6
-"""The two parts of a nonce. Releases up to 0.5 send 16 random bytes, which is a session with a single request."""
+"""Bytes of a nonce's session ID and of its counter. The 16 random bytes that releases up to 0.5 send count as a
+session with a single request."""
 
 _ADVICE = "use the same PEER_SECRET_FILE on all nodes"
 
@@ -49,7 +52,8 @@ class SignatureError(Exception):
     """A message has no valid signature, or it was sent before."""
 
     def __init__(self, kind: str, reason: str) -> None:
-        """`kind` is the kind of fault to count."""
+        """`kind` is the category under which the fault is counted, such as "wrong signature"; `reason` is the error
+        text."""
         super().__init__(reason)
         self.kind = kind
 
@@ -64,7 +68,10 @@ class Challenge(NamedTuple):
 
 
 class NonceSequence:
-    """The nonces of one session. Its requests must reach one peer in order, as they do on one connection."""
+    """Generates one session's nonces: a random session ID plus a counter.
+
+    A session's requests must reach one peer in order, as they do on one connection.
+    """
 
     def __init__(self) -> None:
         self._session = os.urandom(_SESSION_BYTES).hex()
@@ -77,7 +84,7 @@ class NonceSequence:
 
 
 def signed_bytes(direction: str, cluster: str, challenge: Challenge, coding: str, body_hash: str) -> bytes:
-    """Returns the bytes to sign. Each value follows its length, so no two messages have the same bytes."""
+    """Returns the HMAC input. Each field is length-prefixed, so that different messages never encode alike."""
     method, path, time, nonce = challenge
     return b"%b%b%b%b%b%b%b%b" % (
         _constant_bytes("gossipcar-proof-1", direction, cluster, method, path),
@@ -92,7 +99,7 @@ def signed_bytes(direction: str, cluster: str, challenge: Challenge, coding: str
 
 
 _LENGTHS = [length.to_bytes(8, "big") for length in range(100)]
-"""The encoded length prefixes for times, nonces and hashes, by length. These values are ASCII."""
+"""Precomputed 8-byte length prefixes, indexed by length, for the ASCII fields of a signature (time, nonce, hash)."""
 
 
 @lru_cache(maxsize=64)  # encoding these values for each signature would take longer than the HMAC
@@ -135,7 +142,7 @@ class Signer:
     def verify_request(self, method: str, path: str, coding: str, signature: str) -> tuple[Challenge, str]:
         """Verifies a request's headers. Returns the challenge for `sign_response`, and the hash for `verify_body`.
 
-        Raises SignatureError unless a node of this cluster has just sent them, and for the first time.
+        Raises SignatureError unless a node of this cluster signed the headers recently, and they are not a replay.
         """
         match = _REQUEST_SIGNATURE.fullmatch(signature)
         if not match:
@@ -183,7 +190,7 @@ def _hash(body: bytes) -> str:
 
 
 class ReplayCache:
-    """The highest accepted counter of each session, while its requests are recent enough to be accepted. Bounded."""
+    """Detects replayed requests, in bounded memory, by keeping each recent session's highest accepted counter."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -192,7 +199,7 @@ class ReplayCache:
         self._current = -1
         """The time slot in which the last request arrived."""
         self._oldest_slot = 0
-        """Requests of earlier slots are no longer in the cache, and so are refused."""
+        """The oldest time slot still cached. Older requests can't be checked for replays, and so are refused."""
 
     def add(self, time: int, nonce: bytes, now: int) -> None:
         """Accepts a request once. Raises SignatureError if it may be a replay, or if there are too many sessions."""
@@ -204,7 +211,8 @@ class ReplayCache:
                 self._oldest_slot = max(self._oldest_slot, (now - MAX_AGE) // _SLOT)
                 for old in [known for known in self._slots if known < self._oldest_slot]:
                     del self._slots[old]
-                # If the clock was ahead for a while, messages from before may be forgotten. None was later than this.
+                # After the clock jumps back, accept slots again from `now + MAX_AGE` on: requests that were accepted
+                # before the clock ran ahead, and have since been dropped from the cache, are all older than that.
                 self._oldest_slot = min(self._oldest_slot, (now + MAX_AGE) // _SLOT + 1)
             if slot < self._oldest_slot:
                 raise SignatureError(

@@ -19,7 +19,7 @@ connections open."""
 
 
 def most_clients(settings: Settings) -> int:
-    """Returns how many connections clients may have at all addresses together."""
+    """Returns the maximum number of client connections, summed over all client ports and bind addresses."""
     idle_ports = (settings.memcached_port is not None) + (settings.redis_port is not None)
     return (settings.max_connections + idle_ports * idle_limits(settings).connections) * len(settings.client_host)
 
@@ -35,6 +35,7 @@ def _files_besides_clients(settings: Settings) -> int:
 
 
 def client_limits(settings: Settings) -> Limits:
+    """Returns the limits of the HTTP client port, as configured by the settings."""
     return Limits(
         connections=settings.max_connections,
         reserved_files=_files_besides_clients(settings),

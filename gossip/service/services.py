@@ -19,7 +19,7 @@ from gossip.sync.receiver import Receiver
 
 @dataclass(kw_only=True)
 class Services:
-    """What every endpoint gets as its first argument. `gossip/node.py` creates one for each node."""
+    """The node's shared components, passed to each endpoint as its first argument. There is one instance per node."""
 
     name: str
     """The pod's name, or empty."""
@@ -29,11 +29,12 @@ class Services:
     broker: Broker
     peers: Membership
     bootstrap: Bootstrap
-    """Whether this node holds what its cluster holds, so that it may answer reads."""
+    """Tracks whether this node has copied the cluster's data, and so may serve reads."""
     receiver: Receiver
     """Answers the messages of peers."""
     gossiper: Gossiper
     replicate: Replicate
+    """Requests replication of a client's writes, so that the client can wait for the peers' acks."""
     signer: Signer | None
     """Signs messages between peers; None without a PEER_SECRET_FILE."""
     metrics: Metrics
@@ -47,15 +48,15 @@ class Services:
     def __post_init__(self) -> None:
         self.started = self.monotonic()
         self.started_at = self.store.clock.wall()
-        """In microseconds since the Unix epoch."""
+        """Wall-clock time of the node's start, in microseconds since the Unix epoch."""
         self.keyspace = Keyspace(self.store, self.bootstrap)
         """The map as clients see it. Front ends use `store` only for statistics, limits and the log of changes."""
 
     def new_write_record(self) -> WriteRecord:
-        """Returns an empty record for a client whose writes may wait for peers."""
+        """Returns a new record that tracks one client's writes, so that the client can wait for peers to ack them."""
         return WriteRecord(self.store, self.replicate, self.peers.size)
 
     @property
     def uptime(self) -> float:
-        """Seconds since the start."""
+        """Seconds since this node started."""
         return self.monotonic() - self.started

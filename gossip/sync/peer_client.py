@@ -1,4 +1,4 @@
-"""Sends messages to peers, and records what each response or failure shows for membership, metrics and the log."""
+"""The client side of the peer protocol: sends messages, and records each outcome in membership, metrics and the log."""
 
 import time
 from collections.abc import Callable, Collection
@@ -20,7 +20,7 @@ PUSH_TIMEOUT = 0.3
 """Seconds that a peer has to ack a small push, or to answer a ping."""
 
 GREETERS = 16
-"""Threads that ping peers at the same time, because some peers may be far away or gone."""
+"""Number of threads that ping peers concurrently, so that slow or dead peers don't delay the other pings."""
 
 _MAX_CACHED_ACKS = 10_000
 
@@ -57,9 +57,9 @@ class PeerClient:
         """Each peer's last ack: its bytes, the membership version at that time, and the decoded message."""
 
     def send(self, address: Address, message: Message, timeout: float, fail_fast: bool = False) -> Reply:
-        """Returns the peer's reply. Raises PeerFault: if the peer is to blame, call `failed`.
+        """Sends a message to a peer, and returns its reply. `timeout` (seconds) and `fail_fast` go to `Transport.post`.
 
-        The other arguments are as in `Transport.post`.
+        Raises PeerFault. The caller reports the fault with `failed` if the peer caused it.
         """
         self.verify(address, message.sender, timeout)
         began, wall = self._now(), self._wall()
@@ -73,7 +73,7 @@ class PeerClient:
         """Returns a peer's ack of a push, and updates the membership with it. Raises PeerFault."""
         version, last = self.peers.view, self._last_acks.get(address)
         if last and last[0] == encoded and last[1] is version:
-            return last[2]  # the fast path: a healthy peer's acks are all the same
+            return last[2]  # fast path: a healthy peer's acks are byte-identical, so reuse the decoded one
         ack = self._read(address, push, encoded)
         # A peer that discovery doesn't list stays a member only through fresh evidence, so each of its acks counts.
         if self.peers[address].unlisted_since is None and not ack.entries:
@@ -81,7 +81,7 @@ class PeerClient:
         return ack
 
     def _read(self, address: Address, message: Message, answer: bytes) -> Message:
-        """Returns the answer to a message, and records what it shows. Raises PeerFault."""
+        """Decodes a peer's answer to `message`, and updates the membership and the metrics. Raises PeerFault."""
         reply = codec.decode(answer)
         self.answered(address, message.sender, reply.sender)
         if message.sender.joining:
@@ -92,9 +92,10 @@ class PeerClient:
         return reply
 
     def verify(self, address: Address, own: NodeMeta, timeout: float) -> None:
-        """Asks who is there, if that is uncertain. Call it before anything else is sent.
+        """Checks which node runs at an address, if the membership is unsure. Call this before sending any data there.
 
-        Raises PeerFault if another node runs there than before. Such a node learns nothing of this one.
+        Raises PeerFault if a different node has taken over the address. The probe reveals nothing about this node's
+        entries.
         """
         if not self.peers.is_uncertain(address):
             return
@@ -105,7 +106,10 @@ class PeerClient:
             raise PeerNotRunning(f"the node at {address} has gone")
 
     def answered(self, address: Address, own: NodeMeta, peer: NodeMeta) -> None:
-        """Records what an answer says about its peer: that it is stopping, or healthy. Raises PeerIsSelf."""
+        """Updates the membership after a peer answered: LEFT if the peer is stopping, otherwise ALIVE.
+
+        Raises PeerIsSelf if the answer came from this node.
+        """
         if peer.node_id == own.node_id:
             self.peers.mark_self(address)
             raise PeerIsSelf(f"{address} leads to this node itself")
@@ -115,7 +119,7 @@ class PeerClient:
             self.peers.succeeded(address, peer.node_id)
 
     def greet(self, address: Address, greeting: Message, timeout: float = PUSH_TIMEOUT) -> bool:
-        """Sends a message that only shows something about this node. Returns whether the peer answered."""
+        """Pings a peer with a message that carries only this node's metadata. Returns whether the peer answered."""
         try:
             self.send(address, greeting, timeout, fail_fast=True)
         except PeerFault as fault:
@@ -126,9 +130,9 @@ class PeerClient:
     def greet_all(
         self, addresses: Collection[Address], greeting: Message, deadline: float, timeout: float = PUSH_TIMEOUT
     ) -> list[Address]:
-        """Greets several peers at the same time, and returns those that answered.
+        """Pings several peers concurrently, and returns the addresses that answered.
 
-        Begins with no further one after the deadline (monotonic clock).
+        No ping is started after `deadline` (monotonic seconds).
         """
 
         def greet(address: Address) -> bool:
@@ -142,7 +146,7 @@ class PeerClient:
         return [address for address, answered in zip(addresses, answers, strict=True) if answered]
 
     def failed(self, address: Address, fault: PeerFault) -> None:
-        """Records that a request failed because of the peer. Nothing failed if this node itself is there."""
+        """Records a peer's failure in the membership and the fault log. Ignores PeerIsSelf, which is not a failure."""
         if not isinstance(fault, PeerIsSelf):
             self.peers.failed(address, fault.state)
             self.faults.note(fault.kind, str(fault))

@@ -1,4 +1,4 @@
-"""Waits for sockets, on any system.
+"""Portable waiting until sockets are readable or writable.
 
 It uses `poll` where that exists, because `select` fails on Unix for file descriptors from 1024 on. Windows has only
 `select`, without that limit. The module `selectors` would choose, too, but its bookkeeping would slow down each push.
@@ -13,8 +13,10 @@ READ, WRITE = (select.POLLIN, select.POLLOUT) if _HAS_POLL else (1, 4)
 
 
 def ready_sockets(descriptors: Collection[int], event: int, seconds: float) -> list[int]:
-    """Waits until a socket is ready to `READ` or `WRITE`, or has failed. Returns the descriptors of all such sockets;
-    none after `seconds`."""
+    """Waits up to `seconds` until a socket is ready for `event` (`READ` or `WRITE`) or has failed.
+
+    Returns the descriptors of all ready or failed sockets, or an empty list on timeout.
+    """
     if not descriptors:
         return []  # `select` raises an error on Windows
     if _HAS_POLL:
