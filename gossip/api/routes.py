@@ -67,8 +67,7 @@ class Route(NamedTuple):
     blocks: bool | Callable[[RequestHead], bool] = False
     """Whether the handler takes more than a millisecond, waits, or streams its response.
 
-    Such a handler runs on a worker thread, because it would delay all other requests on the event loop. Requests with
-    `wait=` always run on a worker thread.
+    Such a handler runs on a worker thread, because it would delay all other requests on the event loop.
     """
     blocks_now: Callable[[ApiServices, Request], bool] | None = None
     """An optional check of whether one particular request needs a worker thread, given its body or the map's content.
@@ -179,9 +178,9 @@ class Router:
             _applies(route.reads_map, head) or has_condition(head.headers)
         ):
             return _after_bootstrap(self._services, endpoint)
-        if _applies(route.blocks, head) or has_parameter(head.query, "wait"):
+        if _applies(route.blocks, head):
             return endpoint._replace(blocks=True)
-        return endpoint
+        return endpoint._replace(waits=True) if has_parameter(head.query, "wait") else endpoint
 
     def _find_methods(self, path: bytes) -> dict[str, tuple[Route, Endpoint]] | None:
         """Returns the route and the endpoint for each method that a path supports; None if the path is unknown."""

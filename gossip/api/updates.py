@@ -55,13 +55,13 @@ def add(services: ApiServices, request: Request, parameter: str) -> Response:
         total = write.keyspace.add(keys[0], int(amount), parse_attributes(store, parameters), condition)
     except WriteRefused as error:
         raise write_error(store, error) from None
-    response = text_response(200, str(total))
-    if not write.waits:
-        return response
-    response = write.respond(response)
-    # The total is read again, because peers may have added to the counter during the wait for acks.
-    latest = write.keyspace.peek(keys[0])
-    return response._replace(body=(latest.value or b"", b"\n")) if latest else response
+
+    def with_latest_total(response: Response) -> Response:
+        # Peers may have added to the counter during the wait for acks.
+        latest = write.keyspace.peek(keys[0])
+        return response._replace(body=(latest.value or b"", b"\n")) if latest else response
+
+    return write.respond(text_response(200, str(total)), after_wait=with_latest_total)
 
 
 def renew_value(services: ApiServices, request: Request) -> Response:

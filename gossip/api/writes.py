@@ -1,8 +1,8 @@
-"""What all writes share: the expiry, the wait for peers, and the response if the store refuses."""
+"""The parts that all HTTP writes share: size limits, the TTL, the wait for acks, and the errors of the store."""
 
 import math
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from gossip.api.conditions import condition_failed
 from gossip.api.parameters import parse_seconds
@@ -10,26 +10,31 @@ from gossip.api.services import ApiServices
 from gossip.clock import MICROS
 from gossip.http.request import BodyLimit
 from gossip.http.response import HttpError, Response, text_response
-from gossip.service.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
+from gossip.metrics import Metrics
+from gossip.service.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS, WriteRecord
 from gossip.settings import PEER_COUNT
 from gossip.store.entry import MAX_TTL_SECONDS, encode_attributes
 from gossip.store.errors import ConditionFailed, IsCounter, NotANumber, StoreFull, WriteRefused
 from gossip.store.store import Store
+from gossip.sync.acks import PendingWrite
 
 ABSENT = text_response(404, "none of the keys asked for is in the map")
 
 
 def value_limit(services: ApiServices) -> BodyLimit:
-    sentence = "the value is too long (limit {} bytes); write a shorter one, or raise MAX_VALUE_BYTES on all nodes"
-    return BodyLimit(services.store.limits.value_bytes, sentence)
+    """Returns the size limit for a request body that is one value."""
+    message = "the value is too long (limit {} bytes); write a shorter one, or raise MAX_VALUE_BYTES on all nodes"
+    return BodyLimit(services.store.limits.value_bytes, message)
 
 
 def json_limit(services: ApiServices) -> BodyLimit:
+    """Returns the size limit for a JSON body with several values. The largest value fits, also in Base64."""
     limit = 2 * services.store.limits.value_bytes + 65_536
     return BodyLimit(limit, "the body is too long (limit {} bytes); write fewer values at once")
 
 
 def write_error(store: Store, error: WriteRefused) -> HttpError:
+    """Returns the HTTP error for a write that the store has refused."""
     if isinstance(error, StoreFull):
         limits = (
             f"keys and values may take {store.limits.store_bytes} bytes, and there may be {store.limits.entries} keys"
@@ -61,38 +66,69 @@ def expiry_after(store: Store, ttl: float | None, parameter: str = "ttl") -> int
 
 
 class Write:
-    """A request that writes: the keyspace for it, and its wait for peers."""
+    """An HTTP request that writes: the keyspace to write to, and the wait for acks that `wait=` asks for."""
 
     def __init__(self, services: ApiServices, parameters: Mapping[str, str]) -> None:
-        """Parses `wait` and `timeout`. Raises HttpError 422."""
-        self._services = services
-        self._wanted = parameters.get("wait", "")
-        self._record = None
+        """Parses the query parameters `wait` and `timeout`. Raises HttpError 422."""
         self.keyspace = services.keyspace
+        self._wait: _AckWait | None = None
         if "wait" not in parameters:
             return
         seconds = parse_seconds(parameters.get("timeout", str(WAIT_SECONDS)))
-        if not PEER_COUNT.fullmatch(self._wanted):
+        if not PEER_COUNT.fullmatch(parameters["wait"]):
             raise HttpError(422, "wait must be a number of peers, majority or all, for example wait=2")
         if seconds is None or seconds > MAX_WAIT_SECONDS:
             raise HttpError(
                 422, f"timeout must be a number of seconds, up to {MAX_WAIT_SECONDS:g}, for example timeout=1"
             )
-        self._seconds = seconds
-        self._record = services.new_write_record()
-        self.keyspace = services.keyspace.recording(self._record)
+        record = services.new_write_record()
+        self.keyspace = services.keyspace.recording(record)
+        self._wait = _AckWait(record, parameters["wait"], seconds, services.metrics)
 
     @property
     def waits(self) -> bool:
-        """Whether the response waits for peers."""
-        return self._record is not None
+        """Whether the response waits for the acks of peers."""
+        return self._wait is not None
 
-    def respond(self, response: Response) -> Response:
-        """Returns the response once enough peers have acked the write; with status 202 if too few have."""
-        if self._record is None:
+    def respond(self, response: Response, after_wait: Callable[[Response], Response] | None = None) -> Response:
+        """Returns the response to the write. With `wait=`, the connection holds it back until peers have acked.
+
+        `after_wait` may then change the response once more.
+        """
+        if self._wait is None:
             return response
-        acks = self._record.start(self._wanted, time.monotonic() + self._seconds).wait()
+        self._wait.after_wait = after_wait
+        return response._replace(pending=self._wait)
+
+
+class _AckWait:
+    """The wait of one HTTP response for the acks of its write: a `gossip.http.response.Pending`."""
+
+    _write: PendingWrite
+
+    def __init__(self, record: WriteRecord, wanted: str, seconds: float, metrics: Metrics) -> None:
+        self.after_wait: Callable[[Response], Response] | None = None
+        self._record = record
+        self._wanted = wanted
+        self._seconds = seconds
+        self._metrics = metrics
+
+    def start(self, on_done: Callable[[], object] | None = None) -> float:
+        """Sends the write to the peers, and returns the deadline for their acks on the monotonic clock."""
+        self._write = self._record.start(self._wanted, time.monotonic() + self._seconds, on_done)
+        return self._write.deadline
+
+    @property
+    def is_done(self) -> bool:
+        """Whether enough peers have acked the write, or its deadline has passed."""
+        return self._write.is_done
+
+    def complete(self, response: Response) -> Response:
+        """Returns the response with the number of acks in a header, and with status 202 if they are too few."""
+        acks = self._write.wait()
         if not acks.is_enough:
-            self._services.metrics.unacked_writes.add("http")
+            self._metrics.unacked_writes.add("http")
+        status = response.status if acks.is_enough else 202
         headers = (*response.headers, ("Gossip-Confirmed", str(acks.peers)))
-        return response._replace(status=response.status if acks.is_enough else 202, headers=headers)
+        response = Response(status, response.body, response.content_type, headers)
+        return self.after_wait(response) if self.after_wait else response

@@ -6,14 +6,18 @@ paths share the parser, the router and the request cache.
 
 - Non-blocking event loop: a request that arrives in several chunks is kept until it is complete. For any other wait,
   NeedsThread moves the connection to a worker thread: a large body, a slow endpoint, or a client that reads slowly.
+- Parking: a response that waits for acks leaves its connection on the event loop, without a thread. If the client
+  sends more meanwhile, a worker thread takes over, because later requests must wait, too.
 - Endpoints run once: an endpoint is never interrupted and restarted, so the connection decides beforehand whether the
   request needs a worker thread.
 """
 
 import logging
+import math
 import socket
 import time
-from typing import Any, Protocol
+from functools import partial
+from typing import Any, NamedTuple, Protocol
 
 from gossip.address import Address
 from gossip.http.parser import RequestHead, parse_head
@@ -21,7 +25,7 @@ from gossip.http.pipelining import PipelinedConnection
 from gossip.http.reader import IncompleteRequest, request_timeout
 from gossip.http.request import Endpoint, Request, Router
 from gossip.http.request_cache import RequestCache, RoutedHead
-from gossip.http.response import HttpError, Response, StreamResponse, encode_head, text_response
+from gossip.http.response import HttpError, Pending, Response, StreamResponse, encode_head, text_response
 from gossip.metrics import OTHER_METHOD
 from gossip.net.connection import COPIED_BYTES, TURN_SECONDS, Host
 from gossip.net.errors import ClientGone, NeedsThread
@@ -40,6 +44,16 @@ class HttpHost(Host, Protocol):
     request_cache: RequestCache
 
 
+class _Parked(NamedTuple):
+    """A request whose response waits for a pending event."""
+
+    routed: RoutedHead
+    response: Response
+    pending: Pending
+    started: float
+    """When the wait began, in seconds on the monotonic clock."""
+
+
 class Connection(PipelinedConnection):
     """Reads HTTP requests and answers them in order."""
 
@@ -49,6 +63,46 @@ class Connection(PipelinedConnection):
         super().__init__(client, address, server)
         self._loop_tally = server.requests.of_this_thread
         """The request counters of the event loop's thread, which creates all connections and runs the fast path."""
+        self._parked: _Parked | None = None
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a request has arrived in part or is parked, so that the connection does not count as idle."""
+        return self._parked is not None or super().is_busy
+
+    def serve_ready(self) -> None:
+        """Receives requests, or ends the wait of a parked one, on the event loop. Raises NeedsThread or OSError."""
+        if self._parked is None:
+            super().serve_ready()
+        elif self._parked.pending.is_done:
+            self._send_parked(self._parked)
+        else:
+            raise NeedsThread  # the client has sent another request, or has closed its side
+
+    def serve_blocking(self) -> bool:
+        """Serves the parked and buffered requests on a worker thread. Returns whether the connection stays open."""
+        if self._parked:
+            self.reader.may_block = True
+            self.flush()  # the responses before the parked one
+            self._send_parked(self._parked)
+        return super().serve_blocking()
+
+    def _park(self, routed: RoutedHead, response: Response, pending: Pending) -> None:
+        self._parked = _Parked(routed, response, pending, started=time.monotonic())
+        self.deadline = pending.start(on_done=partial(self.server.notify, self))
+        self.server.wake_at(self.deadline)
+
+    def _send_parked(self, parked: _Parked) -> None:
+        """Queues the final response to a parked request. Blocks until the request's pending event is done."""
+        self._parked, self.deadline = None, math.inf
+        response = parked.pending.complete(parked.response)
+        tally = self.server.requests.of_this_thread
+        tally.count(parked.routed.method_label, response.status)
+        tally.began_earlier(parked.started)
+        if self.reader.may_block:
+            self.work_started = tally.time(self.work_started)
+        self.lingering = self.server.stopping
+        self._send(response, parked.routed.head, "close" if self.lingering else "")
 
     def _serve_at_once(self, received: bytes) -> bytes:
         """Answers the simple requests at the start of `received`, and returns the bytes that are left for the reader.
@@ -76,6 +130,13 @@ class Connection(PipelinedConnection):
                 response, self.lingering = error.response, error.close
             except Exception:
                 response, self.lingering = _internal_error(), True
+            if response.pending:
+                self.partial = None
+                self._park(routed, response, response.pending)
+                if end < len(received):
+                    self.reader.feed(received[end:])
+                    raise NeedsThread  # the pipelined requests that follow must wait, too
+                return b""
             if self.server.stopping:
                 self.lingering = True
             self._loop_tally.count(routed.method_label, response.status)
@@ -133,7 +194,7 @@ class Connection(PipelinedConnection):
             request = Request(routed.head, self.reader, self._send_continue, routed.endpoint.limit)
             if not self.reader.may_block:
                 self._prepare(routed.endpoint, request)
-            response, close = routed.endpoint.answer(request), False
+            response, close = routed.endpoint.answer(request).completed(), False
         except HttpError as error:
             response, close = error.response, error.close
         except IncompleteRequest as incomplete:
@@ -174,7 +235,8 @@ class Connection(PipelinedConnection):
         body_needs_thread = limit.bytes > 0 if framing.chunked else limit.early_bytes < length <= limit.bytes
         if length and limit.is_buffered(length):
             request.receive_body()
-        if body_needs_thread or endpoint.blocks or (endpoint.blocks_now and endpoint.blocks_now(request)):
+        needs_thread = body_needs_thread or endpoint.blocks or endpoint.waits
+        if needs_thread or (endpoint.blocks_now and endpoint.blocks_now(request)):
             self.reader.restart_in_thread()
 
     def _begin_stream(self, stream: StreamResponse, request: Request, method_label: str) -> None:
@@ -244,7 +306,7 @@ class LoggedConnection(Connection):
         """When the current request began to arrive, in seconds on the monotonic clock."""
 
     def serve_ready(self) -> None:
-        if not self.partial:
+        if not self.is_busy:
             self._started = time.monotonic()
         super().serve_ready()
 

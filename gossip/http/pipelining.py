@@ -179,7 +179,7 @@ class PipelinedConnection(TlsConnection):
         if partial.add(chunk):
             received = bytes(partial.received)
             rest = self._serve_at_once(received)
-            if len(rest) < len(received):
+            if len(rest) < len(received) and self.partial:  # a parked request has reset it, and is timed later
                 self.server.requests.of_this_thread.began_earlier(partial.started)
                 self.partial = None
             if rest:

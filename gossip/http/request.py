@@ -151,6 +151,9 @@ class Endpoint(NamedTuple):
     blocks_now: Callable[[Request], bool] | None = None
     """An optional check of whether one particular request needs a worker thread, given its body or the current data."""
     limit: BodyLimit = NO_BODY
+    waits: bool = False
+    """Whether the handler may return a response with a `pending` event. Only the fast path can park such a request; on
+    the general path it needs a worker thread."""
 
     def map_responses(self, change: Callable[[Response], Response]) -> "Endpoint":
         """Returns a copy of the endpoint that passes each response through `change`, including errors and

@@ -21,6 +21,23 @@ _TWO_DIGITS = [f"{number:02}" for number in range(60)]
 Headers = tuple[tuple[str, str], ...]
 
 
+class Pending(Protocol):
+    """An event that a response waits for, such as the acks of a write. The connection needs no thread meanwhile."""
+
+    def start(self, on_done: Callable[[], object] | None = None) -> float:
+        """Begins the wait, and returns its deadline on the monotonic clock.
+
+        `on_done` is called, on any thread, if the wait ends before the deadline.
+        """
+
+    @property
+    def is_done(self) -> bool:
+        """Whether `complete` would return at once."""
+
+    def complete(self, response: "Response") -> "Response":
+        """Returns the final form of the waiting response. Blocks until the wait has ended."""
+
+
 class Response(NamedTuple):
     """A complete HTTP response: status, body, content type and further headers."""
 
@@ -30,6 +47,15 @@ class Response(NamedTuple):
     content_type: str = ""
     headers: Headers = ()
     """The response headers other than Content-Type, Content-Length, Connection and Date, as (name, value) pairs."""
+    pending: Pending | None = None
+    """The event to wait for before the response is sent; None for a response that is final."""
+
+    def completed(self) -> "Response":
+        """Returns the final response. Blocks if the response has a `pending` event, which must not have started."""
+        if self.pending is None:
+            return self
+        self.pending.start()
+        return self.pending.complete(self)
 
 
 def text_response(status: int, line: str, headers: Headers = ()) -> Response:
@@ -110,7 +136,7 @@ def encode_head(response: Response, length: int | None, connection: str = "") ->
     empty for none. A 204 has a Content-Length, because the API promises one, although RFC 9110 would omit it. A 304 has
     none, because it would have to be the length of the 200 response (section 8.6).
     """
-    status, _, content_type, headers = response
+    status, content_type, headers = response.status, response.content_type, response.headers
     head = _STATUS_LINES[status]
     if content_type:
         head += f"Content-Type: {content_type}\r\n"

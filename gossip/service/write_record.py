@@ -1,19 +1,21 @@
-"""The record of one client's writes that peers may not have yet, and the wait for their acks."""
+"""Tracks one client's writes until peers have acked them, for the wait settings and for Redis' `WAIT`."""
 
 import math
 import time
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 
+from gossip.service.keys import is_internal
+from gossip.store.entry import has_revision
 from gossip.store.outbox import BATCH_KEYS
 from gossip.store.store import Store
 from gossip.sync.acks import Acks, PendingWrite
 
 WAIT_SECONDS, MAX_WAIT_SECONDS = 1.0, 30.0
-"""How long a write waits for peers: by default, and at most."""
+"""Seconds that a write waits for acks by default, and the most that a client may ask for."""
 
 MAX_UNACKED_BYTES = 16 * 1024
-"""Memory for the keys of a client's earlier writes that some peer has not acked."""
+"""Bytes of memory for the list of a client's keys that some peer has not acked. A longer list is dropped."""
 _KEY_OVERHEAD_BYTES = 64
 
 Replicate = Callable[[PendingWrite], None]
@@ -28,7 +30,7 @@ class WriteRecord:
         self._replicate = replicate
         self._count_peers = count_peers
         self.count = 0
-        """Number of writes so far. A command has changed the map if it has changed this."""
+        """Number of writes so far. Comparing it before and after a command shows whether the command wrote."""
         self._pending: dict[bytes, None] = {}
         """Keys that were written, and are neither claimed nor sent yet."""
         self._claimed: dict[bytes, None] = {}
@@ -38,6 +40,8 @@ class WriteRecord:
         self._unacked_bytes = 0
         self._acks_of_unlisted = math.inf
         """How many peers are known to have the earlier writes that `_unacked` doesn't list; infinite if all do."""
+        self._acked_until = store.clock.latest
+        """A timestamp up to which all peers have acked all writes of this client."""
 
     def add(self, keys: Iterable[bytes]) -> None:
         """Records one write of these keys. A flush of the cache has no keys."""
@@ -112,22 +116,31 @@ class WriteRecord:
                 return
 
     def replicate_all(self, peers: int, seconds: float) -> int:
-        """Waits until so many peers have all writes of this client, and returns how many do. 0 stands for all peers.
+        """Waits until `peers` peers, or all for 0, have all writes of this client. Returns how many have them.
 
-        If the record no longer lists writes that too few peers have acked, this sends the whole map.
+        If the record no longer lists writes that too few peers have acked, this sends all entries that have changed
+        since all peers last had everything.
         """
         self.mark_unacked()
-        cluster = self._count_peers()
+        cluster, began = self._count_peers(), self._store.clock.latest
         needed = min(peers, cluster)
         keys: Iterable[bytes] = (stored for key in self._unacked for stored in self._store.entry_keys(key))
         known = self._acks_of_unlisted
         if known < (needed or cluster):
-            keys, known = (key for key, _ in self._store.items()), math.inf
+            keys, known = self._keys_changed_since(self._acked_until), math.inf
         count, is_enough = self._send(keys, str(needed or "all"), seconds, seconds)
         count = int(min(count, known))
         if is_enough:
             self._drop_list(acks=count if count < cluster else math.inf)
+            if count >= cluster:
+                self._acked_until = began
         return count
+
+    def _keys_changed_since(self, timestamp: int) -> Iterator[bytes]:
+        # A TTL change keeps the timestamp of its entry, and a counter's shard may do so, too.
+        for key, entry in self._store.items():
+            if entry.stamp > timestamp or has_revision(entry.attributes) or is_internal(key):
+                yield key
 
     def _drop_list(self, acks: float) -> None:
         self._unacked, self._unacked_bytes, self._acks_of_unlisted = set(), 0, acks

@@ -1,5 +1,6 @@
-"""Redis and memcached clients whose writes wait for acks: they need no thread, and wait one second at most."""
+"""Clients whose writes wait for acks: they need no thread, and wait one second at most."""
 
+import re
 import socket
 import threading
 import time
@@ -8,8 +9,11 @@ from contextlib import ExitStack
 import pytest
 
 from gossip.address import Address
+from gossip.http.server import HttpServer
+from gossip.net.limits import Limits
 from tests.support.nodes import wait_until
 from tests.support.sockets import receive_all
+from tests.unit.api.api import Api
 from tests.unit.memcached.serving import serving as serving_memcached
 from tests.unit.redis.serving import serving as serving_redis
 
@@ -123,3 +127,65 @@ def test_majority_that_is_missing_after_a_second_is_an_error():
         client.shutdown(socket.SHUT_WR)
         error, *rest = receive_all(client).splitlines()
     assert (error.split()[0], rest) == (b"-NOREPLICAS", [b"$1", b"1"])
+
+
+@pytest.fixture
+def http():
+    """Yields a function that connects to an HTTP port, and the list in which its writes stay until they are acked."""
+    api, writes = Api(), []
+    api.services.replicate = writes.append
+    server = HttpServer("127.0.0.1", 0, api.route, Limits())
+    server.start()
+    with ExitStack() as stack:
+        stack.callback(server.stop)
+        yield lambda: stack.enter_context(socket.create_connection(("127.0.0.1", server.port), 30)), writes, server
+
+
+def put(timeout=30):
+    return b"PUT /map/a?wait=all&timeout=%g HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n1" % timeout
+
+
+def statuses(responses):
+    return re.findall(rb"HTTP/1.1 ([0-9]+)", responses)
+
+
+def test_waiting_http_clients_need_no_threads(http):
+    connect, writes, _ = http
+    threads = {*threading.enumerate()}
+    clients = [connect() for _ in range(50)]
+    for client in clients:
+        client.sendall(put())
+    wait_until(lambda: len(writes) == 50)
+    assert {*threading.enumerate()} <= threads
+    for write in writes:
+        ack(write)
+    assert all(b"Gossip-Confirmed: 1\r\n" in client.recv(1000) for client in clients)
+
+
+def test_http_write_gets_202_at_its_timeout_although_the_replicator_is_stuck(http):
+    client = http[0]()
+    for _ in range(2):
+        client.sendall(put(timeout=0.05))
+        assert statuses(client.recv(1000)) == [b"202"]
+
+
+@pytest.mark.parametrize("is_together", [False, True])
+def test_http_request_behind_a_waiting_write_is_answered_after_it(http, is_together):
+    connect, writes, _ = http
+    client, get = connect(), b"GET /map/a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
+    client.sendall(put() + get * is_together)
+    wait_until(lambda: writes)
+    client.sendall(b"" if is_together else get)
+    ack(writes[0])
+    assert statuses(receive_all(client)) == [b"201", b"200"]
+
+
+@pytest.mark.parametrize("end", ["client", "server"])
+def test_waiting_http_client_gets_its_response_although_one_side_ends(http, end):
+    connect, writes, server = http
+    client = connect()
+    client.sendall(put())
+    wait_until(lambda: writes)
+    client.shutdown(socket.SHUT_WR) if end == "client" else server.stop()
+    ack(writes[0])
+    assert statuses(receive_all(client)) == [b"201"]

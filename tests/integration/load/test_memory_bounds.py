@@ -1,5 +1,6 @@
 """Structures that must stay small under a long load, which takes each test a second or more."""
 
+import threading
 import tracemalloc
 
 from gossip.clock import MICROS
@@ -71,7 +72,7 @@ def test_store_never_fills_up_with_keys_that_are_gone() -> None:
 
 
 def test_outbox_is_bounded() -> None:
-    outbox = Outbox()
+    outbox = Outbox(threading.Lock())
     outbox.start(lambda: None)
     for number in range(BATCH_KEYS * (MAX_FULL_BATCHES + 5)):
         outbox.add(b"%d" % number)

@@ -59,13 +59,17 @@ def test_wait_sends_only_what_some_peer_has_not_acked() -> None:
     assert cluster.sent[2:] == [[b"missed"], [b"missed"], []]
 
 
-def test_wait_sends_the_whole_map_once_after_more_writes_than_the_record_lists() -> None:
+def test_wait_sends_what_has_changed_since_the_last_wait_after_more_writes_than_the_record_lists() -> None:
     cluster = Cluster()
     cluster.store.put(b"other", b"1")
+    cluster.write(b"renewed")
+    assert cluster.record.replicate_all(2, 1.0) == 2
     cluster.write(*MANY[:500])
+    cluster.store.renew(b"renewed", cluster.store.clock.wall() + 60_000_000)
+    cluster.record.add([b"renewed"])
     cluster.record.mark_unacked()
     assert [cluster.record.replicate_all(2, 1.0) for _ in range(2)] == [2, 2]
-    assert cluster.sent == [[*MANY[:500], b"other"], []]
+    assert cluster.sent[1:] == [[*MANY[:500], b"renewed"], []]
 
 
 def test_wait_does_not_count_a_peer_that_lacks_an_earlier_write() -> None:
