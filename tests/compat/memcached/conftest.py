@@ -23,7 +23,7 @@ def node() -> Iterator[RunningNode]:
 @pytest.fixture(scope="module")
 def memcached_port() -> Iterator[int]:
     (port,) = free_ports(1)
-    server = subprocess.Popen([program("memcached"), "-l", "127.0.0.1", "-p", str(port), "-u", "anonymous"])
+    server = subprocess.Popen([program("memcached"), "-l", "127.0.0.1", "-p", str(port), "-u", "nobody"])
     try:
         wait_until(lambda: not socket.socket().connect_ex(("127.0.0.1", port)), what="memcached")
         yield port
