@@ -1,6 +1,6 @@
 # An application with three pods that share a map through Gossipcar. To use it for your own application, replace the
 # container `app`, and the name `gossipcar-example` everywhere. You need Kubernetes 1.29 or newer, for native sidecars.
-# docs/kubernetes.md has a smaller example for that. deploy/kustomize has the same objects as Kustomize components.
+# The README has a shorter way, which also sets a peer secret. deploy/kustomize/base renders the same objects.
 apiVersion: v1
 kind: Service
 metadata:
@@ -10,7 +10,7 @@ metadata:
 spec:
   # Headless: DNS returns the addresses of all pods, so nodes find each other.
   clusterIP: None
-  # Nodes have to find each other before they are ready, because they are ready only after the first sync.
+  # Nodes have to find each other before they are ready, because they are ready only after the bootstrap.
   publishNotReadyAddresses: true
   # Use only labels that the pods of all releases have. Otherwise, old and new nodes don't find each other during an
   # update or a rollback, because `kubectl rollout undo` changes the pods, but not the Service.
@@ -46,7 +46,7 @@ metadata:
 spec:
   # Three copies of the map: one can fail while another is replaced.
   replicas: 3
-  # A new pod is ready after its first sync. Ten more gossip rounds deliver what the first sync missed.
+  # A new pod is ready after its bootstrap. Ten more gossip rounds deliver the writes that the bootstrap missed.
   minReadySeconds: 10
   strategy:
     type: RollingUpdate
@@ -128,7 +128,10 @@ spec:
             # application uses port 80 itself, choose another one.
             - name: CLIENT_PORT
               value: "80"
-            # For sessions and caches of frameworks that know memcached. The pod then has it at localhost:11211.
+            # Port for Redis clients in this pod, at redis://localhost:6379.
+            - name: REDIS_PORT
+              value: "6379"
+            # Port for memcached clients in this pod, at localhost:11211.
             # - name: MEMCACHED_PORT
             #   value: "11211"
             # 64 MiB of keys and values. If you change it, change the memory limit below, too.

@@ -5,6 +5,7 @@ resources:
   - example.yaml
 components:
   - ../components/sidecar
+  - ../components/redis
 # The image of Gossipcar. Put the name of yours here.
 images:
   - name: gossipcar

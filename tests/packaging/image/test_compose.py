@@ -26,6 +26,7 @@ def test_compose_file_is_valid_and_publishes_ports_on_loopback_only() -> None:
     subprocess.run([sys.executable, "-m", *command], cwd=ROOT, check=True)
     (service,) = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"].values()
     assert (service["ports"], service["scale"]) == (["127.0.0.1:8001-8005:80"], 5)
+    assert service["environment"]["REDIS_PORT"] == 6379
 
 
 def test_five_containers_form_a_cluster_until_compose_down(engine: Engine, image: str) -> None:

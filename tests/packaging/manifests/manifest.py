@@ -56,6 +56,15 @@ def kubectl_or_skip() -> str:
     return program
 
 
+def helm(*arguments: str) -> str:
+    """Returns the output of a Helm command, which must succeed. Skips the test if Helm is not installed."""
+    if shutil.which("helm") is None:
+        pytest.skip("Helm is not installed (conda-forge: kubernetes-helm)")
+    result = subprocess.run(["helm", *arguments], capture_output=True, text=True, timeout=120)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
+
+
 def only(kind: str, documents: list[Document]) -> Document:
     """Return the one document of this kind."""
     (found,) = [document for document in documents if document["kind"] == kind]

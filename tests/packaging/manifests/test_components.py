@@ -8,16 +8,18 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.packaging.manifests.documented import HOST_NETWORK, PAGE
 from tests.packaging.manifests.manifest import (
     KUSTOMIZE,
     Document,
     kubectl_or_skip,
     load,
+    only,
     render_documents,
     schema_errors,
 )
-from tests.packaging.manifests.test_kubernetes_docs import HOST_NETWORK
-from tests.support.nodes import ROOT
+from tests.packaging.manifests.network_policy import allows_ingress
+from tests.support.releases import write_release
 
 COMPONENTS = ["sidecar", "secured", "metrics", "tls"]
 LABEL = {"gossipcar": "sidecar"}
@@ -146,7 +148,9 @@ def test_daemon_set_in_the_host_network_starts_with_the_patch_of_the_docs(tmp_pa
     agent = workload("DaemonSet", LABEL)
     agent["metadata"]["name"] = "agent"
     template_of(agent)["spec"]["hostNetwork"] = True
-    rendered, other = render_with(tmp_path, ["sidecar"], [agent, workload("Deployment", LABEL)], HOST_NETWORK)
+    rendered, other = render_with(
+        tmp_path, ["sidecar"], [agent, workload("Deployment", LABEL)], f"patches:\n{HOST_NETWORK}"
+    )
     assert schema_errors([rendered]) == []
     pod = template_of(rendered)["spec"]
     assert pod.get("securityContext", {}) == {}
@@ -156,8 +160,77 @@ def test_daemon_set_in_the_host_network_starts_with_the_patch_of_the_docs(tmp_pa
 
 
 def test_command_of_the_docs_counts_the_workloads_with_a_sidecar(tmp_path: Path) -> None:
-    (command,) = re.findall(r"^kubectl (kustomize .*)$", (ROOT / "docs/kubernetes.md").read_text(), re.MULTILINE)
+    (command,) = re.findall(r"^kubectl (kustomize .*)$", PAGE, re.MULTILINE)
     own = [workload("Deployment", LABEL), workload("CronJob", LABEL), workload("Job")]
     render_with(tmp_path, COMPONENTS, own, "labels: [{pairs: {gossipcar: sidecar}}]\n")
     shell = ["sh", "-c", f'"$0" {command}', kubectl_or_skip()]
     assert subprocess.run(shell, cwd=tmp_path, stdout=subprocess.PIPE, text=True, timeout=30).stdout == "2\n"
+
+
+def settings_of(document):
+    """Returns the sidecar's environment variables that have literal values."""
+    env = template_of(document)["spec"]["initContainers"][0]["env"]
+    return {variable["name"]: variable["value"] for variable in env if "value" in variable}
+
+
+def test_manual_lists_all_components_in_an_order_that_works_for_every_kind_of_workload(tmp_path):
+    listed = re.findall(r"^\| `([a-z-]+)` \|", PAGE, re.MULTILINE)
+    assert {*listed, "secured"} == {folder.name for folder in (KUSTOMIZE / "components").iterdir()}
+    rename = "patches: [{target: {kind: Service}, patch: '- {op: replace, path: /metadata/name, value: shop-peers}'}]"
+    own = [workload(kind) for kind, _, _ in WORKLOADS]
+    rendered = render_with(tmp_path, [name for name in listed if name != "secret-permissive"], own, rename)
+    assert schema_errors(render_documents(tmp_path)) == []
+    expected = {
+        "MY_SERVICE_NAME": "shop-peers",
+        "PEER_SECRET_FILE": "/etc/gossipcar/secret",
+        "REDIS_PORT": "6379",
+        "MEMCACHED_PORT": "11211",
+    }
+    for document in rendered:
+        assert expected.items() <= settings_of(document).items()
+        assert template_of(document)["metadata"]["labels"]["gossipcar-map"] == "shop-peers"
+
+
+def test_all_workloads_leaves_out_a_workload_with_the_label_none(tmp_path):
+    database = workload("StatefulSet", {"gossipcar": "none"})
+    assert render_with(tmp_path, ["all-workloads", "sidecar", "secret", "redis", "own-map"], [database]) == [database]
+
+
+def test_permissive_secret_differs_from_the_secret_only_by_its_mode(tmp_path):
+    own = [workload(kind, LABEL) for kind, _, _ in WORKLOADS]
+    permissive = render_with(tmp_path, ["sidecar", "secret-permissive"], own)
+    for document in permissive:
+        env = template_of(document)["spec"]["initContainers"][0]["env"]
+        env.remove({"name": "PEER_SECRET_MODE", "value": "permissive"})
+    assert permissive == render_with(tmp_path, ["sidecar", "secret"], own)
+
+
+def test_replacing_secured_by_secret_changes_no_pod_and_adds_no_policy(tmp_path):
+    own = [workload(kind, LABEL) for kind, _, _ in WORKLOADS]
+    assert render_with(tmp_path, ["sidecar", "secured"], own) == render_with(tmp_path, ["sidecar", "secret"], own)
+    assert "NetworkPolicy" not in [document["kind"] for document in render_documents(tmp_path)]
+
+
+def test_network_policy_allows_only_the_peer_port_between_nodes(tmp_path):
+    (deployment,) = render_with(tmp_path, ["sidecar", "network-policy"], [workload("Deployment", LABEL)])
+    policy, pod = only("NetworkPolicy", render_documents(tmp_path)), template_of(deployment)["metadata"]["labels"]
+    clients = {"node": (pod, None), "other pod": ({"app": "other"}, None), "other namespace": (pod, "other")}
+    allowed = [
+        (name, port, protocol)
+        for name, (labels, namespace) in clients.items()
+        for port in (1, 80, 6379, 8000, 46747, 46748, 65535)
+        for protocol in ("TCP", "UDP")
+        if allows_ingress(policy, pod, port, labels, namespace, protocol)
+    ]
+    assert allowed == [("node", 46747, "TCP")]
+    assert policy["spec"]["policyTypes"] == ["Ingress"]
+
+
+def test_components_of_release_0_5_gain_only_two_settings(tmp_path):
+    """The Service, the map's name and the policy of `secured` stay, so existing installs keep their map and traffic."""
+    write_release("0.5.0", tmp_path, "deploy/kustomize")
+    render_with(tmp_path, COMPONENTS, [workload("Deployment", LABEL)])
+    today = render_documents(tmp_path)
+    paths = [f"deploy/kustomize/components/{name}" for name in COMPONENTS]
+    (tmp_path / "kustomization.yaml").write_text(f"resources: [workloads.yaml]\ncomponents: {paths}\n")
+    assert today == render_documents(tmp_path)

@@ -1,23 +1,28 @@
-"""The manifests in docs/kubernetes.md are valid, and do what the page says."""
+"""The manifests in docs/kubernetes.md and the README are valid, and do what those pages say."""
 
 import re
 import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from gossip import __version__
+from tests.packaging.manifests.documented import (
+    DEPLOYMENT,
+    KUSTOMIZATION,
+    PAGE,
+    PATCHES,
+    POLICIES,
+    README_COMMANDS,
+    README_KUSTOMIZATION,
+    REPOSITORY,
+    commands,
+    local_repository,
+)
 from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, only, parse, render
 from tests.packaging.manifests.network_policy import allows_ingress
 from tests.packaging.manifests.rules import RULES, pods_are_restricted, resources_are_set, violations
-from tests.support.nodes import ROOT
 
-PAGE = (ROOT / "docs" / "kubernetes.md").read_text()
-KUSTOMIZATION, DEPLOYMENT, PATCHES, *POLICIES, HOST_NETWORK = re.findall(
-    r"^```yaml\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE
-)
-REPOSITORY = "https://github.com/OWNER/gossipcar//"
 CONTAINERS = """\
       initContainers:
         - name: migrate
@@ -40,9 +45,11 @@ def render_example(folder: Path, kustomization: str = KUSTOMIZATION, deployment:
 
 
 def with_components(*names: str) -> str:
-    """Return the page's kustomization with these components."""
+    """Returns the page's kustomization with the named components. It renames the Service only with `own-map`."""
     line = next(line for line in KUSTOMIZATION.splitlines(True) if "components/sidecar" in line)
-    return KUSTOMIZATION.replace(line, "".join(line.replace("sidecar", name) for name in names))
+    listed = "".join(line for line in KUSTOMIZATION.splitlines(True) if REPOSITORY in line)
+    text = KUSTOMIZATION if "own-map" in names else KUSTOMIZATION.partition("patches:")[0]
+    return text.replace(listed, "".join(line.replace("sidecar", name) for name in names))
 
 
 def render_files(folder: Path, *files: str) -> Manifest:
@@ -53,13 +60,36 @@ def render_files(folder: Path, *files: str) -> Manifest:
     return render(folder)
 
 
-def test_component_comes_from_the_repository_at_the_tag_of_this_version(tmp_path: Path) -> None:
-    repository = tmp_path / "repository"
-    shutil.copytree(KUSTOMIZE, repository / "deploy" / "kustomize")
-    for command in ("init -q", "add .", "-c user.name=a -c user.email=a@b commit -qm a", f"tag v{__version__}"):
-        subprocess.run(["git", "-C", str(repository), *command.split()], check=True)
-    manifest = render_files(tmp_path, KUSTOMIZATION.replace(REPOSITORY, f"file://{repository}//"), DEPLOYMENT)
+@pytest.mark.parametrize("kustomization", [KUSTOMIZATION, README_KUSTOMIZATION], ids=["manual", "README"])
+def test_components_come_from_the_repository_at_the_tag_of_this_version(kustomization, tmp_path, monkeypatch):
+    for name, value in local_repository(tmp_path / "repository", "OWNER").items():
+        monkeypatch.setenv(name, value)
+    manifest = render_files(tmp_path, kustomization, DEPLOYMENT)
     assert manifest.node["image"] == f"ghcr.io/OWNER/gossipcar:{__version__}"
+
+
+def test_readme_gives_an_unchanged_deployment_the_install_of_the_manual_and_a_redis_url(tmp_path):
+    assert len(README_KUSTOMIZATION.splitlines()) <= 22
+    assert len(README_COMMANDS) == 2
+    assert commands(PAGE) == README_COMMANDS
+    unlabelled = DEPLOYMENT.replace("  labels:\n    gossipcar: sidecar\n", "")
+    assert "gossipcar" not in unlabelled
+    manifest = render_example(tmp_path, README_KUSTOMIZATION, unlabelled)
+    assert manifest.app.pop("env") == [{"name": "REDIS_URL", "value": "redis://localhost:6379"}]
+    assert manifest.documents == render_example(tmp_path).documents
+    assert (manifest.environ["REDIS_PORT"], manifest.environ["PEER_SECRET_FILE"]) == ("6379", "/etc/gossipcar/secret")
+    assert "NetworkPolicy" not in [document["kind"] for document in manifest.documents]
+
+
+def test_readme_replaces_the_redis_url_of_a_deployment_that_names_its_namespace(tmp_path):
+    env = "          env: [{name: REDIS_URL, valueFrom: {secretKeyRef: {name: redis, key: url}}}]\n"
+    deployment = DEPLOYMENT.replace("image: shop:1\n", f"image: shop:1\n{env}")
+    deployment = deployment.replace("\n  name: shop\n", "\n  name: shop\n  namespace: live\n")
+    manifest = render_example(tmp_path, README_KUSTOMIZATION + "namespace: live\n", deployment)
+    assert manifest.app["env"] == [{"name": "REDIS_URL", "value": "redis://localhost:6379"}]
+    assert manifest.service["metadata"] == {"name": "shop-peers", "namespace": "live"}
+    assert manifest.service["spec"]["selector"] == {"gossipcar": "sidecar", "gossipcar-map": "shop-peers"}
+    assert manifest.environ["MY_SERVICE_NAME"] == "shop-peers"
 
 
 def test_example_has_all_lines_that_the_page_asks_for(tmp_path: Path) -> None:
@@ -69,7 +99,7 @@ def test_example_has_all_lines_that_the_page_asks_for(tmp_path: Path) -> None:
 
 
 def test_patch_changes_a_setting_of_the_sidecar(tmp_path: Path) -> None:
-    assert {"name": "MEMCACHED_PORT", "value": "11211"} in render_example(tmp_path, KUSTOMIZATION + PATCHES).node["env"]
+    assert {"name": "CLIENT_PORT", "value": "8080"} in render_example(tmp_path, KUSTOMIZATION + PATCHES).node["env"]
 
 
 def test_example_adds_the_sidecar_and_leaves_the_rest_of_the_deployment_alone(tmp_path: Path) -> None:
@@ -77,9 +107,13 @@ def test_example_adds_the_sidecar_and_leaves_the_rest_of_the_deployment_alone(tm
     assert manifest.schema_errors() == []
     assert [container["name"] for container in manifest.containers] == ["gossipcar", "migrate", "shop"]
     assert manifest.containers[1:] == [{"name": "migrate", "image": "shop:1"}, {"name": "shop", "image": "shop:1"}]
-    assert manifest.template["metadata"]["labels"] == {"app": "shop", "gossipcar": "sidecar"}
+    assert manifest.template["metadata"]["labels"] == {
+        "app": "shop",
+        "gossipcar": "sidecar",
+        "gossipcar-map": "shop-peers",
+    }
     before = only("Deployment", parse(DEPLOYMENT))["spec"]
-    assert manifest.pod.keys() - before["template"]["spec"].keys() == {"initContainers", "securityContext"}
+    assert manifest.pod.keys() - before["template"]["spec"].keys() == {"initContainers", "securityContext", "volumes"}
     assert manifest.pod["securityContext"].keys() == {"sysctls"}
     assert {**manifest.deployment["spec"], "template": None} == {**before, "template": None}
 
@@ -89,17 +123,37 @@ def test_deployment_without_the_label_gets_no_sidecar(tmp_path: Path) -> None:
     assert "initContainers" not in render_example(tmp_path, deployment=deployment).pod
 
 
-@pytest.mark.parametrize(("more", "name"), [("", "gossipcar-peers"), ("namePrefix: a-\n", "a-gossipcar-peers")])
+@pytest.mark.parametrize(("more", "name"), [("", "shop-peers"), ("namePrefix: a-\n", "a-shop-peers")])
 def test_nodes_look_up_the_service_by_its_final_name(more: str, name: str, tmp_path: Path) -> None:
     manifest = render_example(tmp_path, KUSTOMIZATION + more)
     assert manifest.service["metadata"]["name"] == name
     assert manifest.environ["SERVICE_DNS_NAME"] == f"{name}.shop.svc"
     assert manifest.environ["CLUSTER_NAME"] == f"shop/{name}"
+    assert manifest.service["spec"]["selector"] == {"gossipcar": "sidecar", "gossipcar-map": name}
+    assert manifest.template["metadata"]["labels"]["gossipcar-map"] == name
+
+
+def test_two_applications_share_no_object_and_keep_their_own_names(tmp_path):
+    kustomization = with_components("sidecar", "secret", "network-policy", "own-map")
+    shop = render_example(tmp_path, kustomization)
+    blog = render_example(tmp_path, kustomization.replace("shop", "blog"), DEPLOYMENT.replace("shop", "blog"))
+    assert {document["kind"]: document["metadata"]["name"] for document in blog.documents} == {
+        "Deployment": "blog",
+        "PodDisruptionBudget": "blog",
+        "Service": "blog-peers",
+        "NetworkPolicy": "blog-peers",
+    }
+    shop_pod, blog_pod = (manifest.template["metadata"]["labels"] for manifest in (shop, blog))
+    assert not blog.service["spec"]["selector"].items() <= shop_pod.items()
+    policy = only("NetworkPolicy", blog.documents)
+    assert policy["spec"]["podSelector"]["matchLabels"] == {"gossipcar": "sidecar", "gossipcar-map": "blog-peers"}
+    assert allows_ingress(policy, blog_pod, 46747, client=blog_pod)
+    assert not allows_ingress(policy, blog_pod, 46747, client=shop_pod)
 
 
 def test_label_separates_two_maps_in_one_namespace(tmp_path: Path) -> None:
     label = "labels:\n  - pairs:\n      map: a\n    includeSelectors: true\n"
-    manifest = render_example(tmp_path, f"{KUSTOMIZATION}nameSuffix: -a\n{label}")
+    manifest = render_example(tmp_path, f"{with_components('sidecar')}nameSuffix: -a\n{label}")
     assert manifest.service["spec"]["selector"] == {"gossipcar": "sidecar", "map": "a"}
     assert manifest.template["metadata"]["labels"] == {"app": "shop", "gossipcar": "sidecar", "map": "a"}
 

@@ -44,7 +44,12 @@ def test_base_equals_k8s_deploy_yaml() -> None:
     def by_kind(documents: list[Document]) -> dict[str, Document]:
         return {document["kind"]: document for document in documents}
 
-    assert by_kind(render(KUSTOMIZE / "base").documents) == by_kind(load().documents)
+    base, single_file = render(KUSTOMIZE / "base"), load()
+    assert base.environ == single_file.environ
+    assert base.environ["REDIS_PORT"] == "6379"
+    for manifest in (base, single_file):  # Kustomize puts the variables of later components first
+        manifest.node["env"].sort(key=lambda variable: variable["name"])
+    assert by_kind(base.documents) == by_kind(single_file.documents)
 
 
 def test_secured_peer_port_is_open_to_the_deployments_own_pods_only(secured: Manifest) -> None:

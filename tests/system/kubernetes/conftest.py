@@ -12,7 +12,7 @@ from tests.system.kubernetes.application import Application, kubectl
 
 @pytest.fixture(scope="session", autouse=True)
 def cluster_script() -> str:
-    """The script that started the cluster. It can cut the power of a machine.
+    """The script that started the cluster. It can cut the power of a machine, and stop DNS.
 
     Without it, the tests are skipped, because they drain machines, and kubectl may reach a cluster that others use.
     """
@@ -31,6 +31,11 @@ def application(cluster_script: str, request: pytest.FixtureRequest) -> Iterator
         application.wait()
         application.write_old_keys()
         yield application
+
+
+def switch_dns(script: str, state: str) -> None:
+    """Stops the cluster's DNS server (`off`), or starts it again (`on`)."""
+    subprocess.run([script, "dns", state], check=True, timeout=60)
 
 
 def switch(script: str, state: str, machine: str) -> None:

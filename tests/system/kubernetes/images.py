@@ -8,11 +8,17 @@ import sys
 import tempfile
 from pathlib import Path
 
+from gossip import __version__
 from tests.packaging.image.engine import Engine
 from tests.support.releases import RELEASES, write_release
 
 TAGS = {version: f"gossipcar:{version}" for version in RELEASES}
 """The image of each release. `gossipcar:latest` is today's."""
+
+OWNER = "owner"
+"""The account that the tests write for `OWNER` in the docs."""
+PUBLISHED = f"ghcr.io/{OWNER}/gossipcar:{__version__}"
+"""Today's image under the name in the docs. It is loaded into the machines, so nothing is pulled."""
 
 PAUSE = 'FROM gossipcar:latest\nENTRYPOINT ["python", "-ISc", "import signal; signal.pause()"]\n'
 
@@ -22,12 +28,15 @@ def main(archive: Path) -> None:
         engine.import_base("python:3.13-slim")
         engine.run("docker build -t gossipcar:latest .")
         engine.run(f"docker build -t pause:latest - <<'END'\n{PAUSE}END")
+        engine.run(f"docker tag gossipcar:latest {PUBLISHED}")
         for version, tag in TAGS.items():
             source = Path(folder, version)
             source.mkdir()
             write_release(version, source)
             engine.run(f"docker build -t {tag} {source}")
-        engine.run(f"docker save -o {archive.resolve()} gossipcar:latest pause:latest {' '.join(TAGS.values())}")
+        engine.run(
+            f"docker save -o {archive.resolve()} gossipcar:latest {PUBLISHED} pause:latest {' '.join(TAGS.values())}"
+        )
 
 
 if __name__ == "__main__":

@@ -17,9 +17,15 @@ END
 load() { kind load image-archive --name $NAME "$1"; }
 off() { docker kill "$1"; }
 on() { docker start "$1"; }
+dns() {
+    local replicas=2 kubectl=(kubectl --kubeconfig "$KUBECONFIG" -n kube-system)
+    [ "$1" = on ] || replicas=0
+    "${kubectl[@]}" scale deployment/coredns --replicas=$replicas
+    [ "$1" = on ] || "${kubectl[@]}" wait --for=delete pod -l k8s-app=kube-dns --timeout=50s
+}
 down() { kind delete cluster --name $NAME --kubeconfig "$KUBECONFIG"; }
 
 case ${1:-} in
-    up | load | off | on | down) "$@" ;;
+    up | load | off | on | dns | down) "$@" ;;
     *) sed -n '2,/^set/{/^#/p}' "$0" ;;
 esac

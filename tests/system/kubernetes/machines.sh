@@ -5,6 +5,7 @@
 #     machines.sh load FILE   load an archive of `docker save` into all machines
 #     machines.sh off NAME    cut the power of a machine
 #     machines.sh on NAME     start it again
+#     machines.sh dns off|on  freeze the DNS server, so that lookups time out, or let it continue
 #     machines.sh down        stop everything
 # Each "machine" has its own processes, mounts and network. So pods cross a network, and a machine can fail by itself.
 # Its folder is $KUBERNETES_FOLDER, /tmp/gossipcar-kubernetes by default, and not below /var.
@@ -117,6 +118,7 @@ _control_plane() { # process 1 of the cluster
         --service-account-private-key-file="$FOLDER/certs/sa.key" --root-ca-file="$FOLDER/certs/apiserver.crt"
     start scheduler kube-scheduler --kubeconfig="$KUBECONFIG" --leader-elect=false
     start dns coredns -conf "$FOLDER/Corefile"
+    echo $! >"$FOLDER/log/dns.pid"
     reap
 }
 
@@ -132,6 +134,12 @@ on() {
     done
 }
 off() { kill -9 "$(cat "$FOLDER/$1/pid")"; }
+
+dns() {
+    local signal=CONT
+    [ "$1" = on ] || signal=STOP
+    in_cluster -p bash -c "kill -$signal $(cat "$FOLDER/log/dns.pid")" # the process ID is that of the cluster's namespace
+}
 
 _power() { # runs in the cluster's namespaces
     local name=$1 pid folder file
@@ -239,6 +247,6 @@ down() {
 }
 
 case ${1:-} in
-    up | load | off | on | down | _control_plane | _power | _machine) "$@" ;;
+    up | load | off | on | dns | down | _control_plane | _power | _machine) "$@" ;;
     *) sed -n '2,/^set/{/^#/p}' "$SELF" ;;
 esac

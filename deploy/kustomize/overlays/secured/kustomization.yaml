@@ -1,3 +1,4 @@
+# See the warning in the component `secured`: its NetworkPolicy opens all ports of the pods except the peer port.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

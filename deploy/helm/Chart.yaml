@@ -1,0 +1,5 @@
+apiVersion: v2
+name: gossipcar
+description: Templates for the Gossipcar sidecar and its headless Service. docs/kubernetes.md shows how to include them.
+type: library
+version: 0.6.0

@@ -1,0 +1,97 @@
+{{/* The sidecar, as the first item of `initContainers`. Comments in k8s-deploy.yaml explain its lines. */}}
+{{- define "gossipcar.sidecar" -}}
+{{- $values := .Values.gossipcar -}}
+{{- $env := dict
+  "SERVICE_DNS_NAME" "$(MY_SERVICE_NAME).$(MY_POD_NAMESPACE).svc"
+  "CLUSTER_NAME" "$(MY_POD_NAMESPACE)/$(MY_SERVICE_NAME)"
+-}}
+{{- if $values.secretName }}{{ $_ := set $env "PEER_SECRET_FILE" "/etc/gossipcar/secret" }}{{ end -}}
+- name: gossipcar
+  image: {{ $values.image | quote }}
+  imagePullPolicy: IfNotPresent
+  restartPolicy: Always
+  env:
+    - name: MY_SERVICE_NAME
+      value: {{ include "gossipcar.serviceName" . }}
+    - name: MY_POD_NAMESPACE
+      valueFrom:
+        fieldRef:
+          fieldPath: metadata.namespace
+    - name: MY_POD_IP
+      valueFrom:
+        fieldRef:
+          fieldPath: status.podIP
+    - name: MY_POD_NAME
+      valueFrom:
+        fieldRef:
+          fieldPath: metadata.name
+    {{- range $name, $value := mergeOverwrite $env ($values.env | default dict) }}
+    {{- if not (kindIs "invalid" $value) }}
+    - name: {{ $name }}
+      {{- /* Helm reads numbers as floats, and without toJson it prints 67108864 as 6.7108864e+07. */}}
+      value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
+    {{- end }}
+    {{- end }}
+  ports:
+    - name: peers
+      containerPort: 46747
+      protocol: TCP
+  startupProbe:
+    httpGet:
+      path: /readyz
+      port: peers
+    periodSeconds: 1
+    timeoutSeconds: 2
+    failureThreshold: 540
+  readinessProbe:
+    httpGet:
+      path: /readyz
+      port: peers
+    periodSeconds: 5
+    timeoutSeconds: 2
+    failureThreshold: 2
+  livenessProbe:
+    httpGet:
+      path: /healthz
+      port: peers
+    periodSeconds: 10
+    timeoutSeconds: 5
+    failureThreshold: 3
+  resources:
+    {{- toYaml $values.resources | nindent 4 }}
+  securityContext:
+    runAsNonRoot: true
+    seccompProfile:
+      type: RuntimeDefault
+    allowPrivilegeEscalation: false
+    readOnlyRootFilesystem: true
+    capabilities:
+      drop:
+        - ALL
+  {{- if $values.secretName }}
+  volumeMounts:
+    - name: gossipcar-peers
+      mountPath: /etc/gossipcar
+      readOnly: true
+  {{- end }}
+{{- end }}
+
+{{/* The volume with the peer secret, as an item of the pod's `volumes`. */}}
+{{- define "gossipcar.volumes" -}}
+{{- with .Values.gossipcar.secretName -}}
+- name: gossipcar-peers
+  secret:
+    secretName: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{/* The item of the pod's `securityContext.sysctls` that lets the node open port 80 without root. */}}
+{{- define "gossipcar.sysctls" -}}
+- name: net.ipv4.ip_unprivileged_port_start
+  value: "0"
+{{- end }}
+
+{{/* The pod annotation that makes Istio start its proxy before the node, whose probes go through that proxy. */}}
+{{- define "gossipcar.podAnnotations" -}}
+sidecar.istio.io/nativeSidecar: "true"
+{{- end }}

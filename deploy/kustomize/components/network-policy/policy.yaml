@@ -1,0 +1,20 @@
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: gossipcar-peers
+spec:
+  podSelector:
+    matchLabels:
+      gossipcar: sidecar
+  # Outgoing traffic stays open, because the policy also applies to the application in the same pod.
+  policyTypes:
+    - Ingress
+  ingress:
+    # Probes from the kubelet of the same machine are always allowed.
+    - from:
+        - podSelector:
+            matchLabels:
+              gossipcar: sidecar
+      ports:
+        - port: 46747
+          protocol: TCP

@@ -1,0 +1,43 @@
+# Separates this kustomization's map from other maps in the namespace. The Service then selects only pods with the label
+# `gossipcar-map: <name of the Service>`. List this component last, and rename the Service with a patch, as the README
+# shows. Adding this component to running pods loses their map, because those pods lack the label.
+apiVersion: kustomize.config.k8s.io/v1alpha1
+kind: Component
+patches:
+  # This patch has the pod template at two paths, because CronJobs have theirs at another one. The next two patches
+  # remove the path that the workload doesn't have.
+  - path: label.yaml
+    target:
+      kind: (Deployment|StatefulSet|DaemonSet|Job|CronJob)
+      labelSelector: gossipcar=sidecar
+  - target:
+      kind: (Deployment|StatefulSet|DaemonSet|Job)
+      labelSelector: gossipcar=sidecar
+    patch: |-
+      - op: remove
+        path: /spec/jobTemplate
+  - target:
+      kind: CronJob
+      labelSelector: gossipcar=sidecar
+    patch: |-
+      - op: remove
+        path: /spec/template
+  - target:
+      kind: Service
+      name: gossipcar-peers
+    patch: |-
+      - op: add
+        path: /spec/selector/gossipcar-map
+        value: gossipcar-peers
+  - target:
+      kind: NetworkPolicy
+      name: gossipcar-peers
+    patch: |-
+      - op: add
+        path: /spec/podSelector/matchLabels/gossipcar-map
+        value: gossipcar-peers
+      - op: add
+        path: /spec/ingress/0/from/0/podSelector/matchLabels/gossipcar-map
+        value: gossipcar-peers
+configurations:
+  - names.yaml

@@ -1,0 +1,12 @@
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: any
+spec:
+  template: &template
+    metadata:
+      labels:
+        gossipcar-map: gossipcar-peers
+  jobTemplate:
+    spec:
+      template: *template

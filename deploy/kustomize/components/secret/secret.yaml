@@ -1,0 +1,24 @@
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: any
+spec:
+  template: &template
+    spec:
+      initContainers:
+        - name: gossipcar
+          env:
+            # The node reloads it when the Secret changes (docs/security.md).
+            - name: PEER_SECRET_FILE
+              value: /etc/gossipcar/secret
+          volumeMounts:
+            - name: gossipcar-peers
+              mountPath: /etc/gossipcar
+              readOnly: true
+      volumes:
+        - name: gossipcar-peers
+          secret:
+            secretName: gossipcar-peers
+  jobTemplate:
+    spec:
+      template: *template
