@@ -22,7 +22,7 @@ from bench.load import Run, Workload, run_closed_loop
 from bench.measurement import cpu_seconds
 from bench.workloads import http_reply
 from gossip import settings
-from gossip.cli import SWITCH_SECONDS
+from gossip.cli import GIL_SWITCH_SECONDS
 from gossip.commands.demo.nodes import free_ports
 from gossip.node import Node
 from gossip.store.entry import Entry
@@ -40,7 +40,7 @@ MAX_P99_MS = 10.0
 def run_full_node(peer_port: int, client_port: int, count: int) -> None:
     """Runs a node with `count` entries in this process, until the process is killed."""
     flags = {"client_port": str(client_port), "peer_port": str(peer_port), "max_store_bytes": str(STORE_BYTES)}
-    sys.setswitchinterval(SWITCH_SECONDS)  # `gossipcar.py` sets the same GIL switch interval.
+    sys.setswitchinterval(GIL_SWITCH_SECONDS)  # `gossipcar.py` sets the same GIL switch interval.
     node = Node(settings.load_settings(flags, {}))
     now = node.store.clock.wall()
     node.store.merge((b"key-%07d" % number, Entry(now + number, 2, b"v" * 100)) for number in range(count))

@@ -21,7 +21,7 @@ from bench.measurement import cpu_seconds
 from gossip.clock import MICROS
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.store import Store
-from gossip.store.table import CACHE_OVERHEAD, ENTRY_OVERHEAD, NUMBER_OVERHEAD, StoreLimits
+from gossip.store.table import CACHE_OVERHEAD, COUNTER_OVERHEAD, ENTRY_OVERHEAD, StoreLimits
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.probes import MIB, resident
 
@@ -36,7 +36,7 @@ def write_cached(store: Store, key: bytes, value: bytes, ttl: int = 0) -> None:
     store.write(key, value, encode_attributes(expiry, flags=0))
     store.touch(bytes([*key]))  # Copies the key, because each real request has a key object of its own.
     if len(store.cache.reads) > BATCH:
-        store.cache.renew_used()
+        store.cache.promote_read_entries()
 
 
 def write_cached_counter(store: Store, key: bytes, _: bytes) -> None:
@@ -48,10 +48,10 @@ def write_cached_counter(store: Store, key: bytes, _: bytes) -> None:
 KINDS: dict[str, tuple[Callable[[Store, bytes, bytes], object], int]] = {
     "written": (Store.put, ENTRY_OVERHEAD),
     "received": (lambda store, key, value: store.merge([(key, Entry(store.clock.wall(), 2, value))]), ENTRY_OVERHEAD),
-    "counters": (lambda store, key, _: store.add(key, 1), ENTRY_OVERHEAD + NUMBER_OVERHEAD),
+    "counters": (lambda store, key, _: store.add(key, 1), ENTRY_OVERHEAD + COUNTER_OVERHEAD),
     "cached": (write_cached, ENTRY_OVERHEAD + CACHE_OVERHEAD),
     "cached with expiry": (partial(write_cached, ttl=86_400), ENTRY_OVERHEAD + CACHE_OVERHEAD),
-    "cached counters": (write_cached_counter, 2 * ENTRY_OVERHEAD + CACHE_OVERHEAD + NUMBER_OVERHEAD),
+    "cached counters": (write_cached_counter, 2 * ENTRY_OVERHEAD + CACHE_OVERHEAD + COUNTER_OVERHEAD),
 }
 """For each kind of entry: the function that writes one, and the overhead in bytes that the store assumes for it."""
 
@@ -63,7 +63,7 @@ def fill(kind: str, count: int, value_bytes: int) -> None:
     before = resident()
     for number in range(count):
         write(store, b"key-%07d" % number, b"%0*d" % (value_bytes, number))
-    store.cache.renew_used()
+    store.cache.promote_read_entries()
     store.fingerprint()
     print((resident() - before - store.total_bytes) / count)
 

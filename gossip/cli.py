@@ -42,7 +42,7 @@ from gossip.sync.discovery import DnsUnavailable
 STOPPED, CANNOT_START, BAD_SETTING = 0, 1, 2
 """Exit statuses of a node's process: a normal shutdown, a port or thread is unavailable, a setting is invalid."""
 
-SWITCH_SECONDS = 0.0002
+GIL_SWITCH_SECONDS = 0.0002
 """The GIL switch interval: seconds for which a thread may hold the GIL while another thread waits for it. With Python's
 default of 5 ms, each receive and send of a request waits 5 ms while a peer's entries are merged. `bench/bootstrap.py`
 measures the effect."""
@@ -65,7 +65,7 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
         if settings.access_log == WITHOUT_KEYS:
             logging.getLogger("gossipcar.access").addFilter(logs.remove_keys)
         threading.stack_size(settings.thread_stack_bytes)
-        sys.setswitchinterval(SWITCH_SECONDS)
+        sys.setswitchinterval(GIL_SWITCH_SECONDS)
         # Ask for twice the needed file descriptors, because rejected connections stay open for a moment.
         raise_open_files_limit(2 * files_needed(settings))
         node = Node(settings)

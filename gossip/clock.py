@@ -16,7 +16,7 @@ from collections.abc import Callable
 MICROS = 1_000_000
 """Microseconds in a second. Timestamps are whole microseconds since the Unix epoch."""
 
-SETTLED_MICROS = 5 * MICROS
+STEP_SETTLE_MICROS = 5 * MICROS
 """Microseconds for which a backward step of the wall clock must last before clock repair trusts the new time. Until
 then, the wall clock may still be stepped forward again."""
 
@@ -37,15 +37,15 @@ def monotonic_micros() -> int:
 class HybridClock:
     """Issues strictly increasing timestamps, even if the wall clock is set back or a peer's clock runs ahead."""
 
-    def __init__(self, wall: Callable[[], int] = wall_micros, steady: Callable[[], int] = monotonic_micros) -> None:
+    def __init__(self, wall: Callable[[], int] = wall_micros, monotonic: Callable[[], int] = monotonic_micros) -> None:
         self.wall = wall
-        self.monotonic = steady
+        self.monotonic = monotonic
         self.latest = 0
         """The greatest timestamp issued or observed so far, in microseconds since the Unix epoch; 0 before the
         first."""
         self._checkpoint = self.monotonic(), wall()
         """Readings of (monotonic clock, wall clock) from the last time that `latest` was not far ahead of the wall
-        clock. `set_back_by` compares them with new readings to measure a backward step of the wall clock."""
+        clock. `backward_step_micros` compares them with new readings to measure a backward step of the wall clock."""
 
     def issue(self) -> int:
         """Returns a new timestamp: the greater of the wall clock time and the latest timestamp plus 1 microsecond."""
@@ -58,7 +58,8 @@ class HybridClock:
             self.latest = time
 
     def check(self, max_lead: int) -> None:
-        """Saves the clock readings against which `set_back_by` measures a backward step. Call it once a second.
+        """Saves the clock readings against which `backward_step_micros` measures a backward step. Call it once a
+        second.
 
         Saves nothing while the latest timestamp is more than `max_lead` microseconds ahead of the wall clock, so that
         the readings from before a backward step are kept.
@@ -67,7 +68,7 @@ class HybridClock:
         if self.latest <= wall + max_lead:
             self._checkpoint = self.monotonic(), wall
 
-    def set_back_by(self) -> int:
+    def backward_step_micros(self) -> int:
         """Returns the microseconds by which the wall clock was stepped back since `check` last saved its readings.
 
         Returns 0 until those readings are SETTLED_MICROS old, because the wall clock may be stepped forward again. The
@@ -76,7 +77,7 @@ class HybridClock:
         """
         monotonic_then, wall_then = self._checkpoint
         elapsed = self.monotonic() - monotonic_then
-        if elapsed < SETTLED_MICROS:
+        if elapsed < STEP_SETTLE_MICROS:
             return 0
         # If the wall clock was ahead only between two calls of `check`, the latest timestamp is the only evidence.
         expected_wall = max(wall_then + elapsed, self.latest)

@@ -7,8 +7,8 @@ Invariants:
 - Repeats are suppressed: a repeated warning or error is written only the first time, so a permanent failure cannot fill
   a disk. The repeats are counted, and `summarize_repeats` writes one line for them. Rejections of different commands,
   or for different reasons, are not repeats of each other.
-- Recovery comes last: a recovery event (`log_end`) is written after the last line about its problem. Repeated recovery
-  events are suppressed like warnings.
+- Recovery comes last: a recovery event (`log_recovery`) is written after the last line about its problem. Repeated
+  recovery events are suppressed like warnings.
 
 `FaultReporter` counts the faults of peers and of the network by kind, and logs them.
 """
@@ -44,7 +44,7 @@ log = logging.getLogger("gossipcar.node")
 faults_log = logging.getLogger("gossipcar.faults")
 
 
-def log_end(message: str, **fields: object) -> None:
+def log_recovery(message: str, **fields: object) -> None:
     """Logs that a problem has ended, such as a peer that answers again, after any suppressed warnings about it."""
     faults_log.info(message, extra=fields)
 
@@ -230,24 +230,24 @@ class FaultReporter:
         self._lock = threading.Lock()
         self._counts: Counter[str] = Counter()
 
-    def note(self, kind: str, detail: str, count: int = 1) -> None:
+    def report(self, kind: str, detail: str, count: int = 1) -> None:
         """Counts `count` faults of one kind, and logs a warning with the message `kind` and the error `detail`."""
         with self._lock:
             self._counts[kind] += count
         faults_log.warning(kind, extra={"error": detail} if count == 1 else {"error": detail, "count": count})
 
-    def note_all(self, faults: Iterable[tuple[str, str, int]]) -> None:
+    def report_all(self, faults: Iterable[tuple[str, str, int]]) -> None:
         """Counts and logs several faults, each given as (kind, detail, count)."""
         for kind, detail, count in faults:
-            self.note(kind, detail, count)
+            self.report(kind, detail, count)
 
-    def note_withheld(self, count: int) -> None:
+    def report_withheld(self, count: int) -> None:
         """Reports `count` entries that were not sent to a peer, because their values exceed the peer's MAX_VALUE_BYTES.
 
         The two nodes stay out of sync until their settings match. Does nothing if `count` is 0.
         """
         if count:
-            self.note(
+            self.report(
                 "entry withheld", "a peer accepts only smaller values; set the same MAX_VALUE_BYTES on all nodes", count
             )
 

@@ -117,7 +117,7 @@ class Tally:
         except KeyError:
             self.counts.setdefault(method, {})[status] = 1
 
-    def began_earlier(self, start: float) -> None:
+    def set_own_start(self, start: float) -> None:
         """Records the monotonic start time of the last counted request, which began before the current batch."""
         self.untimed -= 1
         self._own_starts.append(start)
@@ -125,7 +125,7 @@ class Tally:
     def time(self, start: float) -> float:
         """Records the durations of all requests that are counted but not yet timed. Returns the current monotonic time.
 
-        Each request is taken to have run from the monotonic time `start` until now, unless `began_earlier` gave it its
+        Each request is taken to have run from the monotonic time `start` until now, unless `set_own_start` gave it its
         own start time.
         """
         now = monotonic()
@@ -174,12 +174,12 @@ class RequestMetrics:
         return [sum(column) for column in columns], sum(tally.seconds for tally in tallies)
 
     @property
-    def good(self) -> int:
+    def succeeded(self) -> int:
         """Number of requests answered with a status below 400."""
         return sum(count for (_, status), count in self.counts.items() if status < 400)
 
     @property
-    def bad(self) -> int:
+    def failed(self) -> int:
         """Number of requests answered with a status of 400 or more."""
         return sum(count for (_, status), count in self.counts.items() if status >= 400)
 

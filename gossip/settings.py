@@ -17,7 +17,7 @@ from itertools import combinations
 from typing import Any, NamedTuple
 
 from gossip.address import ALL_INTERFACES, Address, is_ip, parse_address
-from gossip.units import to_bytes, to_seconds, to_whole
+from gossip.units import to_bytes, to_integer, to_seconds
 
 DEFAULT_PEER_PORT = 46747
 DEFAULT_HEALTH_PORT = 46748
@@ -88,7 +88,7 @@ def _in_range(minimum: float, maximum: float, convert: Callable[[str], float]) -
 
 def _count_type(unit: str, minimum: int, maximum: int) -> ValueType:
     return ValueType(
-        unit, f"a whole number of {unit} from {minimum} to {maximum}", _in_range(minimum, maximum, to_whole)
+        unit, f"a whole number of {unit} from {minimum} to {maximum}", _in_range(minimum, maximum, to_integer)
     )
 
 
@@ -168,7 +168,7 @@ def _parse_peer_count(text: str) -> str:
 
 def _parse_port(text: str) -> int:
     """Parses a port number. Also accepts Docker's notation `80/tcp` and Go's notation `:80`."""
-    return to_whole(re.sub(r"^:|/tcp$", "", text, flags=re.IGNORECASE))
+    return to_integer(re.sub(r"^:|/tcp$", "", text, flags=re.IGNORECASE))
 
 
 _PORT = ValueType(
@@ -212,7 +212,7 @@ class Setting(NamedTuple):
     default: str
     """The default value, as the text that a user would write; empty if the setting has no default."""
     type: ValueType
-    meaning: str
+    description: str
     """The setting's one-line description for `--help`. docs/configuration.md repeats it and adds details."""
 
     @property
@@ -226,12 +226,12 @@ class Setting(NamedTuple):
         return "--" + self.field.replace("_", "-")
 
 
-def _setting(default: str, type: ValueType, meaning: str) -> Any:
+def _setting(default: str, type: ValueType, description: str) -> Any:
     """Declares a field of `Settings`, with its default text, type and description.
 
     `SETTINGS` collects the declarations.
     """
-    return field(metadata={"setting": (default, type, meaning)})
+    return field(metadata={"setting": (default, type, description)})
 
 
 FLAGS, ENVIRONMENT, DEFAULTS = SOURCES = ("flags", "environment", "defaults")
@@ -393,7 +393,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
             group = parser.add_argument_group(f"settings for {_TOPICS[setting.field]}")
         default = f" (default: {setting.default})" if setting.default else ""
         unit = setting.type.unit.upper().replace(" ", "_")
-        group.add_argument(setting.flag, metavar=unit, help=f"{setting.meaning}{default}".replace("%", "%%"))
+        group.add_argument(setting.flag, metavar=unit, help=f"{setting.description}{default}".replace("%", "%%"))
 
 
 def find_misspelled(environ: Mapping[str, str]) -> dict[str, str]:

@@ -12,7 +12,7 @@ _BYTES = {"k": 10**3, "M": 10**6, "G": 10**9, "Ki": 2**10, "Mi": 2**20, "Gi": 2*
 64mb."""
 
 
-def to_whole(text: str) -> int:
+def to_integer(text: str) -> int:
     """Parses a non-negative integer: plain digits, or scientific notation as Helm prints it (6.7108864e+07)."""
     if not (re.fullmatch(r"[0-9]+|[0-9](\.[0-9]+)?e\+[0-9]{2}", text) and float(text).is_integer()):
         raise ValueError(text)
@@ -29,7 +29,7 @@ def to_seconds(text: str) -> float:
 def to_bytes(text: str) -> int:
     """Parses a size and returns it in bytes: a plain number of bytes, or a number with Ki, Mi, Gi, k, M or G."""
     number = text.removesuffix("B").rstrip()
-    return int(_sum_terms(number, _BYTES)) if number[-1:].isalpha() else to_whole(number)
+    return int(_sum_terms(number, _BYTES)) if number[-1:].isalpha() else to_integer(number)
 
 
 def _sum_terms(text: str, units: Mapping[str, float]) -> float:

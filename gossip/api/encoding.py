@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from gossip.clock import MICROS
-from gossip.http.response import OCTETS, Headers, HttpError, Response, http_date
+from gossip.http.response import OCTET_STREAM, Headers, HttpError, Response, http_date
 from gossip.store.entry import (
     MAX_TYPE_BYTES,
     Entry,
@@ -131,7 +131,7 @@ def value_response(entry: Entry) -> Response:
 def _content_type(entry: Entry) -> str:
     """Returns the content type that a value was written with; `application/octet-stream` if it has no valid one."""
     content_type = content_type_of(entry.attributes)
-    return content_type.decode("latin-1") if content_type and _CONTENT_TYPE.fullmatch(content_type) else OCTETS
+    return content_type.decode("latin-1") if content_type and _CONTENT_TYPE.fullmatch(content_type) else OCTET_STREAM
 
 
 def validate_content_type(content_type: bytes) -> bytes:

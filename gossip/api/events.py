@@ -4,7 +4,7 @@
   same key filter.
 - Same cut-off: within one turn of the streaming thread, all watchers are served up to the same change, so that they can
   share pages.
-- Single thread: only the streaming thread uses `Events`, except for the method `parse_id`.
+- Single thread: only the streaming thread uses `EventEncoder`, except for the method `parse_id`.
 """
 
 import json
@@ -46,7 +46,7 @@ class KeyFilter(NamedTuple):
 _ALL_KEYS = KeyFilter()
 
 
-class Events:
+class EventEncoder:
     """Encodes the changes in a store as server-sent events, and caches the result for all watchers."""
 
     def __init__(self, store: Store) -> None:
@@ -63,7 +63,7 @@ class Events:
         """Cached encoded events, by the sequence number of their change."""
         self._encoded_bytes = 0
 
-    def gather(self) -> None:
+    def start_turn(self) -> None:
         """Starts a turn of the streaming thread: makes all changes so far available to watchers, and clears the
         caches.
         """

@@ -14,10 +14,10 @@ from gossip.http.request import BodyLimit, Request
 from gossip.http.response import Headers, HttpError, Response
 from gossip.security.signing import SIGNATURE_HEADER, Challenge, SignatureError
 from gossip.sync.wire import codec
-from gossip.sync.wire.codec import CODING, DecompressionError, compress, decompress
+from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compress, decompress
 from gossip.sync.wire.messages import SMALL_MESSAGE_BYTES, OtherCluster, PeerFault, message_limit
 
-ACCEPTED_CODING: Headers = (("Accept-Encoding", CODING),)
+ACCEPTED_CODING: Headers = (("Accept-Encoding", CONTENT_ENCODING),)
 """Tells the peer that it may compress its messages (RFC 9110, section 12.5.3)."""
 _CHALLENGE: Headers = (("WWW-Authenticate", SIGNATURE_HEADER),)
 _BROWSER_HEADERS = {b"origin", b"sec-fetch-site"}
@@ -38,11 +38,11 @@ def exchange_limit(services: ApiServices) -> BodyLimit:
     return BodyLimit(
         message_limit(services.store.limits),
         "the message is too long (limit {} bytes); use the same MAX_VALUE_BYTES on all nodes",
-        early_bytes=SMALL_MESSAGE_BYTES,
+        buffered_bytes=SMALL_MESSAGE_BYTES,
     )
 
 
-def takes_long(services: ApiServices, request: Request) -> bool:
+def needs_worker_thread(services: ApiServices, request: Request) -> bool:
     """Returns whether a peer's message needs a worker thread.
 
     The event loop answers only small, uncompressed messages that are pushes or whose fingerprint matches this store's,
@@ -56,7 +56,7 @@ def takes_long(services: ApiServices, request: Request) -> bool:
     if not (synced_recently and is_small):
         return True
     body, store = request.body, services.store
-    if codec.asks_for_nothing(body):
+    if codec.is_cheap_to_answer(body):
         return False
     return store.needs_sweep or codec.sent_fingerprint(body) != store.fingerprint()
 
@@ -77,7 +77,7 @@ def answer_peer(services: ApiServices, request: Request) -> Response:
         with _answering:
             response = _answer(services, request, challenge, _decompress(services, coding, body))
     except (PeerFault, SignatureError) as fault:
-        services.faults.note(fault.kind, f"from {request.client_ip}: {fault}")
+        services.faults.report(fault.kind, f"from {request.client_ip}: {fault}")
         headers = _CHALLENGE if isinstance(fault, SignatureError) else ()
         raise HttpError(_status(fault), str(fault), headers) from None
     del body  # frees the request body before waiting for the response's memory budget
@@ -110,8 +110,8 @@ def _verify_body(services: ApiServices, request: Request, coding: str) -> tuple[
 def _decompress(services: ApiServices, coding: str, body: bytes) -> bytes:
     if not coding:
         return body
-    if coding != CODING:
-        raise HttpError(415, f"the content coding is not supported; use {CODING} or none", ACCEPTED_CODING)
+    if coding != CONTENT_ENCODING:
+        raise HttpError(415, f"the content coding is not supported; use {CONTENT_ENCODING} or none", ACCEPTED_CODING)
     try:
         return decompress(body, message_limit(services.store.limits))
     except DecompressionError as error:
@@ -128,8 +128,8 @@ def _answer(
     body = services.receiver.answer(message, request.client_ip, briefly)
     headers, coding = ACCEPTED_CODING, ""
     compressed = compress(body)
-    if compressed and CODING.encode() in request.head.headers.get(b"accept-encoding", b"").lower():
-        body, coding = compressed, CODING
+    if compressed and CONTENT_ENCODING.encode() in request.head.headers.get(b"accept-encoding", b"").lower():
+        body, coding = compressed, CONTENT_ENCODING
         headers += (("Content-Encoding", coding),)
     services.metrics.bytes_sent.add(len(body))
     if services.signer and challenge:

@@ -16,7 +16,7 @@ from gossip.http.response import HttpError, Response
 from gossip.service.keyspace import Keyspace
 from gossip.store.entry import Entry, entry_size
 from gossip.store.errors import WriteRefused
-from gossip.store.table import SLICE
+from gossip.store.table import LOCK_BATCH_SIZE
 
 DEFAULT_LIMIT, MAX_LIMIT = 1_000, 10_000
 """The default and the maximum number of keys on one page of a listing."""
@@ -104,7 +104,7 @@ def _page_response(page: Mapping[bytes, Entry], has_more: bool, with_values: boo
     chunks = [response.body[0].removesuffix(b"}\n") + b', "entries": {']
     entries = zip(keys, page.values(), strict=True)
     separator = b""
-    while batch := {key: entry_to_json(entry) for key, entry in itertools.islice(entries, SLICE)}:
+    while batch := {key: entry_to_json(entry) for key, entry in itertools.islice(entries, LOCK_BATCH_SIZE)}:
         members = json.dumps(batch).encode().removeprefix(b"{").removesuffix(b"}")
         chunks += (separator, members)
         separator = b", "
@@ -125,10 +125,10 @@ def delete_prefix(services: ApiServices, request: Request) -> Response:
         raise HttpError(422, "give one prefix; send a request for each")
     write = Write(services, parameters)
     keyspace = write.keyspace
-    keys = itertools.islice(keyspace.sorted_keys(prefix, after.encode(), SLICE), limit)
+    keys = itertools.islice(keyspace.sorted_keys(prefix, after.encode(), LOCK_BATCH_SIZE), limit)
     deleted = seen = 0
     last = b""
-    while batch := list(itertools.islice(keys, SLICE)):
+    while batch := list(itertools.islice(keys, LOCK_BATCH_SIZE)):
         try:
             deleted += keyspace.delete(batch)
         except WriteRefused as error:

@@ -23,8 +23,8 @@ from gossip.api.services import ApiServices
 from gossip.api.updates import add, renew
 from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes, write_error
 from gossip.http.request import Request
-from gossip.http.response import OCTETS, HttpError, Response
-from gossip.net.connection import COPIED_BYTES
+from gossip.http.response import OCTET_STREAM, HttpError, Response
+from gossip.net.connection import COALESCE_BYTES
 from gossip.service.keyspace import Keyspace
 from gossip.store.entry import REVISED_SEED_TIME, Entry, entry_size
 from gossip.store.errors import StoreDraining, WriteRefused
@@ -32,7 +32,7 @@ from gossip.store.errors import StoreDraining, WriteRefused
 SMALL_VALUE_BYTES = 1024
 """Values under this many bytes are copied into their `key=value` response line. Larger values are sent without a copy.
 """
-_FEW_KEYS = COPIED_BYTES // SMALL_VALUE_BYTES
+_FEW_KEYS = COALESCE_BYTES // SMALL_VALUE_BYTES
 """The maximum number of keys in a read for which small values are copied into the response lines.
 
 A response for more keys only references the stored values, so it needs no memory budget. If a slow reader held budget
@@ -60,7 +60,7 @@ def read_values(services: ApiServices, request: Request) -> Response:
     if (parameters or b"accept" in head.headers) and asks_for_json(head):
         return _read_json(services.keyspace, request, keys)
     lines = _lines(services.keyspace, keys)
-    return Response(200, lines, OCTETS, SAME_ORIGIN_HEADER) if lines else ABSENT
+    return Response(200, lines, OCTET_STREAM, SAME_ORIGIN_HEADER) if lines else ABSENT
 
 
 def _lines(keyspace: Keyspace, keys: tuple[bytes, ...]) -> list[bytes]:
@@ -101,7 +101,7 @@ def write_key(services: ApiServices, request: Request) -> Response:
     if parameters or has_condition(request.head.headers):
         return _write(services, request, keys[0], parameters)
     store = services.store
-    if store.frozen:
+    if store.draining:
         raise write_error(store, StoreDraining())
     try:
         created = services.keyspace.put(keys[0], request.body)[1]
@@ -185,7 +185,7 @@ def _write(
 ) -> Response:
     """Stores the request body under `key` if the request's condition holds. Returns a response with the new ETag."""
     store, write = services.store, Write(services, parameters)
-    if store.frozen:
+    if store.draining:
         raise write_error(store, StoreDraining())
     value = request.body
     attributes = parse_attributes(store, parameters, content_type)

@@ -21,7 +21,7 @@ from gossip.api.keys import DEFAULT_LIMIT, MAX_LIMIT
 from gossip.api.services import ApiServices
 from gossip.api.status import HTML
 from gossip.http.request import Request
-from gossip.http.response import OCTETS, TEXT, Response
+from gossip.http.response import OCTET_STREAM, TEXT, Response
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES
 from gossip.settings import FALLBACK_CLIENT_PORT
 from gossip.store.rate_limits import MAX_WINDOW_SECONDS
@@ -95,9 +95,9 @@ IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE = (
     for header, stronger in (("If-Modified-Since", "If-None-Match"), ("If-Unmodified-Since", "If-Match"))
 )
 CONDITIONS = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE]
-VALUE = {OCTETS: BYTES}
+VALUE = {OCTET_STREAM: BYTES}
 """The OpenAPI content of a raw value. The actual response has the content type that the value was written with."""
-BODY = {"required": True, "content": {OCTETS: {"schema": BYTES}}}
+BODY = {"required": True, "content": {OCTET_STREAM: {"schema": BYTES}}}
 CONTEXT: Spec = {"type": "object", "description": "who asks; all get the same values"}
 EVALUATION = {"content": {JSON: {"schema": {"type": "object", "properties": {"context": CONTEXT}}}}}
 VALUE_HEADERS = {

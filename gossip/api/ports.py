@@ -3,8 +3,8 @@
 from functools import partial
 
 from gossip.api.access import AccessControl
+from gossip.api.negotiation import with_json_errors
 from gossip.api.routes import CLIENT_ROUTES, HEALTH_ROUTES, PEER_ROUTES, Router
-from gossip.api.serialization import with_json_errors
 from gossip.api.services import ApiServices
 from gossip.http.connection import Connection, LoggedConnection
 from gossip.http.server import HttpServer
@@ -19,12 +19,11 @@ from gossip.sync.wire.messages import TlsFailed
 def open_peer_port(settings: Settings, services: ApiServices, credentials: Credentials) -> list[HttpServer]:
     """Opens PEER_PORT, with mutual TLS if certificates are configured. Returns one server per bind address."""
     certificates = credentials.certificates
-    tls = ServerTls(certificates.server, partial(services.faults.note, TlsFailed.kind)) if certificates else None
+    tls = ServerTls(certificates.server, partial(services.faults.report, TlsFailed.kind)) if certificates else None
     make = partial(
         HttpServer,
         route=Router(PEER_ROUTES, services),
         limits=PEER_LIMITS,
-        heads_repeat=credentials.signer is None,  # signatures make each request head unique, so caching is useless
         tls=tls,
     )
     return open_servers(settings.peer_host, settings.peer_port, make, name="PEER_PORT")

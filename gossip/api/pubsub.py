@@ -23,7 +23,7 @@ from gossip.http.request import BodyLimit, Request
 from gossip.http.response import HttpError, Response
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Publication
 from gossip.pubsub.broker import MAX_UNREAD_BYTES, SUBSCRIPTION_BYTES, TooManySubscriptions, Wake
-from gossip.pubsub.errors import MessageTooLong, TooManyMessages
+from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.errors import WriteRefused
 
 _BOOTSTRAP_POLL_SECONDS = 0.1
@@ -74,9 +74,9 @@ def publish(services: ApiServices, request: Request) -> Response:
     send = broker.publish if request.may_block else broker.publish_now
     try:
         send(channel, request.body)
-    except MessageTooLong:
+    except PublicationTooLong:
         raise HttpError(413, _TOO_LONG.format(services.broker.bridge.max_message_bytes - len(channel))) from None
-    except TooManyMessages:
+    except PublishBufferFull:
         raise HttpError(503, _TOO_MANY, (("Retry-After", "1"),)) from None
     except WriteRefused as error:
         raise write_error(store, error) from None

@@ -9,7 +9,7 @@ from functools import partial
 from typing import NamedTuple
 
 from gossip.api.conditions import has_condition
-from gossip.api.exchange import answer_peer, exchange_limit, takes_long
+from gossip.api.exchange import answer_peer, exchange_limit, needs_worker_thread
 from gossip.api.flags import (
     EVENTS_PATH,
     FLAGS_PATH,
@@ -129,7 +129,7 @@ HEALTH_ROUTES = (
 
 PEER_ROUTES = (
     *HEALTH_ROUTES,
-    Route("POST", "/exchange", answer_peer, blocks_now=takes_long, body=exchange_limit, decodes=True),
+    Route("POST", "/exchange", answer_peer, blocks_now=needs_worker_thread, body=exchange_limit, decodes=True),
 )
 
 _HEALTH_PORT = f"health checks and metrics: {DEFAULT_PEER_PORT} by default (PEER_PORT, or HEALTH_PORT with TLS)"

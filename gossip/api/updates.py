@@ -16,7 +16,7 @@ from gossip.http.response import HttpError, Response, text_response
 from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.entry import Entry
 from gossip.store.errors import WriteRefused
-from gossip.store.pn_counter import MAX_NAME_BYTES
+from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
 
 _AMOUNT = re.compile(r"-?[0-9]{1,18}")
 
@@ -44,9 +44,10 @@ def add(services: ApiServices, request: Request, parameter: str) -> Response:
     store = services.store
     keys, parameters = parse_query(request.head.query)
     write, condition = Write(services, parameters), write_condition(request.head.headers)
-    if len(keys) != 1 or len(keys[0]) > MAX_NAME_BYTES:
+    if len(keys) != 1 or len(keys[0]) > MAX_COUNTER_KEY_BYTES:
         raise HttpError(
-            422, f"name one counter, with up to {MAX_NAME_BYTES} bytes: POST {_path(request)}?k=<key>&{parameter}=5"
+            422,
+            f"name one counter, with up to {MAX_COUNTER_KEY_BYTES} bytes: POST {_path(request)}?k=<key>&{parameter}=5",
         )
     amount = parameters.get(parameter, "1")
     if not _AMOUNT.fullmatch(amount):
@@ -79,7 +80,7 @@ def renew(services: ApiServices, request: Request, parameter: str) -> Response:
         raise HttpError(422, f"name one key to renew: POST {_path(request)}?k=<key>&{parameter}=30")
     expiry = expiry_after(store, parse_seconds(parameters.get(parameter, "")), parameter)
     try:
-        entry = write.keyspace.renew(keys[0], expiry, condition)
+        entry = write.keyspace.set_expiry(keys[0], expiry, condition)
     except WriteRefused as error:
         raise write_error(store, error) from None
     return write.respond(Response(204, headers=(("ETag", etag(entry)),))) if entry else ABSENT

@@ -3,7 +3,7 @@
 `gossip.api.events` encodes the events, and `gossip.http.streaming` sends them.
 """
 
-from gossip.api.events import Events, KeyFilter
+from gossip.api.events import EventEncoder, KeyFilter
 from gossip.api.parameters import all_values, parse_query, parse_seconds
 from gossip.api.services import ApiServices
 from gossip.http.request import Request
@@ -42,7 +42,7 @@ class Watcher:
     """
 
     def __init__(
-        self, events: Events, filter: KeyFilter, last: int | None, poll_until: float | None, bootstrap: Bootstrap
+        self, events: EventEncoder, filter: KeyFilter, last: int | None, poll_until: float | None, bootstrap: Bootstrap
     ) -> None:
         """Creates a feed that continues after the change with the sequence number `last`.
 

@@ -14,7 +14,7 @@ from gossip.metrics import Metrics
 from gossip.service.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS, WriteRecord
 from gossip.settings import PEER_COUNT
 from gossip.store.entry import MAX_TTL_SECONDS, encode_attributes
-from gossip.store.errors import ConditionFailed, IsCounter, NotANumber, StoreFull, WriteRefused
+from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, StoreFull, WriteRefused
 from gossip.store.store import Store
 from gossip.sync.acks import PendingWrite
 
@@ -40,7 +40,7 @@ def write_error(store: Store, error: WriteRefused) -> HttpError:
             f"keys and values may take {store.limits.store_bytes} bytes, and there may be {store.limits.entries} keys"
         )
         return HttpError(507, f"the map is full: {limits}; delete some, or raise MAX_STORE_BYTES at all nodes")
-    if isinstance(error, NotANumber):
+    if isinstance(error, NotAnInteger):
         return HttpError(409, "you can't add to the value: it is not a whole number, or it has spaces or line breaks")
     if isinstance(error, IsCounter):
         return HttpError(409, "you can't renew a counter; add 0 to it with a ttl instead: POST /add?k=<key>&n=0&ttl=30")

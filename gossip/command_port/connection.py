@@ -33,7 +33,7 @@ from gossip.command_port.output import Output
 from gossip.command_port.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Request
 from gossip.command_port.port import Port
 from gossip.command_port.replies import MAX_HELD_BYTES, Call, Replies
-from gossip.net.connection import COPIED_BYTES, RECEIVE_BYTES, TURN_SECONDS, ClientConnection, Host
+from gossip.net.connection import COALESCE_BYTES, RECEIVE_BYTES, TURN_SECONDS, ClientConnection, Host
 from gossip.net.errors import ClientGone, NeedsThread, Overloaded
 from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.errors import WriteRefused
@@ -174,7 +174,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         return self._parser.is_within_command or bool(self._replies.held)
 
     @property
-    def is_late(self) -> bool:
+    def is_timed_out(self) -> bool:
         now = time.monotonic()
         return not self.lingering and (0 < self._command_deadline <= now or 0 < self._stall_deadline <= now)
 
@@ -197,7 +197,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         else:
             self._receive()
         self._run_commands()
-        if (self._command_deadline or self._stall_deadline) and self.is_late:
+        if (self._command_deadline or self._stall_deadline) and self.is_timed_out:
             self._on_timeout()
 
     def _run_fast_path(self, packet: bytes) -> bool:
@@ -371,7 +371,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             if not self._run_next(now):
                 self._has_input = False
                 return
-            if output.new_bytes > COPIED_BYTES:
+            if output.new_bytes > COALESCE_BYTES:
                 self._send()
             if replies.held_bytes > MAX_HELD_BYTES:
                 self._block(self._await_acks)

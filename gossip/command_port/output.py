@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 
 from gossip.command_port.memory import Account
-from gossip.net.connection import COPIED_BYTES
+from gossip.net.connection import COALESCE_BYTES
 
 SHARED_BYTES = 1024
 """A reply chunk of at least this many bytes is queued without a copy, because it may be a stored value that is queued
@@ -70,7 +70,7 @@ class Output:
         chunks, size = self._new, self.new_bytes
         self._new, self.new_bytes = [], 0
         sent = 0
-        if size <= COPIED_BYTES and not self._backlog:  # fast path: one small write, with no memory accounting
+        if size <= COALESCE_BYTES and not self._backlog:  # fast path: one small write, with no memory accounting
             data = b"".join(chunks)
             sent = self._try_to_send(data) if data else 0
             if sent == size:

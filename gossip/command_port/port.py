@@ -10,7 +10,7 @@ from gossip.command_port.memory import ClientMemory
 from gossip.metrics import OTHER_METHOD, RequestMetrics
 from gossip.net.listen import open_servers
 from gossip.net.server import ConnectionClass, Server
-from gossip.service.limits import idle_limits
+from gossip.service.limits import command_port_limits
 from gossip.service.services import Services
 from gossip.settings import Settings
 
@@ -44,7 +44,7 @@ class Port(NamedTuple):
         """Logs and counts writes that fewer peers have acked than the port's setting asks for."""
         self.services.metrics.unacked_writes.add(self.protocol, writes)
         detail = f"{self.protocol.upper()}_WAIT={self.wait}, but only {acks} peers have it"
-        self.services.faults.note("write not confirmed in time", detail)
+        self.services.faults.report("write not confirmed in time", detail)
 
 
 def open_command_port(
@@ -64,7 +64,7 @@ def open_command_port(
         return []
     make = partial(
         Server,
-        limits=idle_limits(settings),
+        limits=command_port_limits(settings),
         requests=requests,
         connection_class=connection_class,
     )

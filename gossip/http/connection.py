@@ -1,6 +1,6 @@
 """One HTTP client's connection: turns requests into calls of endpoints, and their results into responses.
 
-The fast path (`_serve_at_once`) answers small, complete requests on the event loop, straight from the received bytes.
+The fast path (`_serve_fast_path`) answers small, complete requests on the event loop, straight from the received bytes.
 The general path (`_serve_next_request`) uses a `Reader`, and handles all other requests and all malformed ones. Both
 paths share the parser, the router and the request cache.
 
@@ -27,7 +27,7 @@ from gossip.http.request import Endpoint, Request, Router
 from gossip.http.request_cache import RequestCache, RoutedHead
 from gossip.http.response import HttpError, Pending, Response, StreamResponse, encode_head, text_response
 from gossip.metrics import OTHER_METHOD
-from gossip.net.connection import COPIED_BYTES, TURN_SECONDS, Host
+from gossip.net.connection import COALESCE_BYTES, TURN_SECONDS, Host
 from gossip.net.errors import ClientGone, NeedsThread
 
 _MAX_LOGGED_CHARACTERS = 200
@@ -98,13 +98,13 @@ class Connection(PipelinedConnection):
         response = parked.pending.complete(parked.response)
         tally = self.server.requests.of_this_thread
         tally.count(parked.routed.method_label, response.status)
-        tally.began_earlier(parked.started)
+        tally.set_own_start(parked.started)
         if self.reader.may_block:
             self.work_started = tally.time(self.work_started)
         self.lingering = self.server.stopping
         self._send(response, parked.routed.head, "close" if self.lingering else "")
 
-    def _serve_at_once(self, received: bytes) -> bytes:
+    def _serve_fast_path(self, received: bytes) -> bytes:
         """Answers the simple requests at the start of `received`, and returns the bytes that are left for the reader.
 
         This is the fast path, which runs on the event loop. If only the body of a simple request is incomplete, the
@@ -142,7 +142,7 @@ class Connection(PipelinedConnection):
             self._loop_tally.count(routed.method_label, response.status)
             self._send(response, head, "close" if self.lingering else "")
             start = end
-            if end == len(received) or self.lingering or self._unsent_bytes > COPIED_BYTES:
+            if end == len(received) or self.lingering or self._unsent_bytes > COALESCE_BYTES:
                 break
             now = time.monotonic()
             turn_ends = turn_ends or now + TURN_SECONDS
@@ -198,7 +198,7 @@ class Connection(PipelinedConnection):
         except HttpError as error:
             response, close = error.response, error.close
         except IncompleteRequest as incomplete:
-            if not (self.partial and self.partial.is_late):
+            if not (self.partial and self.partial.is_timed_out):
                 raise
             response, close = request_timeout(incomplete.part).response, True
         except (ClientGone, NeedsThread):
@@ -212,7 +212,7 @@ class Connection(PipelinedConnection):
         tally = self.server.requests.of_this_thread
         tally.count(method_label, response.status)
         if self.partial:
-            tally.began_earlier(self.partial.started)
+            tally.set_own_start(self.partial.started)
             self.partial = None
         may_continue = request is not None and request.head.framing.keep_alive and not request.has_unread_body
         self.lingering = close or not may_continue or self.server.stopping
@@ -232,7 +232,7 @@ class Connection(PipelinedConnection):
         framing, limit = request.head.framing, endpoint.limit
         length = framing.length or 0
         # A body over the limit needs no thread, because the request is answered without reading the body.
-        body_needs_thread = limit.bytes > 0 if framing.chunked else limit.early_bytes < length <= limit.bytes
+        body_needs_thread = limit.bytes > 0 if framing.chunked else limit.buffered_bytes < length <= limit.bytes
         if length and limit.is_buffered(length):
             request.receive_body()
         needs_thread = body_needs_thread or endpoint.blocks or endpoint.waits

@@ -3,7 +3,8 @@
 - In order: responses are sent in the order of their requests.
 - Fair turns: a long pipeline yields the event loop to other connections after `TURN_SECONDS`. If its requests are slow,
   the connection moves to a worker thread.
-- Backpressure: once more than `COPIED_BYTES` of responses are queued, they are sent before the next request is served.
+- Backpressure: once more than `COALESCE_BYTES` of responses are queued, they are sent before the next request is
+  served.
 """
 
 import socket
@@ -15,21 +16,21 @@ from itertools import accumulate
 from typing import Any
 
 from gossip.http.reader import IncompleteRequest, PartialRequest, Reader
-from gossip.net.connection import COPIED_BYTES, RECEIVE_BYTES, TURN_SECONDS, Host
+from gossip.net.connection import COALESCE_BYTES, RECEIVE_BYTES, TURN_SECONDS, Host
 from gossip.net.errors import ClientGone, NeedsThread
 from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.net.tls import TlsConnection
 
 
 def _join_small(chunks: Sequence[bytes | memoryview]) -> Iterator[tuple[bytes | memoryview, int]]:
-    """Joins neighbouring small chunks into socket writes of up to `COPIED_BYTES`. A larger chunk is not copied.
+    """Joins neighbouring small chunks into socket writes of up to `COALESCE_BYTES`. A larger chunk is not copied.
 
     Yields the bytes of each write, with the index of the first chunk that comes after the write.
     """
     offsets = list(accumulate(map(len, chunks), initial=0))
     start = 0
     while start < len(chunks):
-        end_within_limit = bisect_right(offsets, offsets[start] + COPIED_BYTES) - 1
+        end_within_limit = bisect_right(offsets, offsets[start] + COALESCE_BYTES) - 1
         end = max(start + 1, end_within_limit)
         joined = chunks[start] if end == start + 1 else b"".join(chunks[start:end])
         yield joined, end
@@ -65,9 +66,9 @@ class PipelinedConnection(TlsConnection):
         return self.partial is not None
 
     @property
-    def is_late(self) -> bool:
+    def is_timed_out(self) -> bool:
         """Whether a partly received request has passed its deadline."""
-        return self.partial is not None and self.partial.is_late
+        return self.partial is not None and self.partial.is_timed_out
 
     def serve_ready(self) -> None:
         """Receives bytes on the event loop, and queues the responses for `flush`. Raises NeedsThread or OSError.
@@ -88,7 +89,7 @@ class PipelinedConnection(TlsConnection):
         self.idle_since = None
         if self.partial:
             self._resume_partial(self.partial, received)
-        elif rest := self._serve_at_once(received):
+        elif rest := self._serve_fast_path(received):
             self.reader.feed(rest)
             self._serve_buffered_requests()
 
@@ -100,7 +101,7 @@ class PipelinedConnection(TlsConnection):
         chunks = self._unsent
         if not chunks:
             return not self.lingering
-        is_small = self._unsent_bytes <= COPIED_BYTES
+        is_small = self._unsent_bytes <= COALESCE_BYTES
         self._unsent, self._unsent_bytes = [], 0
         if self.reader.may_block:
             self._send_all(chunks)
@@ -160,7 +161,7 @@ class PipelinedConnection(TlsConnection):
         self.serve_blocking()
 
     @abstractmethod
-    def _serve_at_once(self, received: bytes) -> bytes:
+    def _serve_fast_path(self, received: bytes) -> bytes:
         """Answers complete requests on the fast path, without the reader. Returns the bytes that it did not consume."""
 
     @abstractmethod
@@ -178,9 +179,9 @@ class PipelinedConnection(TlsConnection):
         """Appends newly received bytes to a partial request, and tries to serve the request if it may be complete."""
         if partial.add(chunk):
             received = bytes(partial.received)
-            rest = self._serve_at_once(received)
+            rest = self._serve_fast_path(received)
             if len(rest) < len(received) and self.partial:  # a parked request has reset it, and is timed later
-                self.server.requests.of_this_thread.began_earlier(partial.started)
+                self.server.requests.of_this_thread.set_own_start(partial.started)
                 self.partial = None
             if rest:
                 self.reader.feed(rest)
@@ -203,7 +204,7 @@ class PipelinedConnection(TlsConnection):
                     self._has_more = True
                     self.server.notify(self)
                     return
-            if self._unsent_bytes > COPIED_BYTES:
+            if self._unsent_bytes > COALESCE_BYTES:
                 self.flush()
             try:
                 self._serve_next_request()

@@ -66,7 +66,7 @@ class PartialRequest:
         self.deadline: float = before.deadline if before and before.part == self.part else now + seconds
 
     @property
-    def is_late(self) -> bool:
+    def is_timed_out(self) -> bool:
         """Whether the deadline for the rest of the request has passed."""
         return time.monotonic() >= self.deadline
 
@@ -77,7 +77,7 @@ class PartialRequest:
         return (
             len(self.received) >= self._size
             or (self._ending != b"" and self.received.find(self._ending, search_from) >= 0)
-            or self.is_late
+            or self.is_timed_out
         )
 
 

@@ -23,7 +23,7 @@ class BodyLimit(NamedTuple):
     """The maximum length of a request body, in bytes."""
     too_long: str
     """The message of the 413 error for a body over the limit, with `{}` as a placeholder for the limit."""
-    early_bytes: int = SMALL_BODY_BYTES
+    buffered_bytes: int = SMALL_BODY_BYTES
     """The event loop receives bodies of up to this many bytes before it calls the endpoint.
 
     For a longer body, the endpoint runs on a worker thread, and can refuse the request before the body is received.
@@ -31,7 +31,7 @@ class BodyLimit(NamedTuple):
 
     def is_buffered(self, length: int) -> bool:
         """Returns whether the event loop receives a body of `length` bytes completely before it calls the endpoint."""
-        return length <= self.bytes and length <= self.early_bytes
+        return length <= self.bytes and length <= self.buffered_bytes
 
 
 NO_BODY = BodyLimit(0, "this request has no use for a body; leave it out")

@@ -44,16 +44,10 @@ class RoutedHead:
 class RequestCache(BoundedDict[bytes, RoutedHead]):
     """Maps the raw bytes of a request head to the parsed head and its endpoint."""
 
-    def __init__(
-        self, get_version: Callable[[], object] = lambda: None, max_head_bytes: int = _MAX_CACHED_HEAD_BYTES
-    ) -> None:
-        """Creates an empty cache for heads of up to `max_head_bytes`.
-
-        `get_version` returns the state that routing depends on besides the head.
-        """
+    def __init__(self, get_version: Callable[[], object] = lambda: None) -> None:
+        """`get_version` returns the state that routing depends on besides the request head."""
         super().__init__(_MAX_CACHED_HEADS)
         self._get_version = get_version
-        self._max_head_bytes = max_head_bytes
         self._seen_hashes: set[int] = set()
         """The hashes of recent request heads that missed the cache, to recognize a head that repeats."""
         self.version: object = None
@@ -82,7 +76,7 @@ class RequestCache(BoundedDict[bytes, RoutedHead]):
 
         `version` is the value that `self.version` had before the head was routed.
         """
-        if len(raw) <= self._max_head_bytes:
+        if len(raw) <= _MAX_CACHED_HEAD_BYTES:
             self[raw] = routed
             if version is not self.version:
                 self.pop(raw, None)

@@ -10,7 +10,7 @@ from gossip.clock import MICROS, wall_micros
 from gossip.net.connection import ClientConnection
 from gossip.net.errors import Takeover
 
-OCTETS = "application/octet-stream"
+OCTET_STREAM = "application/octet-stream"
 TEXT = "text/plain; charset=UTF-8"
 
 _STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n" for status in HTTPStatus}

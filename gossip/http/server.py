@@ -29,16 +29,15 @@ class HttpServer(Server, ThreadingHTTPServer):
         requests: RequestMetrics | None = None,
         connection_class: ConnectionClass = Connection,
         tls: ServerTls | None = None,
-        heads_repeat: bool = True,
         route_version: Callable[[], object] = lambda: None,
     ) -> None:
         """Binds the socket and listens. Raises OSError.
 
-        `requests` counts the responses. `heads_repeat=False` turns the request cache off. `route_version` returns the
-        state that `route` depends on besides the request head; the request cache is cleared when that state changes.
+        `requests` counts the responses. `route_version` returns the state that `route` depends on besides the request
+        head; the request cache is cleared when that state changes.
         """
         self.route = route
-        self.request_cache = RequestCache(route_version) if heads_repeat else RequestCache(max_head_bytes=0)
+        self.request_cache = RequestCache(route_version)
         super().__init__(host, port, limits, connection_class, requests, tls)
 
     def service_actions(self) -> None:

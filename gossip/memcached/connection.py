@@ -23,7 +23,7 @@ from gossip.memcached.commands import CHUNKS_PER_VALUE, STORED_REPLY, CommandSpe
 from gossip.memcached.items import TOO_LARGE, Items, Outcomes, Reply, error_reply
 from gossip.memcached.parser import Line, MemcachedParser, Request, match_get, match_set
 from gossip.metrics import OTHER_METHOD
-from gossip.net.connection import COPIED_BYTES, Host
+from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.server import Server
 from gossip.security.credentials import Credentials
 from gossip.service.services import Services
@@ -141,7 +141,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         for item in items:
             part += item
             size += sum(map(len, item))
-            if size > COPIED_BYTES:
+            if size > COALESCE_BYTES:
                 started = time.monotonic()
                 self._replies.add(part)
                 self._wait_to_send(min(seconds, self.server.limits.request_seconds), until=self._may_run)

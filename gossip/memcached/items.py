@@ -33,7 +33,7 @@ from gossip.store.entry import (
     replace_lease_flags,
     version_of,
 )
-from gossip.store.errors import ConditionFailed, NotANumber, StoreDraining, WriteRefused
+from gossip.store.errors import ConditionFailed, NotAnInteger, StoreDraining, WriteRefused
 from gossip.store.store import Condition
 
 MAX_RELATIVE_SECONDS = 30 * 24 * 3600
@@ -130,7 +130,7 @@ class Items:
 
     def was_read(self, key: bytes, entry: Entry) -> bool:
         """Whether clients have read this cache entry since it was written."""
-        return self._keyspace.was_used(key) or last_use(entry) > entry.stamp
+        return self._keyspace.was_read(key) or last_use(entry) > entry.stamp
 
     def seconds_unused(self, entry: Entry) -> int:
         """Returns the seconds since an entry's last recorded use. Reads are recorded only in a nearly full cache."""
@@ -202,7 +202,7 @@ class Items:
                 self._keyspace.add(key, new - old, condition=partial(eq, entry))
             except ConditionFailed:
                 continue
-            except NotANumber:  # the number has trailing spaces, which memcached accepts and counters don't
+            except NotAnInteger:  # the number has trailing spaces, which memcached accepts and counters don't
                 try:
                     self._keyspace.put(
                         key, *_with_value(entry, b"%d" % new, expiry_of(entry.attributes)), partial(eq, entry)

@@ -20,7 +20,7 @@ from gossip.command_port.parser import ForeignProtocol, NeedsMemory, Parser, Pro
 from gossip.memcached.arguments import BAD_FORMAT, MAX_KEY_BYTES, Command, CommandError
 from gossip.memcached.commands import COMMANDS, CommandSpec
 from gossip.net.limits import SMALL_BODY_BYTES
-from gossip.store.pn_counter import INTERNAL
+from gossip.store.entry import INTERNAL
 
 _MAX_LINE_BYTES = 2048
 """The most bytes in a command line, except for multi-key reads."""

@@ -14,7 +14,7 @@ RECEIVE_BYTES = 16 * 1024
 buffer of this size."""
 
 
-COPIED_BYTES = 16 * 1024
+COALESCE_BYTES = 16 * 1024
 """Maximum bytes of small reply chunks that are joined into one socket write. Larger chunks are sent without a copy,
 because a thousand clients may request one large value and never read it."""
 
@@ -80,7 +80,7 @@ class ClientConnection(ABC):
 
     @property
     @abstractmethod
-    def is_late(self) -> bool:
+    def is_timed_out(self) -> bool:
         """Whether a request has timed out, so that the server must call `serve_ready` even without new input."""
 
     @property
@@ -89,7 +89,7 @@ class ClientConnection(ABC):
         return False
 
     @property
-    def owes_replies(self) -> bool:
+    def has_pending_replies(self) -> bool:
         """Whether replies are unsent or wait for acks, so that a stopping server must not just close the connection."""
         return self.waits_to_write or self.deadline < math.inf
 

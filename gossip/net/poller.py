@@ -183,7 +183,7 @@ class Poller:
 
     def late(self) -> list[ClientConnection]:
         """Returns the connections whose current request has timed out."""
-        return [each for each in self._connections.values() if each.is_late]
+        return [each for each in self._connections.values() if each.is_timed_out]
 
     def sweep(self) -> list[ClientConnection]:
         """Returns the connections that have been idle or have lingered for too long. Resumes accepting."""

@@ -151,7 +151,7 @@ class Server(socketserver.ThreadingTCPServer):
                 for connection in self._poller.sweep():
                     self._close(connection)
         for connection in self._poller.close():
-            if connection.owes_replies:  # a worker thread sends the rest of its replies
+            if connection.has_pending_replies:  # a worker thread sends the rest of its replies
                 self.serve_in_thread(connection)
             else:
                 self.close_connection(connection)

@@ -156,7 +156,7 @@ class Batches:
 
     # Publications of this node's clients
 
-    def has_room(self, publication: Publication) -> bool:
+    def has_capacity(self, publication: Publication) -> bool:
         """Returns whether a publication fits into this node's share of the pub/sub capacity.
 
         Retires this node's oldest batches to make it fit, but no batch that peers may still be waiting for.

@@ -7,7 +7,7 @@ a push nor a gossip round can carry it before the earlier writes of this node ar
 from collections.abc import Callable
 
 from gossip.pubsub.batches import BATCH, HEAD_BYTES, MAX_CHANNEL_BYTES, NOTICE, Batches, Publication
-from gossip.pubsub.errors import MessageTooLong, TooManyMessages
+from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.errors import StoreDraining
 from gossip.store.store import Store
@@ -38,12 +38,12 @@ class Bridge:
 
     # For the broker
 
-    def has_room_for(self, publication: Publication) -> bool:
+    def has_capacity_for(self, publication: Publication) -> bool:
         """Returns whether the outgoing buffer has capacity for a publication. Raises StoreDraining or
         MessageTooLong."""
         with self._store.lock:
             self._check(publication)
-            return self.batches.has_room(publication)
+            return self.batches.has_capacity(publication)
 
     def publish(self, publication: Publication, force: bool = False) -> None:
         """Queues a publication for all other nodes.
@@ -52,22 +52,22 @@ class Bridge:
         """
         with self._store.lock:
             self._check(publication)
-            if not (force or self.batches.has_room(publication)):
-                raise TooManyMessages
+            if not (force or self.batches.has_capacity(publication)):
+                raise PublishBufferFull
             self.batches.add(publication)
         self._wake()
 
     def _check(self, publication: Publication) -> None:
         channel, data = publication
         if len(channel) > MAX_CHANNEL_BYTES or len(channel) + len(data) > self.max_message_bytes:
-            raise MessageTooLong
-        if self._store.frozen:
+            raise PublicationTooLong
+        if self._store.draining:
             raise StoreDraining
 
     def announce(self, encode_counts: Callable[[], bytes]) -> None:
         """Queues this node's subscriber counts for all other nodes. They are encoded when they are sent."""
         with self._store.lock:
-            if not self._store.frozen:
+            if not self._store.draining:
                 self.batches.notice = encode_counts
         self._wake()
 

@@ -26,7 +26,7 @@ from operator import attrgetter
 from gossip.clock import MICROS
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Notice, Publication
 from gossip.pubsub.bridge import Bridge
-from gossip.pubsub.errors import TooManyMessages
+from gossip.pubsub.errors import PublishBufferFull
 from gossip.pubsub.reorder_buffer import ReorderBuffer
 from gossip.pubsub.subscriber_counts import ANSWER_SECONDS, ITEM_BYTES, MAX_QUERIES, SubscriberCounts
 from gossip.store.patterns import PatternIndex, compile_pattern, discard_and_shrink
@@ -138,7 +138,7 @@ class Broker:
                 return None
             try:
                 self.bridge.publish(publication)
-            except TooManyMessages:
+            except PublishBufferFull:
                 if not self._is_alone():
                     return None
             return self._send_locally(publication)
@@ -169,7 +169,7 @@ class Broker:
 
     def must_wait(self, channel: bytes, data: bytes) -> bool:
         """Returns whether `publish` would block for capacity now. Raises MessageTooLong or StoreDraining."""
-        has_room = self.bridge.has_room_for(Publication(channel, data)) and not self._waiting_publishers
+        has_room = self.bridge.has_capacity_for(Publication(channel, data)) and not self._waiting_publishers
         return not (has_room or self._is_alone())
 
     def publish_now(self, channel: bytes, data: bytes) -> int:
@@ -190,9 +190,9 @@ class Broker:
         stall."""
         began = self._clock.monotonic()
         turn.wait_for(lambda: self._waiting_publishers[0] is turn)
-        while not self.bridge.has_room_for(publication):
+        while not self.bridge.has_capacity_for(publication):
             if self._clock.monotonic() >= max(began, self._progress_at) + MAX_STALL_MICROS:
-                raise TooManyMessages
+                raise PublishBufferFull
             turn.wait(_POLL_SECONDS)
         self._progress_at = self._clock.monotonic()
 

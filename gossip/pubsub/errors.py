@@ -3,9 +3,9 @@
 from gossip.store.errors import WriteRefused
 
 
-class MessageTooLong(WriteRefused):
+class PublicationTooLong(WriteRefused):
     """A publication exceeds the size limit for a pub/sub batch or a channel name, so it can't be replicated."""
 
 
-class TooManyMessages(WriteRefused):
+class PublishBufferFull(WriteRefused):
     """The publications of the last seconds fill the pub/sub buffer, so that another one doesn't fit."""

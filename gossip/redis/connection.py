@@ -19,7 +19,7 @@ from gossip.command_port.login import Login
 from gossip.command_port.memory import ClientMemory
 from gossip.command_port.output import coalesce
 from gossip.command_port.port import Port, open_command_port
-from gossip.net.connection import COPIED_BYTES, Host
+from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.errors import ClientGone
 from gossip.net.server import Server
 from gossip.redis.commands import COMMANDS, Args, CommandSpec, InTransaction
@@ -293,9 +293,9 @@ class RedisConnection(CommandConnection[Request, Reply]):
 
         `earlier_bytes` is the total size of the earlier replies in the same transaction.
         """
-        if isinstance(reply, list) or (earlier_bytes > COPIED_BYTES and type(reply) is bytes):
+        if isinstance(reply, list) or (earlier_bytes > COALESCE_BYTES and type(reply) is bytes):
             size, limit = size_of(reply), self._port.memory.max_reply_bytes
-            if earlier_bytes + size > COPIED_BYTES and (
+            if earlier_bytes + size > COALESCE_BYTES and (
                 earlier_bytes + size > limit or not self._account.reserve(size)
             ):
                 message = f"the command has run, but its reply is too large (limit {limit} bytes); read less at once"
@@ -338,7 +338,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         if not self._login.is_valid() and self._subscriber.subscriptions:  # the subscriber's token was revoked
             raise ClientGone
         self._replies.add(encode_messages(*self._subscriber.take_batch(), self._session.is_resp3))
-        if self._output.new_bytes > COPIED_BYTES:
+        if self._output.new_bytes > COALESCE_BYTES:
             self._send()
 
     def _disconnect(self) -> None:

@@ -23,7 +23,7 @@ from gossip.pubsub.batches import MAX_CHANNEL_BYTES
 from gossip.redis.replies import OK, CommandError, OverLimit, Reply, SimpleString, Unsupported
 from gossip.service.keyspace import SCAN_CURSORS, Item, Keyspace, is_absent, is_present
 from gossip.store.entry import MAX_TTL_SECONDS, NO_EVICT, Entry, encode_attributes, expiry_of, flags_of, replace_expiry
-from gossip.store.errors import ConditionFailed, NotANumber, OutOfRange
+from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange
 from gossip.store.patterns import compile_pattern
 from gossip.store.store import Condition
 
@@ -352,7 +352,7 @@ class Database:
         condition = None if self._keyspace.is_counter(key) else _is_absent_or_integer
         try:
             return self._keyspace.add(key, amount, NO_EVICT, condition, accepts=_is_int64)
-        except (NotANumber, ConditionFailed):
+        except (NotAnInteger, ConditionFailed):
             raise CommandError(_NOT_INTEGER) from None
         except OutOfRange:
             raise CommandError("ERR increment or decrement would overflow") from None

@@ -8,11 +8,11 @@ from typing import TypeAlias, cast
 
 from gossip.bounded import BoundedDict
 from gossip.command_port.output import SHARED_BYTES, coalesce
-from gossip.net.connection import COPIED_BYTES
-from gossip.pubsub.errors import MessageTooLong, TooManyMessages
+from gossip.net.connection import COALESCE_BYTES
+from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.service.keys import InvalidKey, KeyProblem
 from gossip.store.errors import StoreDraining, WriteRefused
-from gossip.store.pn_counter import MAX_NAME_BYTES
+from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
 
 
 class CommandError(WriteRefused):
@@ -55,12 +55,12 @@ def error_for(error: WriteRefused) -> CommandError:
     if isinstance(error, InvalidKey):
         if error.problem is KeyProblem.NOT_UTF8:
             return Unsupported("keys must be UTF-8 here; encode binary ones, for example with base64")
-        return Unsupported(f"keys have 1 to {MAX_NAME_BYTES} bytes here, and don't begin with a zero byte")
+        return Unsupported(f"keys have 1 to {MAX_COUNTER_KEY_BYTES} bytes here, and don't begin with a zero byte")
     if isinstance(error, StoreDraining):
         return CommandError("LOADING this node is stopping; try again at another one", 503)
-    if isinstance(error, MessageTooLong):
+    if isinstance(error, PublicationTooLong):
         return OverLimit("the message is too long")
-    if isinstance(error, TooManyMessages):
+    if isinstance(error, PublishBufferFull):
         return OverLimit("too many messages were published at once; try again in a second")
     return CommandError(
         "OOM the map is full; delete keys, or raise MAX_STORE_BYTES on all nodes", 507, is_reported=True
@@ -159,7 +159,7 @@ def _encode_values(values: Sequence[bytes]) -> Sequence[bytes]:
     chunks = [b"\r\n"] * (4 * len(values))
     chunks[::4] = map(bulk_header, sizes)
     chunks[2::4] = values
-    return coalesce(chunks) if sum(sizes) > COPIED_BYTES else (b"".join(chunks),)
+    return coalesce(chunks) if sum(sizes) > COALESCE_BYTES else (b"".join(chunks),)
 
 
 def encode_messages(messages: Sequence[tuple[bytes, bytes]], pattern: bytes | None, is_resp3: bool) -> list[bytes]:

@@ -188,7 +188,7 @@ class Session:
             "used_memory": store.total_bytes,
             "maxmemory": store.limits.store_bytes,
             "maxmemory_policy": "volatile-lru",
-            "total_commands_processed": metrics.redis_commands.good + metrics.redis_commands.bad,
+            "total_commands_processed": metrics.redis_commands.succeeded + metrics.redis_commands.failed,
             "keyspace_hits": metrics.cache_hits.total,
             "keyspace_misses": metrics.cache_misses.total,
             "evicted_keys": store.cache.evictions,

@@ -2,9 +2,8 @@
 
 from enum import Enum, auto
 
-from gossip.store.entry import MAX_KEY_BYTES
+from gossip.store.entry import INTERNAL, MAX_KEY_BYTES
 from gossip.store.errors import WriteRefused
-from gossip.store.pn_counter import INTERNAL
 
 
 class KeyProblem(Enum):

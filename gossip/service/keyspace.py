@@ -24,7 +24,7 @@ from gossip.service.write_record import WriteRecord
 from gossip.store.entry import Entry, has_value
 from gossip.store.errors import ConditionFailed, StoreDraining
 from gossip.store.merkle import LEAVES
-from gossip.store.pn_counter import MAX_NAME_BYTES
+from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
 from gossip.store.store import Condition, Store
 from gossip.sync.bootstrap import Bootstrap
 
@@ -140,9 +140,9 @@ class Keyspace:
         """Marks a key as recently used, which delays its LRU eviction."""
         self._store.touch(key)
 
-    def was_used(self, key: bytes) -> bool:
+    def was_read(self, key: bytes) -> bool:
         """Whether a client of this node has read a cache entry since it was written or its LRU touch was replicated."""
-        return self._store.cache.was_used(key)
+        return self._store.cache.was_read(key)
 
     # Listing
 
@@ -159,7 +159,7 @@ class Keyspace:
         """Yields each key that has a value once, unordered."""
         # Counters are listed separately, because one may consist only of shards, without an entry under its own key.
         counters = self._store.counter_keys.copy()
-        others = (key for key in self._store.plain_keys() if key not in counters)
+        others = (key for key in self._store.unordered_keys() if key not in counters)
         for batch in _batches(chain(counters, others), MAX_SHORT_READS):
             yield from (key for key, _ in self.peek_many(batch))
 
@@ -233,7 +233,7 @@ class Keyspace:
 
         Raises NotANumber if the key's value is not an integer, and OutOfRange if `accepts` is false for the new total.
         """
-        check_key(key, MAX_NAME_BYTES)
+        check_key(key, MAX_COUNTER_KEY_BYTES)
         with self._mutex:
             if self.long_transactions:
                 self._locks.wait_for((key,))
@@ -250,12 +250,12 @@ class Keyspace:
         """
         return self._change(key, partial(self._store.change_attributes, key, change, condition))
 
-    def renew(self, key: bytes, expiry: int, condition: Condition | None = None) -> Entry | None:
+    def set_expiry(self, key: bytes, expiry: int, condition: Condition | None = None) -> Entry | None:
         """Sets a value's expiry, in microseconds since the Unix epoch.
 
         Returns the new entry; None if the key has no value. Raises IsCounter for a counter.
         """
-        return self._change(key, partial(self._store.renew, key, expiry, condition))
+        return self._change(key, partial(self._store.set_expiry, key, expiry, condition))
 
     def _change(self, key: bytes, change: Callable[[], Entry | None]) -> Entry | None:
         if is_internal(key):
@@ -346,16 +346,16 @@ class Keyspace:
         """
         isolation: AbstractContextManager[None] = self._locks.reserve(keys) if is_long else self._locks.lock(keys)
         with isolation:
-            if sizes and self._store.frozen:
+            if sizes and self._store.draining:
                 raise StoreDraining
             with self._store.capacity.admit(sizes):
                 yield
 
-    def freeze(self, seconds: float) -> None:
+    def start_draining(self, seconds: float) -> None:
         """Starts draining: waits up to `seconds` for running transactions, and refuses all client writes afterwards."""
         with self._mutex:
             self._locks.wait_for(None, seconds)
-            self._store.freeze()
+            self._store.start_draining()
 
 
 def _batches(items: Iterable[T], size: int) -> Iterator[list[T]]:

@@ -18,15 +18,17 @@ _IDLE_CONNECTIONS = 1024
 connections open."""
 
 
-def most_clients(settings: Settings) -> int:
+def max_client_connections(settings: Settings) -> int:
     """Returns the maximum number of client connections, summed over all client ports and bind addresses."""
     idle_ports = (settings.memcached_port is not None) + (settings.redis_port is not None)
-    return (settings.max_connections + idle_ports * idle_limits(settings).connections) * len(settings.client_host)
+    return (settings.max_connections + idle_ports * command_port_limits(settings).connections) * len(
+        settings.client_host
+    )
 
 
 def files_needed(settings: Settings) -> int:
     """Returns how many files and sockets a node with these settings opens at most."""
-    return most_clients(settings) + _files_besides_clients(settings)
+    return max_client_connections(settings) + _files_besides_clients(settings)
 
 
 def _files_besides_clients(settings: Settings) -> int:
@@ -47,7 +49,7 @@ def client_limits(settings: Settings) -> Limits:
     )
 
 
-def idle_limits(settings: Settings) -> Limits:
+def command_port_limits(settings: Settings) -> Limits:
     """Returns the limits of the ports for memcached and Redis, whose clients expect that idle connections stay open."""
     is_chosen = "max_connections" in settings.explicit
     connections = settings.max_connections if is_chosen else _IDLE_CONNECTIONS

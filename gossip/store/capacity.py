@@ -14,7 +14,7 @@ from threading import get_ident
 from gossip.store.entry import INTERNAL, entry_size, last_use
 from gossip.store.errors import StoreFull
 from gossip.store.lru_index import LruIndex
-from gossip.store.table import CACHE_OVERHEAD, ENTRY_OVERHEAD, NUMBER_OVERHEAD, Table
+from gossip.store.table import CACHE_OVERHEAD, COUNTER_OVERHEAD, ENTRY_OVERHEAD, Table
 from gossip.store.tombstones import Tombstones
 
 TOMBSTONE_ALLOWANCE = 1.5
@@ -59,7 +59,7 @@ class Capacity:
 
     def _estimate_memory(self, size: int, entries: int) -> int:
         """Returns the bytes of memory for `entries` entries of `size` bytes in total, plus the store's indexes."""
-        indexes = CACHE_OVERHEAD * self._lru.count + NUMBER_OVERHEAD * len(self._counter_keys)
+        indexes = CACHE_OVERHEAD * self._lru.count + COUNTER_OVERHEAD * len(self._counter_keys)
         return size + ENTRY_OVERHEAD * entries + indexes
 
     # Admission control

@@ -22,14 +22,14 @@ from gossip.store.entry import (
     expiry_of,
     last_use,
     latest_time,
-    renew_use,
     replace_expiry,
+    replace_last_use,
     revision_of,
 )
 from gossip.store.eviction import LruEvictor
 from gossip.store.maintenance import Maintenance
-from gossip.store.pn_counter import decode_part, encode_shard
-from gossip.store.table import SLICE, Table
+from gossip.store.pn_counter import decode_shard, encode_shard
+from gossip.store.table import LOCK_BATCH_SIZE, Table
 
 
 class ClockRepair:
@@ -50,7 +50,7 @@ class ClockRepair:
         """Microseconds by which this node's timestamps are too far ahead for peers to accept; 0 if they aren't."""
         return max(0, self._table.clock.latest - self._table.max_time)
 
-    def correct(self, peers_wall: int) -> None:
+    def repair(self, peers_wall: int) -> None:
         """Restamps entries written while the wall clock was ahead, if that clock now agrees with a peer's wall clock.
 
         Takes the lock itself, in batches.
@@ -60,7 +60,7 @@ class ClockRepair:
             return
         self._maintenance.sweep()  # evicted entries must be removed before the eviction watermark is reset below
         with table.lock:
-            set_back, latest_known = clock.set_back_by(), table.max_time + max_skew
+            set_back, latest_known = clock.backward_step_micros(), table.max_time + max_skew
             if set_back <= 0 or clock.latest <= latest_known:
                 return
             self._counters.flush()
@@ -72,7 +72,7 @@ class ClockRepair:
             # A counter is restamped together with its shards, because each shard names the stamp of the plain entry.
             counter_keys = self._counters.shards.counter_keys.copy()
             most_shards = max(map(len, counter_keys.values()), default=0)
-            table.in_batches(counter_keys, table.catch_up, size=SLICE // (1 + most_shards) or 1)
+            table.in_batches(counter_keys, table.catch_up, size=LOCK_BATCH_SIZE // (1 + most_shards) or 1)
             ahead = (key for key, entry in self._maintenance.items() if latest_time(entry) > latest_known)
             table.in_batches(ahead, self._restamp_keys)
         finally:
@@ -96,14 +96,14 @@ def restamp(key: bytes, entry: Entry, micros: int, latest_known: int) -> Entry:
     stamp, value, attributes = entry.stamp, entry.value, entry.attributes
     used = last_use(entry)
     if used != stamp and used > latest_known:
-        attributes = renew_use(attributes, used - micros)
+        attributes = replace_last_use(attributes, used - micros)
         if stamp <= latest_known and revision_of(attributes) and used < expiry_of(attributes) < NEVER:
             # Giving a value its first TTL keeps the timestamp, so only the last use shows that the wrong clock set it.
             attributes = replace_expiry(attributes, expiry_of(attributes) - micros)
     if stamp <= latest_known:
         return entry._replace(attributes=attributes)
     stamp -= micros
-    shard = decode_part(key, entry) if key[0] == INTERNAL else None
+    shard = decode_shard(key, entry) if key[0] == INTERNAL else None
     if shard:
         base = shard.base
         if base.stamp > latest_known:

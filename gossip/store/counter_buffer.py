@@ -12,14 +12,14 @@ Invariants:
 from collections.abc import Callable
 
 from gossip.clock import MICROS
-from gossip.store.entry import INTERNAL, NEVER, Entry, add_older_expiry, has_value, newest
+from gossip.store.entry import INTERNAL, NEVER, Entry, add_shadowed_expiry, has_value, newest
 from gossip.store.pn_counter import (
     COUNTER,
     RATE_LIMIT,
     CounterShard,
     CounterShards,
     client_key,
-    decode_part,
+    decode_shard,
     encode_shard,
     follow_ttl_change,
     superseded_shard,
@@ -141,7 +141,7 @@ class CounterBuffer:
         A peer's shard gets the counter's TTL changes first, because the stored shard that it competes with has them.
         """
         name = client_key(key)
-        shard = decode_part(key, entry) if name else None
+        shard = decode_shard(key, entry) if name else None
         if shard is None:
             return entry
         plain = self._table.find(name)
@@ -161,7 +161,7 @@ class CounterBuffer:
         for key, shard_entry in table.find_all(superseded):
             table.set(key, superseded_shard(shard_entry, plain))
         if superseded:  # partitioned nodes may still increment the old counter, so tombstone GC must keep this entry
-            attributes = add_older_expiry(plain.attributes, NEVER)
+            attributes = add_shadowed_expiry(plain.attributes, NEVER)
             if attributes != plain.attributes:
                 table.set(name, plain._replace(attributes=attributes))
         if len(superseded) == MAX_SUPERSEDED_AT_ONCE:

@@ -368,7 +368,7 @@ def is_from_expiry(tombstone: Entry) -> bool:
     return effective_expiry(tombstone) not in (0, last_use(tombstone))
 
 
-def renew_use(attributes: bytes, time: int) -> bytes:
+def replace_last_use(attributes: bytes, time: int) -> bytes:
     """Returns a cache entry's attributes with `time` as the last use. The attributes of other entries stay as they are.
 
     Attributes with a later last use compare greater, so they win a merge on every node.
@@ -467,7 +467,7 @@ def _decode_time(attributes: bytes, head: bytes) -> int:
     return int.from_bytes(_find(attributes, head[0], _MICROS.size), "big") if head in attributes else 0
 
 
-def encode_older_expiry(expiry: int) -> bytes:
+def encode_shadowed_expiry(expiry: int) -> bytes:
     """Returns the shadowed-expiry attribute, which says when the last replaced value expires; empty for NEVER."""
     return b"" if expiry == NEVER else _SHADOWED_HEAD + _MICROS.pack(expiry)
 
@@ -477,11 +477,11 @@ def encode_deleted(old: Entry | None, expiry: int) -> bytes:
 
     `expiry` is when the key's last value would expire.
     """
-    encoded = encode_older_expiry(expiry)
+    encoded = encode_shadowed_expiry(expiry)
     return encoded + encode_attributes(flags=0) if old and _is_only_cache(old) else encoded
 
 
-def add_older_expiry(attributes: bytes, expiry: int, even_if_permanent: bool = False) -> bytes:
+def add_shadowed_expiry(attributes: bytes, expiry: int, even_if_permanent: bool = False) -> bytes:
     """Returns the attributes with `expiry`, the expiry of a replaced value, recorded as their shadowed expiry.
 
     The attributes stay as they are if they already last until `expiry`, or if they never expire and `even_if_permanent`
@@ -518,10 +518,10 @@ def inherit_expiry(attributes: bytes, old: Entry | None, expiry: int) -> bytes:
     watermark covers them.
     """
     if flags_of(attributes) is None:
-        return add_older_expiry(attributes, expiry)
+        return add_shadowed_expiry(attributes, expiry)
     if old is None or not _is_only_cache(old):
-        return add_older_expiry(attributes, NEVER, even_if_permanent=True)
-    return add_older_expiry(attributes, min(expiry, NEVER - 1))
+        return add_shadowed_expiry(attributes, NEVER, even_if_permanent=True)
+    return add_shadowed_expiry(attributes, min(expiry, NEVER - 1))
 
 
 def absent_since(tombstone: Entry) -> int:

@@ -13,7 +13,7 @@ class StoreDraining(WriteRefused):
     """The node is shutting down, and accepts no more writes from clients."""
 
 
-class NotANumber(WriteRefused):
+class NotAnInteger(WriteRefused):
     """An increment was refused, because the key's value is not an integer or is a counter of another type."""
 
 

@@ -38,12 +38,12 @@ from gossip.store.entry import (
     encode_deleted,
     eviction_tombstone,
     last_expiry,
-    renew_use,
+    replace_last_use,
 )
 from gossip.store.expiry import Expiry
 from gossip.store.lru_index import LruIndex, lru_time
-from gossip.store.pn_counter import CounterShards, client_key, decode_part, is_orphan
-from gossip.store.table import SLICE, Table
+from gossip.store.pn_counter import CounterShards, client_key, decode_shard, is_orphan
+from gossip.store.table import LOCK_BATCH_SIZE, Table
 
 LEGACY_MICROS = 120 * MICROS
 """Microseconds for which eviction stays off after contact with a node of a release that has no eviction watermark."""
@@ -99,7 +99,7 @@ class LruEvictor:
         """Cache entries last used at or before this timestamp were flushed. They are neither read nor promoted."""
         self.is_flushing = False
         """Whether flushed entries may still be stored, so that reads must filter them out."""
-        self.compared_at = 0
+        self.watermark_heard_at = 0
         """Monotonic time at which a peer last reported its eviction watermark; 0 if this node has no peers."""
         self._peer_flush: Entry | None = None
         """The entry that announced a peer's flush, until this node has undone the promotions that raced with it."""
@@ -274,7 +274,7 @@ class LruEvictor:
         wrong and its watermark is ignored. Takes the lock itself.
         """
         table, clock, lru = self._table, self._table.clock, self._lru
-        was_partitioned, self.compared_at = self._is_partitioned, clock.monotonic()
+        was_partitioned, self.watermark_heard_at = self._is_partitioned, clock.monotonic()
         if watermark <= self.watermark and legacy_until <= lru.legacy_until:
             return
         with table.lock:
@@ -304,7 +304,7 @@ class LruEvictor:
         if entry.value is None:
             return entry
         if key[0] == INTERNAL:  # a counter shard is useless without the cache entry that it adds to
-            shard = decode_part(key, entry)
+            shard = decode_shard(key, entry)
             return None if shard and is_orphan(shard, self._table.find(client_key(key))) else entry
         if used > self.watermark or not self._lru.may_evict:
             return entry
@@ -315,12 +315,12 @@ class LruEvictor:
 
     # Promoting
 
-    def was_used(self, key: bytes) -> bool:
+    def was_read(self, key: bytes) -> bool:
         """Returns whether a client of this node has read the key's cache entry since its last use. Takes the lock."""
         with self._table.lock:
             return key in self.reads or self._lru.read_at(key, self._lru.last_use_of(key)) > 0
 
-    def renew_used(self) -> float:
+    def promote_read_entries(self) -> float:
         """Promotes the entries near eviction that clients have read, so that peers don't evict them.
 
         Returns the seconds until the next call is due. Takes the lock itself, in batches.
@@ -341,7 +341,7 @@ class LruEvictor:
     @property
     def _is_partitioned(self) -> bool:
         """Whether this node has peers, but has not heard an eviction watermark from any of them for a while."""
-        return 0 < self.compared_at < self._table.clock.monotonic() - PROPAGATION_MICROS
+        return 0 < self.watermark_heard_at < self._table.clock.monotonic() - PROPAGATION_MICROS
 
     def _has_turned_over(self, fill: float) -> bool:
         """Returns whether the cache has changed so much that `_near_eviction_until` must be computed again.
@@ -382,10 +382,10 @@ class LruEvictor:
         cursor: _Cursor | None = _START
         with self._table.lock:
             self._date_reads()
-            batches = len(self._lru.pending) // SLICE  # counted up front, because clients keep adding reads
+            batches = len(self._lru.pending) // LOCK_BATCH_SIZE  # counted up front, because clients keep adding reads
         for _ in range(batches):
             with self._table.lock:
-                self._lru.index_reads(SLICE)
+                self._lru.index_reads(LOCK_BATCH_SIZE)
             time.sleep(0)
         while cursor:
             with self._table.lock:
@@ -395,11 +395,11 @@ class LruEvictor:
 
     def _promote_batch(self, after: _Cursor, until: int) -> _Cursor | None:
         """Promotes one batch of read entries between a cursor and a last use. Returns the next cursor; None if done."""
-        self._lru.index_reads(SLICE)
-        read_items = self._lru.by_use.read_items(after, until, SLICE)
+        self._lru.index_reads(LOCK_BATCH_SIZE)
+        read_items = self._lru.by_use.read_items(after, until, LOCK_BATCH_SIZE)
         for key, entry in self._table.find_all(key for _, key in read_items):
             self._promote(key, entry)
-        return read_items[-1] if len(read_items) == SLICE else None
+        return read_items[-1] if len(read_items) == LOCK_BATCH_SIZE else None
 
     def _date_reads(self) -> None:
         if self.reads:
@@ -413,7 +413,7 @@ class LruEvictor:
             return False
         if read_at > table.clock.latest:  # the read time dates from before a clock repair
             read_at = table.clock.issue()
-        table.set(key, entry._replace(attributes=renew_use(entry.attributes, read_at)))
+        table.set(key, entry._replace(attributes=replace_last_use(entry.attributes, read_at)))
         self._promotions.append((key, used, read_at))
         for needed in (key, *self._shards.keys_of(key)):  # a peer may have evicted a counter's shards as well
             table.outbox.add(needed)

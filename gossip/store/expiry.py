@@ -13,7 +13,7 @@ from gossip.store.entry import (
     NEVER,
     Entry,
     absent_since,
-    add_older_expiry,
+    add_shadowed_expiry,
     apply_expiry,
     encode_attributes,
     entry_size,
@@ -22,7 +22,7 @@ from gossip.store.entry import (
     inherits_nothing,
     last_expiry,
 )
-from gossip.store.table import SLICE, Table
+from gossip.store.table import LOCK_BATCH_SIZE, Table
 from gossip.store.time_index import ExpiryQueue
 from gossip.store.tombstones import Pool, Tombstones, encode_watermark
 
@@ -64,7 +64,7 @@ class Expiry:
 
     def remove_due(self, now: int) -> None:
         """Expires one batch of values, or drops one batch of old tombstones. Also drops a batch of shed tombstones."""
-        self._expire(self.queue.take(now, SLICE) or self.tombstones.take(now, SLICE), now)
+        self._expire(self.queue.take(now, LOCK_BATCH_SIZE) or self.tombstones.take(now, LOCK_BATCH_SIZE), now)
         self._drop_shed()
 
     def expire_early(self) -> bool:
@@ -73,7 +73,7 @@ class Expiry:
         if not self.queue.has_until(now):
             return False
         self._counters.flush()  # a buffered shard may expire later than its stored entry says
-        keys = self.queue.take_until(now, SLICE)
+        keys = self.queue.take_until(now, LOCK_BATCH_SIZE)
         self._expire(keys, now)
         return bool(keys)
 
@@ -107,7 +107,7 @@ class Expiry:
         """Raises the pool's replicated watermark past one batch of its oldest tombstones. Returns whether it rose."""
         table, watermark, size = self._table, 0, 0
         now = max(table.clock.wall(), table.clock.latest)  # permanent tombstones are dated later, and are not shed
-        for count, (key, tombstone) in enumerate(table.find_all(pool.by_age.until(now, SLICE))):
+        for count, (key, tombstone) in enumerate(table.find_all(pool.by_age.until(now, LOCK_BATCH_SIZE))):
             if not pool.exceeds_reserve(count, size):
                 break
             watermark = absent_since(tombstone)
@@ -126,7 +126,7 @@ class Expiry:
             watermark = table.find(pool.watermark_key)
             # A peer that raised the watermark may never have seen this node's latest deletes, so these must survive.
             keeps_unsynced = pool is self.tombstones.deletes and watermark and watermark.origin != table.node_id
-            for key, old in table.find_all(pool.by_age.until(pool.watermark, SLICE)):
+            for key, old in table.find_all(pool.by_age.until(pool.watermark, LOCK_BATCH_SIZE)):
                 has_found = True
                 # Resetting the age gives a tombstone an expiry, so each tombstone is spared only once.
                 if keeps_unsynced and self._is_unsynced(old) and not expiry_of(old.attributes):
@@ -164,4 +164,4 @@ class Expiry:
 
 def _reset_age(tombstone: Entry, now: int) -> Entry:
     """Returns the tombstone with the same timestamp, but with an age for tombstone GC that counts from `now`."""
-    return tombstone._replace(attributes=add_older_expiry(encode_attributes(now), NEVER))
+    return tombstone._replace(attributes=add_shadowed_expiry(encode_attributes(now), NEVER))

@@ -19,7 +19,7 @@ from gossip.store.eviction import LruEvictor
 from gossip.store.expiry import Expiry
 from gossip.store.merkle import ROOT
 from gossip.store.pn_counter import is_orphan
-from gossip.store.table import SLICE, Table
+from gossip.store.table import LOCK_BATCH_SIZE, Table
 
 MAX_FLUSHED = 1_000
 """Number of flushed cache entries that are removed before a comparison with a peer, which takes a few milliseconds. If
@@ -53,11 +53,11 @@ class Maintenance:
                 if not expiry.is_due(now) and not evictor.is_due() and not expiry.tombstones.advance_gc_watermark(now):
                     break
                 if evictor.is_due():
-                    evictor.remove_due(SLICE)
+                    evictor.remove_due(LOCK_BATCH_SIZE)
                 expiry.remove_due(now)
             table.after_change()
             time.sleep(0)
-            if evictor.is_flushing and batches * SLICE >= max_flushed:
+            if evictor.is_flushing and batches * LOCK_BATCH_SIZE >= max_flushed:
                 break
         for name in [*self._counters.unreconciled]:
             with table.lock:

@@ -35,8 +35,8 @@ from typing import NamedTuple
 
 from gossip.bounded import BoundedDict
 from gossip.clock import MICROS, HybridClock
-from gossip.store.entry import INTERNAL as INTERNAL
 from gossip.store.entry import (
+    INTERNAL,
     MAX_KEY_BYTES,
     MAX_ORIGIN,
     NO_EVICT,
@@ -67,7 +67,7 @@ COMBINE: dict[bytes, Callable[[Iterable[int]], int]] = {COUNTER: sum}
 _PREFIX = re.compile(rb"\0(.)[0-9a-f]{16}:(?=.)", re.DOTALL)
 """Matches what precedes the counter's key in a shard's internal key: a zero byte, the type tag and the node ID."""
 _PREFIX_BYTES = 19
-MAX_NAME_BYTES = MAX_KEY_BYTES - _PREFIX_BYTES
+MAX_COUNTER_KEY_BYTES = MAX_KEY_BYTES - _PREFIX_BYTES
 """Maximum length of the key of a counter or rate limit, so that the internal keys of its shards are still valid."""
 
 MAX_DECODED = 1_000
@@ -130,7 +130,7 @@ class CounterShard(NamedTuple):
         return stamp - self.revision, node_id
 
 
-def part_key(tag: bytes, node_id: int, name: bytes) -> bytes:
+def shard_key_of(tag: bytes, node_id: int, name: bytes) -> bytes:
     """Returns the internal key of a node's shard of the counter or rate limit `name`, whose type tag is `tag`."""
     return b"\0%b%016x:%b" % (tag, node_id, name)
 
@@ -156,7 +156,7 @@ def encode_shard(shard: CounterShard) -> Entry:
     return Entry(*shard.write, value, attributes)
 
 
-def decode_part(key: bytes, entry: Entry) -> CounterShard | None:
+def decode_shard(key: bytes, entry: Entry) -> CounterShard | None:
     """Returns the counter shard in an entry; None if the entry is malformed, or claims to add to a later write."""
     match = _SHARD_VALUE.fullmatch(entry.value or b"")
     if not match or int(match[2]) > entry.stamp:
@@ -250,7 +250,7 @@ class CounterShards:
 
     def own_key(self, tag: bytes, name: bytes) -> bytes:
         """Returns the internal key of this node's shard of the counter or rate limit `name` of the type `tag`."""
-        return part_key(tag, self.own_id, name)
+        return shard_key_of(tag, self.own_id, name)
 
     def keys_of(self, name: bytes) -> list[bytes]:
         """Returns the internal keys of all shards of the counter `name`; an empty list if `name` is not a counter."""
@@ -264,7 +264,7 @@ class CounterShards:
         found = {}
         for key in self.keys_of(name):
             entry = self._find(key)
-            shard = decode_part(key, entry) if entry else None
+            shard = decode_shard(key, entry) if entry else None
             if shard:
                 found[key] = shard
         return found
@@ -289,7 +289,7 @@ class CounterShards:
         Returns the counter's key, or empty.
         """
         name = client_key(key)
-        shard = decode_part(key, entry) if name and entry else None
+        shard = decode_shard(key, entry) if name and entry else None
         prefix, prefixes = key[:_PREFIX_BYTES], self.counter_keys.get(name, ())
         if shard:
             if name in self._decoded:

@@ -25,14 +25,14 @@ from typing import NamedTuple
 
 from gossip.clock import MICROS, HybridClock
 from gossip.store.entry import Entry, encode_attributes
-from gossip.store.pn_counter import MAX_NAME_BYTES
+from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
 
 MAX_WINDOW_SECONDS = 86_400
 """The longest window of a rate limit: one day."""
 
 _KEY = re.compile(rb"\0#[0-9a-f]{16}:(([1-9][0-9]{0,4}):.+)", re.DOTALL)
 """Matches the internal key of a node's hits. Group 1 is the limit's name, and group 2 is its window in seconds."""
-MAX_LIMIT_BYTES = MAX_NAME_BYTES - len(b"%d:" % MAX_WINDOW_SECONDS)
+MAX_LIMIT_BYTES = MAX_COUNTER_KEY_BYTES - len(b"%d:" % MAX_WINDOW_SECONDS)
 """Maximum length of the key that a client may give a rate limit."""
 
 _HITS = re.compile(rb"([0-9]{1,18}) ([0-9]{1,18}) ([0-9]{1,18})")

@@ -35,7 +35,7 @@ from gossip.store.entry import (
     is_flushable,
     replace_expiry,
 )
-from gossip.store.errors import ConditionFailed, IsCounter, NotANumber, OutOfRange, StoreDraining
+from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, OutOfRange, StoreDraining
 from gossip.store.eviction import LruEvictor
 from gossip.store.expiry import Expiry
 from gossip.store.gc_freeze import GcFreezer
@@ -46,7 +46,7 @@ from gossip.store.merge import Merger, MergeResult
 from gossip.store.merkle import ROOT, fingerprint
 from gossip.store.outbox import BULK_KEYS
 from gossip.store.pn_counter import COUNTER, encode_shard
-from gossip.store.table import SLICE, Extension, StoreLimits, Table
+from gossip.store.table import LOCK_BATCH_SIZE, Extension, StoreLimits, Table
 from gossip.store.tombstones import Tombstones
 from gossip.store.ttl import BaseMissing, TtlChanger
 
@@ -65,7 +65,7 @@ class Store:
         self._table = table = Table(node_id, clock or HybridClock(), limits or StoreLimits())
         self.node_id, self.clock, self.limits = node_id, table.clock, table.limits
         self.lock, self.outbox = table.lock, table.outbox
-        self.frozen = False
+        self.draining = False
         """Whether writes of clients are refused, because the node is draining before it stops."""
         self.changes = Changes(table.lock)
         self.tombstones = Tombstones(table.limits)
@@ -169,7 +169,7 @@ class Store:
         """
         return self._maintenance.items(subtree, first)
 
-    def plain_keys(self, step: int = 1) -> Iterator[bytes]:
+    def unordered_keys(self, step: int = 1) -> Iterator[bytes]:
         """Yields the non-internal keys that have an entry, unordered.
 
         With a `step`, samples about one key in `step`.
@@ -211,7 +211,7 @@ class Store:
             if condition and not condition(visible):
                 raise ConditionFailed
             # A write that would fit even as a new key needs no exact capacity check.
-            if self.frozen or not table.fits(len(key) + len(value) + len(attributes), 1):
+            if self.draining or not table.fits(len(key) + len(value) + len(attributes), 1):
                 self._check_writable({key: (value, attributes)})
             entry = table.write(key, value, attributes)
         if old is None:
@@ -234,7 +234,7 @@ class Store:
                 stamp = REVISED_SEED_TIME if expiry_of(attributes) else SEED_TIME
                 entry = Entry(stamp=stamp, origin=0, value=value, attributes=attributes)
                 self._table.set(key, entry._replace(origin=fingerprint(key, entry)))
-            self.tombstones.kept = items.keys()
+            self.tombstones.seeded_keys = items.keys()
 
     def put_all(self, items: Mapping[bytes, tuple[bytes, bytes]], condition: Condition | None = None) -> int:
         """Writes all of the items, given as key -> (value, attributes), or none. Returns the number of new keys.
@@ -273,7 +273,7 @@ class Store:
         """
         table, shards = self._table, self._counters.shards
         with self.lock:
-            if self.frozen:
+            if self.draining:
                 raise StoreDraining
             table.catch_up([key])
             plain = table.find(key)
@@ -284,7 +284,7 @@ class Store:
             expiry = expiry_of(attributes) if attributes and not no_evict else None
             planned = shards.plan_increment(key, own_key, amount, expiry=expiry, plain=plain, no_evict=no_evict)
             if planned is None:
-                raise NotANumber
+                raise NotAnInteger
             shard, total = planned
             if accepts and not accepts(total):
                 raise OutOfRange
@@ -298,7 +298,7 @@ class Store:
         table.after_change()
         return total
 
-    def renew(self, key: bytes, expiry: int, condition: Condition | None = None) -> Entry | None:
+    def set_expiry(self, key: bytes, expiry: int, condition: Condition | None = None) -> Entry | None:
         """Sets when the key's value expires, in microseconds since the Unix epoch. Returns the new entry.
 
         Returns None if the key has no value. Raises StoreFull, StoreDraining, ConditionFailed or IsCounter.
@@ -325,7 +325,7 @@ class Store:
             visible = self._check_condition([key], condition)[key]
             if visible is None:
                 return None
-            if self.frozen:
+            if self.draining:
                 raise StoreDraining
             try:
                 entry = self._ttl_changer.plan(key, visible, change, now)
@@ -349,7 +349,7 @@ class Store:
         """
         name = b"%d:%b" % (seconds, key)
         with self.lock:
-            if self.frozen:
+            if self.draining:
                 raise StoreDraining
             if name not in self._counters.rate_limits.by_name:
                 # A rate limit takes over twice the memory of a key, so rate limits may use only half of the entries.
@@ -364,7 +364,7 @@ class Store:
         """
         table = self._table
         with self.lock:
-            if self.frozen:
+            if self.draining:
                 raise StoreDraining
             visible = self._check_condition(keys, condition)
             deleted = [key for key, entry in visible.items() if entry or unseen]
@@ -372,7 +372,7 @@ class Store:
                 self._check_writable({key: (None, b"") for key in deleted if table.find(key) is None})
             for key in deleted:
                 old, attributes = table.find(key), _PERMANENT_TOMBSTONE
-                if key not in self.tombstones.kept:
+                if key not in self.tombstones.seeded_keys:
                     attributes = encode_deleted(old, self.expiry.last_expiry(key, old))
                 table.write(key, value=None, attributes=attributes)
         table.after_change()
@@ -384,13 +384,13 @@ class Store:
         Reads miss the entries at once, but freeing their memory takes up to a few seconds.
         """
         with self.lock:
-            if self.frozen:
+            if self.draining:
                 raise StoreDraining
             now = self.clock.issue()
             is_flushed = self.cache.flush(until=now)
         while not is_flushed:  # a peer of a release without the eviction watermark needs a tombstone for each key
             with self.lock:
-                keys = self._lru.by_use.until(now, SLICE)
+                keys = self._lru.by_use.until(now, LOCK_BATCH_SIZE)
             self.delete(keys)
             is_flushed = not keys
             time.sleep(0)
@@ -406,7 +406,7 @@ class Store:
 
     def _check_writable(self, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
         """Raises StoreDraining or StoreFull unless the items, given as key -> (value, attributes), can be written."""
-        if self.frozen:
+        if self.draining:
             raise StoreDraining
         self.capacity.check(items)
 
@@ -434,7 +434,7 @@ class Store:
         self._maintenance.refresh()
         return self._table.merkle_tree.fingerprint(ROOT)
 
-    def summary(self, subtree: int) -> tuple[int, ...]:
+    def child_hashes(self, subtree: int) -> tuple[int, ...]:
         """Returns the hashes of a Merkle subtree's 16 children, as of the last call of `fingerprint` or later."""
         return self._table.merkle_tree.child_hashes(subtree)
 
@@ -480,8 +480,8 @@ class Store:
             self.changes.reset()
         return dropped
 
-    def freeze(self) -> None:
+    def start_draining(self) -> None:
         """Starts draining: refuses clients' writes from now on. All earlier writes are stored when this returns."""
         with self.lock:
             self._counters.flush()
-            self.frozen = True
+            self.draining = True

@@ -46,7 +46,7 @@ class Sweeper:
             try:
                 if time.monotonic() >= renew_at:
                     renew_at = time.monotonic() + 1
-                    renew_at = time.monotonic() + self._store.cache.renew_used()
+                    renew_at = time.monotonic() + self._store.cache.promote_read_entries()
                 if time.monotonic() >= sweep_at:
                     sweep_at = self._next_second()
                     self._store.remove_expired()

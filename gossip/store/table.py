@@ -21,13 +21,13 @@ from itertools import compress, islice
 from typing import NamedTuple, Protocol, TypeVar
 
 from gossip.clock import MICROS, HybridClock
-from gossip.store.entry import INTERNAL, Entry, add_older_expiry, entry_size, expiry_and_last_use, last_expiry
+from gossip.store.entry import INTERNAL, Entry, add_shadowed_expiry, entry_size, expiry_and_last_use, last_expiry
 from gossip.store.merkle import FANOUT, FIRST_LEAF, LEAVES, MerkleTree, fingerprint, leaf_index, leaf_indexes
 from gossip.store.outbox import Outbox
 
 T = TypeVar("T")
 
-SLICE = 100
+LOCK_BATCH_SIZE = 100
 """Entries that a long job handles per acquisition of the lock. That takes about 0.5 ms, so writers hardly wait."""
 
 MIN_ENTRY_LIMIT = 1_000
@@ -51,7 +51,7 @@ ENTRY_OVERHEAD = 220
 CACHE_OVERHEAD = 130
 """Bytes of memory that a cache entry takes in addition to `ENTRY_OVERHEAD`, for LRU eviction."""
 
-NUMBER_OVERHEAD = 110
+COUNTER_OVERHEAD = 110
 """Bytes of memory that a counter takes in addition to the entries of its shards."""
 
 _LEAVES_PER_BRANCH = LEAVES // FANOUT
@@ -258,7 +258,7 @@ class Table:
             self._dirty_bytes += max(0, growth) if key in dirty else old_size + new_size
         dirty.setdefault(key, old)
         if len(dirty) >= MAX_DIRTY_KEYS or self._dirty_bytes >= MAX_DIRTY_BYTES:
-            self.update_hash_tree()
+            self.hash_dirty_keys()
         self._notify(key, old, new, growth)
 
     def _notify(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
@@ -311,7 +311,7 @@ class Table:
         """Stores this node's next entry under an internal key, and records in it when the replaced entry expires."""
         old = self.find(key)
         if old:
-            entry = entry._replace(attributes=add_older_expiry(entry.attributes, last_expiry(old)))
+            entry = entry._replace(attributes=add_shadowed_expiry(entry.attributes, last_expiry(old)))
         self.set(key, entry)
 
     def set_and_replicate(self, key: bytes, entry: Entry) -> None:
@@ -339,7 +339,7 @@ class Table:
                 for listener in self.listeners.catch_up:
                     listener(key)
 
-    def in_batches(self, items: Iterable[T], handle: Callable[[list[T]], object], size: int = SLICE) -> None:
+    def in_batches(self, items: Iterable[T], handle: Callable[[list[T]], object], size: int = LOCK_BATCH_SIZE) -> None:
         """Calls `handle` with up to `size` items at a time.
 
         Takes the lock for each batch, and releases it in between.
@@ -367,10 +367,10 @@ class Table:
         """
         if self._dirty or self.merkle_tree.pending:
             with self.lock:
-                self.update_hash_tree()
+                self.hash_dirty_keys()
                 self.merkle_tree.propagate()
 
-    def update_hash_tree(self) -> None:
+    def hash_dirty_keys(self) -> None:
         """Hashes the changed keys into the leaves of the Merkle tree."""
         deltas: dict[int, int] = {}
         for key, hashed_entry in self._dirty.items():

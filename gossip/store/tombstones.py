@@ -119,7 +119,7 @@ class Tombstones:
         """Bytes of the keys and attributes of all tombstones."""
         self.gc_watermark = 0
         """The tombstone GC watermark: tombstones up to this timestamp, a whole second, were dropped for their age."""
-        self.kept: Collection[bytes] = ()
+        self.seeded_keys: Collection[bytes] = ()
         """The keys that have a seed value. Their tombstones are kept forever, or a starting node would restore the
         seed."""
         self.legacy_until = 0

@@ -34,7 +34,7 @@ from gossip.store.entry import (
     is_renewable,
     last_expiry,
     last_use,
-    renew_use,
+    replace_last_use,
     revision_of,
     split_attributes,
 )
@@ -127,11 +127,11 @@ class TtlChanger:
         if flags_of(wanted) is not None:
             used = last_use(plain) or self._table.clock.issue()  # a value that becomes a cache entry is used now
             if last_use(entry) != used:
-                attributes = renew_use(attributes, used)
+                attributes = replace_last_use(attributes, used)
         return entry._replace(attributes=inherit_expiry(attributes, plain, shadowed_expiry))
 
     def _anchor(self, base: WriteId, wanted: bytes) -> Entry:
         """Returns the anchor: the entry that holds the TTL of a counter whose `base` entry has no value."""
-        attributes = renew_use(wanted, self._table.clock.issue()) + encode_revision(1)
+        attributes = replace_last_use(wanted, self._table.clock.issue()) + encode_revision(1)
         attributes = inherit_expiry(attributes, old=None, expiry=NEVER)
         return Entry(*next_revision(anchor_base(base)), value=ANCHOR_VALUE, attributes=attributes)

@@ -120,7 +120,7 @@ class AntiEntropy:
         """Yields the requests of a leaving node: a ping, its recent writes unless the peer is in sync, then a full
         sync."""
         recent = deque(dict.fromkeys((*self._store.recent_writes(), *self._store.outbox)))
-        answer = yield self.greeting()
+        answer = yield self.ping_message()
         in_sync = answer.sender.fingerprint == self._store.fingerprint()
         while recent and not in_sync:
             message = self.push_message(recent)
@@ -144,7 +144,7 @@ class AntiEntropy:
             result.sent += len(message.entries)
             result.peer = reply.sender
             result.refused_by_peer += reply.refused
-            self._store.clock_repair.correct(reply.sender.time)
+            self._store.clock_repair.repair(reply.sender.time)
             if self._merge_watermarks(reply.sender):
                 return True
             merged, is_stale = self._merge(reply)
@@ -163,7 +163,7 @@ class AntiEntropy:
         """Merges the entries of a peer's request. Returns the reply and the result of the merge. Raises
         OtherCluster."""
         sender = message.sender
-        self._store.clock_repair.correct(sender.time)
+        self._store.clock_repair.repair(sender.time)
         self._merge_watermarks(sender)
         merged, is_stale = self._merge(message)
         started = self._store.clock.latest
@@ -187,7 +187,7 @@ class AntiEntropy:
         builder.message.truncated |= is_stale
         return builder.message
 
-    def confirm(self, message: Message) -> tuple[Message, MergeResult]:
+    def handle_push(self, message: Message) -> tuple[Message, MergeResult]:
         """Merges the entries of a push. Returns the ack and the result of the merge. Raises OtherCluster.
 
         The ack has no fingerprint and describes no differences. Pushes are so frequent that hashing and comparing would
@@ -195,13 +195,13 @@ class AntiEntropy:
         """
         self._merge_watermarks(message.sender)
         merged, _ = self._merge(message)
-        return self._cached_ack(self._store.frozen, sum(merged.refused.values())), merged
+        return self._cached_ack(self._store.draining, sum(merged.refused.values())), merged
 
-    def confirm_again(self, entries: list[tuple[bytes, Entry]]) -> tuple[Message, MergeResult]:
+    def handle_repeated_push(self, entries: list[tuple[bytes, Entry]]) -> tuple[Message, MergeResult]:
         """Merges the entries of a push whose sender metadata is identical to that of an earlier push, and so needs no
         processing. Returns the ack and the result of the merge."""
         merged = self._store.merge(entries)
-        return self._cached_ack(self._store.frozen, sum(merged.refused.values())), merged
+        return self._cached_ack(self._store.draining, sum(merged.refused.values())), merged
 
     def _make_ack(self, leaving: bool, refused: int) -> Message:
         """Returns an encoded ack for a push of which `refused` entries were refused. The ack has no times and no
@@ -238,7 +238,7 @@ class AntiEntropy:
         `gossip.sync.staleness`)."""
         # A peer that sends no GC watermark (release 0.2.0) would not drop its entries because of this node's watermark,
         # so the watermark must not make that peer count as stale.
-        gc_watermark = self._store.tombstones.gc_watermark if sender.forgotten else 0
+        gc_watermark = self._store.tombstones.gc_watermark if sender.gc_watermark else 0
         return self.staleness.is_stale(sender.sync_window, gc_watermark)
 
     def _merge_watermarks(self, sender: NodeMeta) -> bool:
@@ -249,14 +249,14 @@ class AntiEntropy:
         if sender.cluster != self._cluster:
             names = " and ".join(sorted((repr(sender.cluster), repr(self._cluster))))
             raise OtherCluster(f"the nodes belong to different clusters, {names}; use the same CLUSTER_NAME")
-        eviction = sender.evicted
+        eviction = sender.eviction_watermark
         if eviction is None:
             # A node without an eviction watermark runs release 0.3.0 or earlier, which suspends eviction. Acks (no
             # time) and identity probes (no size limit) also lack the watermark, but say nothing about the release.
             lacks_eviction = sender.time != 0 and sender.max_value_bytes != 0
             eviction = EvictionWatermark(until=0, legacy_until=NEVER if lacks_eviction else 0)
         self._store.cache.adopt_watermark(eviction.until, eviction.legacy_until, sender.latest_time)
-        gc = sender.forgotten
+        gc = sender.gc_watermark
         if gc is None:
             # A node that announces a sync but no GC watermark runs release 0.2.0, which suspends early tombstone GC.
             gc = GcWatermark(until=0, legacy_until=NEVER if sender.sync_window.until else 0)
@@ -283,8 +283,8 @@ class AntiEntropy:
         if not (
             sender
             and 0 <= store.clock.wall() - sender.time < PUSH_META_TTL_MICROS
-            and (sender.leaving, sender.starting) == (store.frozen, not self._bootstrap.is_ready)
-            and sender.evicted == (store.cache.watermark, store.cache.legacy_until)
+            and (sender.leaving, sender.starting) == (store.draining, not self._bootstrap.is_ready)
+            and sender.eviction_watermark == (store.cache.watermark, store.cache.legacy_until)
         ):
             sender = self._push_meta = self._node_meta()
         # Buffered counter increments become entries now, so that the push carries current values.
@@ -293,7 +293,7 @@ class AntiEntropy:
         builder.add_keys(keys)
         return builder.message
 
-    def greeting(self, joining: bool = False) -> Message:
+    def ping_message(self, joining: bool = False) -> Message:
         """Returns a ping: a message with only this node's metadata, which shows that the node is alive or leaving.
 
         With `joining`, the ping asks the peer to include this node in its `wait=all` writes.
@@ -317,9 +317,9 @@ class AntiEntropy:
             latest_time=store.clock.latest,
             fingerprint=store.fingerprint(),
             max_value_bytes=store.limits.value_bytes,
-            leaving=store.frozen,
+            leaving=store.draining,
             starting=self._bootstrap.not_ready_reason() is not None,
             sync_window=sync_window,
-            forgotten=GcWatermark(tombstones.gc_watermark, tombstones.legacy_until),
-            evicted=EvictionWatermark(store.cache.watermark, store.cache.legacy_until),
+            gc_watermark=GcWatermark(tombstones.gc_watermark, tombstones.legacy_until),
+            eviction_watermark=EvictionWatermark(store.cache.watermark, store.cache.legacy_until),
         )

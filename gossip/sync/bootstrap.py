@@ -32,16 +32,16 @@ from collections.abc import Callable, Collection, Sequence
 
 from gossip.address import Address
 from gossip.sync.discovery import AnyDiscovery
-from gossip.sync.membership import ENOUGH_PEERS, Membership
+from gossip.sync.membership import MAX_ANNOUNCED_PEERS, Membership
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NodeMeta, State, SyncResult
 
-PATIENCE_SECONDS = 40.0
+STALL_TIMEOUT_SECONDS = 40.0
 """How long the bootstrap waits without progress, once a peer has answered, before the node serves an incomplete map.
 Kubernetes takes 30 s to restart a peer that hangs."""
 ANSWER_SECONDS = 10.0
 """How long the bootstrap waits for the first answer from any peer. It waits longer while discovery may be outdated,
 unless the peers refuse connections."""
-SILENT_SECONDS = 5.0
+UNREACHABLE_TIMEOUT_SECONDS = 5.0
 """How long the bootstrap waits for unreachable addresses, once all reachable peers have turned out to be new, too.
 
 A network policy may admit new pods to each other at once, but to older pods much later, and a rollout usually has more
@@ -230,10 +230,10 @@ class Bootstrap:
                 # This node and the exhausted peers are new. If the unreachable addresses outnumber them, those may be
                 # old pods behind a network policy that admits new pods late, so the timeout is longer.
                 may_be_blocked = len(candidates) > len(self._exhausted) + 1
-                timeout = PATIENCE_SECONDS if may_be_blocked else SILENT_SECONDS
+                timeout = STALL_TIMEOUT_SECONDS if may_be_blocked else UNREACHABLE_TIMEOUT_SECONDS
                 reason = "nobody answers at some of the known addresses, but a node there may have the map"
             elif self._has_met_peer:
-                timeout, reason = PATIENCE_SECONDS, "this node is still copying the map from its peers"
+                timeout, reason = STALL_TIMEOUT_SECONDS, "this node is still copying the map from its peers"
                 if not self._next_progress_bytes:
                     reason = "this node is asking its peers for the map"
             else:
@@ -299,7 +299,7 @@ class Bootstrap:
         if self.not_ready_reason() is None:
             return None
         address = self.next_peer()
-        is_first_try = not (self._peers.is_suspect(address) if address else self._peers.known())
+        is_first_try = not (self._peers.failed_recently(address) if address else self._peers.known())
         return FAST_RETRY_SECONDS if is_first_try else None
 
     def on_entries(self, peer: NodeMeta, size: int) -> bool:
@@ -351,7 +351,7 @@ class Bootstrap:
 
     def _unjoined_peers(self) -> list[Address]:
         unjoined = [address for address in self._peers.awaited().values() if address not in self._joined]
-        return unjoined[: max(0, ENOUGH_PEERS - len(self._joined))]
+        return unjoined[: max(0, MAX_ANNOUNCED_PEERS - len(self._joined))]
 
     def _search_seconds(self, any_node_answers: bool) -> float:
         """Returns how long to wait for discovery to find more peers: the longest time that any source asks for."""

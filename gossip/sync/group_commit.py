@@ -115,7 +115,7 @@ class GroupCommit:
 
     def _start(self, writes: list[PendingWrite]) -> None:
         keys = {key: None for write in writes for key in write.keys}
-        wanted, healthy = writes[0].wanted, self._peers.healthy()
+        wanted, healthy = writes[0].wanted, self._peers.push_targets()
         targets = self._first_targets(wanted, healthy)
         if len(targets) >= len(healthy):
             group = self._new_group(writes, keys, takes_keys=True)
@@ -212,7 +212,7 @@ class GroupCommit:
             self._latest = None
         if not group.missing_acks:
             del self._groups[group]
-            if not group.acked_by and self._peers.any_is_busy():
+            if not group.acked_by and self._peers.any_is_suspect():
                 self._outbox.requeue(group.keys)
 
     def _needs_no_more_acks(self, group: _Group) -> bool:

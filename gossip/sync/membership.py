@@ -27,7 +27,7 @@ Invariants:
   process is introduced only once, unless it joins again.
 - Address reuse: Kubernetes gives the IP address of a deleted pod to another pod, maybe of another cluster. So an
   unlisted address is tied to one node ID. After `VERIFY_SECONDS` without an answer, its identity is probed before any
-  data is sent there (`is_uncertain`). If another node answers, the address is removed.
+  data is sent there (`needs_identity_check`). If another node answers, the address is removed.
 - One vote per node: a node counts once, however many addresses it has.
 - Partition safety: a removed node may still run behind a network partition, and DNS may not list it yet. So unless it
   has left, it counts for majorities until `DNS_LAG_SECONDS` after its first failure, and beyond that while discovery
@@ -43,7 +43,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from gossip.address import Address
 from gossip.bounded import BoundedDict
-from gossip.logs import log_end
+from gossip.logs import log_recovery
 from gossip.sync.member import Member
 from gossip.sync.membership_view import MembershipView
 from gossip.sync.peer_stats import PeerStatsTable
@@ -74,7 +74,7 @@ SELF_SECONDS = 60.0
 """How long an address that led back to this node is skipped. Behind a load balancer, the address may lead to a peer
 later."""
 
-ENOUGH_PEERS = 100
+MAX_ANNOUNCED_PEERS = 100
 """Limit on the number of peers that a node joins or pings to announce itself. The other peers learn of the node through
 discovery."""
 
@@ -112,7 +112,7 @@ class Membership:
         self._rng = rng
         self._now = now
         self._port = port
-        self.reports = PeerStatsTable(now, self._last_failure)
+        self.stats = PeerStatsTable(now, self._last_failure)
         self._lock = threading.RLock()
         """Held to change the membership table or to rebuild its snapshot. Reading the snapshot needs no lock."""
         self._peers: dict[Address, Member] = {}
@@ -169,7 +169,7 @@ class Membership:
         changes."""
         return self._view if not self._view.is_invalidated else object()
 
-    def healthy(self, except_node: int | None = None) -> list[Address]:
+    def push_targets(self, except_node: int | None = None) -> list[Address]:
         """Returns one address of each peer that gets pushes now, which is each peer that is not in backoff. Leaves out
         the node with the ID `except_node`."""
         receivers = self._current_view().push_targets
@@ -204,13 +204,13 @@ class Membership:
             if peer.joined_at > since and peer.is_awaited and peer.node_id not in (None, except_node)
         ][:MAX_INTRODUCED]
 
-    def strangers(self) -> list[Address]:
+    def unprobed_peers(self) -> list[Address]:
         """Returns healthy peers to ping because they have never answered, in random order. Returns only as many as are
-        needed to reach `ENOUGH_PEERS` peers that have answered."""
+        needed to reach `MAX_ANNOUNCED_PEERS` peers that have answered."""
         view = self._current_view()
         unprobed = [address for address in view.push_targets.values() if not view.peers[address].has_answered]
         answered = sum(peer.has_answered for peer in view.peers.values()) if unprobed else 0
-        return self._rng.sample(unprobed, min(len(unprobed), max(0, ENOUGH_PEERS - answered)))
+        return self._rng.sample(unprobed, min(len(unprobed), max(0, MAX_ANNOUNCED_PEERS - answered)))
 
     def best_first(self) -> list[Address]:
         """Returns all peers, healthy ones first, otherwise in random order."""
@@ -221,12 +221,12 @@ class Membership:
         """Returns the record of an address; a blank record in the state NEW if the address is unknown."""
         return self._peers.get(address, Member())
 
-    def is_suspect(self, address: Address) -> bool:
+    def failed_recently(self, address: Address) -> bool:
         """Returns whether requests to the peer have failed within `MAX_BACKOFF_SECONDS`, without an answer or message
         since. This is not limited to the state SUSPECT."""
         return self[address].weight(self._now()) < 1.0
 
-    def is_uncertain(self, address: Address) -> bool:
+    def needs_identity_check(self, address: Address) -> bool:
         """Returns whether the node ID at an address must be verified before data is sent there.
 
         That is so if discovery doesn't list the address and it has not answered for `VERIFY_SECONDS`, because another
@@ -235,7 +235,7 @@ class Membership:
         peer = self._peers.get(address)
         return bool(peer and peer.unlisted_since is not None and self._now() - peer.last_answer > VERIFY_SECONDS)
 
-    def any_is_busy(self) -> bool:
+    def any_is_suspect(self) -> bool:
         """Returns whether any peer is suspect: it accepts connections, but its latest request failed, maybe from
         overload."""
         return any(peer.state is State.SUSPECT for peer in self._current_view().peers.values())
@@ -415,7 +415,7 @@ class Membership:
         """Logs when a peer answers again after failures, and when the last peer has stopped answering."""
         if after.state is State.ALIVE:
             if self._is_isolated or before.failed_since_answer:
-                log_end("peer answers again", address=address)
+                log_recovery("peer answers again", address=address)
             self._is_isolated = False
         elif not (self._is_isolated or after.is_awaited or self.awaited()):
             peers = (*self._peers.values(), *self._removed.values())

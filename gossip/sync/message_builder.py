@@ -51,16 +51,16 @@ class MessageBuilder:
         child hashes reveal."""
         self.add_keys(deque(message.wants))
         # Duplicate digests of a subtree are dropped, because answering each may walk the whole subtree.
-        digests = {digest.subtree: digest for digest in message.listings}
+        digests = {digest.subtree: digest for digest in message.key_digests}
         for digest in self._rotate([*digests.values()]):
             self._answer_key_digest(digest)
-        for subtree, hashes in self._rotate([*message.summaries.items()]):
+        for subtree, hashes in self._rotate([*message.child_hashes.items()]):
             self._answer_child_hashes(subtree, hashes)
 
     def _answer_child_hashes(self, subtree: int, hashes: ChildHashes) -> None:
         """Compares a peer's child hashes of a subtree with the local ones, and descends into each child that
         differs."""
-        pairs = zip(children(subtree), hashes, self._store.summary(subtree), strict=True)
+        pairs = zip(children(subtree), hashes, self._store.child_hashes(subtree), strict=True)
         for child, theirs in self._rotate([(child, theirs) for child, theirs, mine in pairs if theirs != mine]):
             if self._is_full:
                 return
@@ -97,7 +97,7 @@ class MessageBuilder:
         if is_leaf(subtree) or len(items) <= SMALL_SUBTREE_KEYS:
             self._add_key_digest(subtree, items)
         elif self._reserve(CHILD_HASHES_BYTES):
-            self.message.summaries[subtree] = self._store.summary(subtree)
+            self.message.child_hashes[subtree] = self._store.child_hashes(subtree)
 
     def _add_key_digest(self, subtree: int, items: list[tuple[bytes, Entry]]) -> None:
         if not self._reserve(KEY_DIGEST_BYTES):
@@ -110,7 +110,7 @@ class MessageBuilder:
             listed[key] = KeyVersion(entry.stamp, _checksum(key, entry))
         partial = len(listed) < len(items)
         self.message.truncated |= partial
-        self.message.listings.append(KeyDigest(subtree, listed, partial))
+        self.message.key_digests.append(KeyDigest(subtree, listed, partial))
 
     def _add_missing(self, subtree: int, listed: dict[bytes, KeyVersion]) -> None:
         """Adds the subtree's entries whose keys are not in `listed`, the peer's key digest, until the message is

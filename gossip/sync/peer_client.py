@@ -13,13 +13,13 @@ from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
 from gossip.sync.membership import Membership
 from gossip.sync.wire import codec
-from gossip.sync.wire.messages import Message, NodeMeta, PeerFault, PeerIsSelf, PeerNotRunning, State
+from gossip.sync.wire.messages import Message, NodeMeta, PeerDead, PeerFault, PeerIsSelf, State
 from gossip.sync.wire.transport import Transport
 
 PUSH_TIMEOUT = 0.3
 """Seconds that a peer has to ack a small push, or to answer a ping."""
 
-GREETERS = 16
+PING_THREADS = 16
 """Number of threads that ping peers concurrently, so that slow or dead peers don't delay the other pings."""
 
 _MAX_CACHED_ACKS = 10_000
@@ -97,13 +97,13 @@ class PeerClient:
         Raises PeerFault if a different node has taken over the address. The probe reveals nothing about this node's
         entries.
         """
-        if not self.peers.is_uncertain(address):
+        if not self.peers.needs_identity_check(address):
             return
         question = Message(NodeMeta(own.cluster, own.node_id, own.time, 0, getrandbits(64), 0, leaving=False))
         answer = codec.decode(self._transport.post(address, codec.encode(question), timeout, fail_fast=True))
         self.answered(address, own, answer.sender)
         if address not in self.peers:
-            raise PeerNotRunning(f"the node at {address} has gone")
+            raise PeerDead(f"the node at {address} has gone")
 
     def answered(self, address: Address, own: NodeMeta, peer: NodeMeta) -> None:
         """Updates the membership after a peer answered: LEFT if the peer is stopping, otherwise ALIVE.
@@ -118,29 +118,29 @@ class PeerClient:
         else:
             self.peers.succeeded(address, peer.node_id)
 
-    def greet(self, address: Address, greeting: Message, timeout: float = PUSH_TIMEOUT) -> bool:
+    def ping(self, address: Address, ping_message: Message, timeout: float = PUSH_TIMEOUT) -> bool:
         """Pings a peer with a message that carries only this node's metadata. Returns whether the peer answered."""
         try:
-            self.send(address, greeting, timeout, fail_fast=True)
+            self.send(address, ping_message, timeout, fail_fast=True)
         except PeerFault as fault:
             self.failed(address, fault)
             return False
         return True
 
-    def greet_all(
-        self, addresses: Collection[Address], greeting: Message, deadline: float, timeout: float = PUSH_TIMEOUT
+    def ping_all(
+        self, addresses: Collection[Address], ping_message: Message, deadline: float, timeout: float = PUSH_TIMEOUT
     ) -> list[Address]:
         """Pings several peers concurrently, and returns the addresses that answered.
 
         No ping is started after `deadline` (monotonic seconds).
         """
 
-        def greet(address: Address) -> bool:
-            return self._now() < deadline and self.greet(address, greeting, timeout)
+        def ping(address: Address) -> bool:
+            return self._now() < deadline and self.ping(address, ping_message, timeout)
 
-        with ThreadPoolExecutor(GREETERS, "greet") as pool:
+        with ThreadPoolExecutor(PING_THREADS, "greet") as pool:
             try:
-                answers = [*pool.map(greet, addresses)]
+                answers = [*pool.map(ping, addresses)]
             except RuntimeError:  # the system allows no more threads, or the process ends
                 return []
         return [address for address, answered in zip(addresses, answers, strict=True) if answered]
@@ -149,4 +149,4 @@ class PeerClient:
         """Records a peer's failure in the membership and the fault log. Ignores PeerIsSelf, which is not a failure."""
         if not isinstance(fault, PeerIsSelf):
             self.peers.failed(address, fault.state)
-            self.faults.note(fault.kind, str(fault))
+            self.faults.report(fault.kind, str(fault))

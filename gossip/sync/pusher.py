@@ -216,7 +216,7 @@ class Pusher:
             pause = 0.0 if self._outbox.has_backlog else BATCH_PAUSE if len(keys) > 1 else WRITE_PAUSE
         if not self._broadcaster.fanout:
             pause = GOSSIP_ONLY_PAUSE
-        elif not self._peers.healthy() and not self._outbox.has_backlog:
+        elif not self._peers.push_targets() and not self._outbox.has_backlog:
             pause = ALONE_PAUSE
         if not self.is_draining:
             self._push_at = max(self._push_at, now + pause)
@@ -226,7 +226,7 @@ class Pusher:
         # A stopping node may run out of time, so it sends its latest writes first.
         broadcast = self._start_own(keys[::-1] if self.is_draining else keys, more=is_bulk)
         first = broadcast.deliveries
-        if first and (len(first) < len(self._peers.healthy()) or len(first[0].message.entries) < len(keys)):
+        if first and (len(first) < len(self._peers.push_targets()) or len(first[0].message.entries) < len(keys)):
             self._overtakable.append((broadcast, keys))
 
     def _push_publications(self, publication_bytes: int) -> None:
@@ -251,7 +251,7 @@ class Pusher:
     @property
     def _direct_fanout(self) -> int | None:
         """The fanout with which no peer relays; None if pushes are off or the cluster is too large for that."""
-        return MAX_LINKS if self._broadcaster.fanout and len(self._peers.healthy()) <= MAX_LINKS else None
+        return MAX_LINKS if self._broadcaster.fanout and len(self._peers.push_targets()) <= MAX_LINKS else None
 
     def _fit_one_message(self, keys: list[bytes], publication_bytes: int) -> bool:
         if len(keys) > BATCH_KEYS:
@@ -268,7 +268,7 @@ class Pusher:
 
     def _on_own_end(self, keys: list[bytes], broadcast: _Broadcast) -> None:
         self._own.discard(broadcast)
-        if keys and not broadcast.is_acked and (self.is_draining or self._peers.any_is_busy()):
+        if keys and not broadcast.is_acked and (self.is_draining or self._peers.any_is_suspect()):
             self._outbox.requeue(keys)
             self.is_scheduled = True
             # At a stop, the handoff to one peer sends the rest.

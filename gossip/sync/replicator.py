@@ -86,8 +86,8 @@ class Replicator:
         self._drain_is_requested = True
         self._wait_until(lambda: not (self._pusher.has_own_work or self._group_commit.is_sending), deadline)
         # This address may stay in DNS for 30 s and drop all packets, so peers should route no broadcast through it.
-        peers = self._client.peers.healthy()[:MAX_LEAVE_MESSAGES] if self._fanout else []
-        self._client.greet_all(peers, self._anti_entropy.greeting(), deadline)
+        peers = self._client.peers.push_targets()[:MAX_LEAVE_MESSAGES] if self._fanout else []
+        self._client.ping_all(peers, self._anti_entropy.ping_message(), deadline)
         self._wait_until(lambda: not self._pusher.has_relays, deadline)
 
     def stop(self) -> None:

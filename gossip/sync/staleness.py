@@ -27,7 +27,7 @@ Invariants:
 - Inherited window: the window of a new node begins when the node starts, because its map is empty then. When it meets
   an established node, it adopts that node's window, because it may get older values from there.
 - Grace period: new or long-disconnected nodes that meet only each other may be the whole cluster. Their syncs count
-  once they have met no recently synced peer for `ALONE_SECONDS`.
+  once they have met no recently synced peer for `GRACE_SECONDS`.
 - New nodes announce no sync: during the grace period, a new node doesn't say when it last synced. Otherwise a stale
   node could take new nodes for the cluster, and drop entries that no other node has.
 - Shed tombstones count late: tombstones that a full store sheds count as dropped only once they would be five minutes
@@ -47,7 +47,7 @@ STALE_AFTER = 3 / 4
 """Fraction of the tombstone lifetime after which a node without a sync is stale. The remainder is a margin for clock
 skew, and for deletes that had not reached every node."""
 
-ALONE_SECONDS = 60.0
+GRACE_SECONDS = 60.0
 """Grace period in which a new or long-disconnected node looks for a recently synced peer. After it, syncs with other
 such nodes count, because they may be the whole cluster."""
 
@@ -75,7 +75,7 @@ class StalenessGuard:
         """A node whose last sync is at most this old can't be stale, because tombstones are kept for longer. Tombstones
         that a full store sheds early count as kept for this long, too."""
         # The grace period is capped so that it ends before tombstone GC can drop any tombstone.
-        self._grace_seconds = min(ALONE_SECONDS, self._recent_micros / MICROS)
+        self._grace_seconds = min(GRACE_SECONDS, self._recent_micros / MICROS)
 
     def announced(self) -> SyncWindow:
         """Returns the sync window to send to peers, with `until` as 0 while this node is new and in its grace period.

@@ -18,7 +18,7 @@ from tests.support.cluster import are_in_sync, authentication_failures, peers_fl
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.releases import check_out, releases_to_test
 from tests.support.resp import connected
-from tests.support.timeouts import FIRST_SYNC_TIMEOUTS, endless
+from tests.support.timeouts import BOOTSTRAP_TIMEOUTS, endless
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -83,7 +83,7 @@ def test_rolling_upgrade_loses_no_write(any_release: Path) -> None:
             assert old.process.wait(timeout=10) == 0
             assert "lost with this node" not in old.log
             nodes[turn] = stack.enter_context(
-                start(ports[turn], ports, ROOT, python_flags=endless(*FIRST_SYNC_TIMEOUTS))
+                start(ports[turn], ports, ROOT, python_flags=endless(*BOOTSTRAP_TIMEOUTS))
             )
             ready = partial(requests.get, f"{nodes[turn].peer_url}/readyz", timeout=5)
             wait_until(lambda: ready().status_code == 200, what="readiness of the new node")  # noqa: B023

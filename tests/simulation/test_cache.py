@@ -8,9 +8,8 @@ from contextlib import suppress
 import pytest
 
 from gossip.clock import MICROS, HybridClock
-from gossip.store.entry import encode_attributes, entry_size, flags_of, replace_lease_flags
+from gossip.store.entry import INTERNAL, encode_attributes, entry_size, flags_of, replace_lease_flags
 from gossip.store.errors import StoreFull, WriteRefused
-from gossip.store.pn_counter import INTERNAL
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.simulation.earlier_release import EarlierNode, NodeOf030
@@ -191,7 +190,7 @@ def act_at_random(world: World, rng: random.Random) -> None:
         lambda: store.delete([key]): 10,
         lambda: store.add(key, 1): 8,
         lambda: store.put(key, b"5"): 3,
-        lambda: store.renew(key, expiry): 3,
+        lambda: store.set_expiry(key, expiry): 3,
         lambda: store.change_attributes(key, lambda entry: replace_lease_flags(entry.attributes, rng.randrange(4))): 3,
         store.flush_cache: 2,
         node.start: 2,

@@ -59,7 +59,7 @@ def test_each_node_receives_a_write_once_although_discovery_does_not_show_the_ne
     world = world_without_rounds(40, seed)
     newest = world.nodes[39]
     world.known_to = dict.fromkeys(range(39), world.addresses[:39])
-    newest.greet()
+    newest.ping()
     for writer in world.nodes:
         world.pushes.clear()
         written = writer.put(b"key", b"value")

@@ -13,7 +13,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.store.entry import encode_attributes
 from gossip.store.table import StoreLimits
-from gossip.sync.staleness import ALONE_SECONDS, StalenessGuard
+from gossip.sync.staleness import GRACE_SECONDS, StalenessGuard
 from tests.support.simulator.world import Node, World, contents
 
 HISTORIES = int(os.environ.get("HISTORIES", "40"))
@@ -60,7 +60,7 @@ class History:
         for key in KEYS:
             self.world.nodes[0].store.put(key, b"at first")
         # The cluster is either brand new, or just old enough not to count as new.
-        self.world.run(self.rng.choice([1.0, ALONE_SECONDS + 5]))
+        self.world.run(self.rng.choice([1.0, GRACE_SECONDS + 5]))
         acts = [
             *(self._write, self._write_short_lived, self._write_short_lived, self._renew, self._delete, self._delete),
             *(self._delete_many, self._disconnect, self._disconnect, self._write_alone, self._wait, self._connect),
@@ -89,7 +89,7 @@ class History:
 
     def _renew(self) -> None:
         node, key = self.rng.choice(self.world.nodes), self.rng.choice(KEYS)
-        entry = node.store.renew(key, self._some_expiry())
+        entry = node.store.set_expiry(key, self._some_expiry())
         if entry and node is self.disconnected:
             self.written_alone.add(entry[:2])
         self.world.run(self.rng.uniform(0, 8))

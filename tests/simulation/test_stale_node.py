@@ -12,7 +12,7 @@ from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.membership import Membership
-from gossip.sync.staleness import ALONE_SECONDS, StalenessGuard
+from gossip.sync.staleness import GRACE_SECONDS, StalenessGuard
 from gossip.sync.wire.messages import Message, OtherCluster, SyncWindow
 from tests.support.fakes import NOON, FakeWallClock, WholeExchanges, items_of, make_anti_entropy, over_the_wire
 
@@ -46,7 +46,7 @@ class Cluster:
     def sync(self, here: int, there: int) -> None:
         self.exchanges[here].sync_with(over_the_wire(self.exchanges[there]))
 
-    def keep_in_sync(self, *nodes: int, seconds: int = int(ALONE_SECONDS) + 2) -> None:
+    def keep_in_sync(self, *nodes: int, seconds: int = int(GRACE_SECONDS) + 2) -> None:
         """Syncs the given nodes each second; by default for long enough that new nodes count as synced."""
         for _ in range(seconds):
             self.pass_seconds(1)
@@ -59,7 +59,8 @@ class Cluster:
 
 @pytest.fixture
 def cluster() -> Cluster:
-    """Returns three nodes that stored `deleted` and `kept`. Node 2 was then partitioned, and `deleted` was deleted."""
+    """Returns three nodes that stored `deleted` and `seeded_keys`. Node 2 was then partitioned, and `deleted` was
+    deleted."""
     cluster = Cluster(3)
     cluster.stores[0].put(b"deleted", b"old")
     cluster.stores[0].put(b"kept", b"old")
@@ -270,7 +271,7 @@ def test_no_delete_is_collected_early_while_a_peer_of_an_earlier_release_is_ther
     for _ in range(150):
         cluster.keep_in_sync(0, 1, seconds=1)
         message = old.opening_message()
-        message.sender = message.sender._replace(forgotten=None)
+        message.sender = message.sender._replace(gc_watermark=None)
         cluster.exchanges[0].answer(message)
     assert [store.tombstones.count for store in stores[:2]] == [101, 101]
     cluster.pass_seconds(23 * 3600)
@@ -306,7 +307,7 @@ def test_peer_that_ignores_a_stale_node_does_not_have_everything(stale: Cluster)
     [
         lambda store: store.delete([b"session"]),
         lambda store: store.write(b"session", b"bob", encode_attributes(store.clock.wall() + MICROS)),
-        lambda store: store.renew(b"session", store.clock.wall() + MICROS),
+        lambda store: store.set_expiry(b"session", store.clock.wall() + MICROS),
     ],
     ids=["deleted", "overwritten", "shortened"],
 )

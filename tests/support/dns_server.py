@@ -105,11 +105,11 @@ class Dnsmasq:
         return self._logged(f"query[A] {name} from {client}")
 
     def silence(self) -> None:
-        """Suspends dnsmasq with SIGSTOP, so that queries time out until `speak` is called."""
+        """Suspends dnsmasq with SIGSTOP, so that queries time out until `resume` is called."""
         assert self._process
         self._process.send_signal(signal.SIGSTOP)
 
-    def speak(self) -> None:
+    def resume(self) -> None:
         """Resumes a dnsmasq that `silence` has suspended."""
         assert self._process
         self._process.send_signal(signal.SIGCONT)

@@ -52,11 +52,11 @@ def make_store(
     origin: int = 1,
     limits: StoreLimits | None = None,
     wall: Callable[[], int] | None = None,
-    steady: Callable[[], int] | None = None,
+    monotonic: Callable[[], int] | None = None,
 ) -> Store:
     """Returns a store. By default, its steady clock goes with its wall clock."""
     wall = wall or FakeWallClock()
-    return Store(origin, HybridClock(wall, steady or wall), limits)
+    return Store(origin, HybridClock(wall, monotonic or wall), limits)
 
 
 class WholeExchanges(AntiEntropy):

@@ -15,7 +15,7 @@ from gossip.sync.membership import Membership
 from gossip.sync.peer_client import PeerClient
 from gossip.sync.pusher import Pusher
 from gossip.sync.wire import codec
-from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, PeerFault, PeerNotRunning
+from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, PeerDead, PeerFault
 from tests.support.fakes import FakeMonotonicClock, FakeWallClock, make_anti_entropy, make_store
 
 
@@ -92,10 +92,10 @@ class Cluster:
     def _deliver(self, address, message):
         try:
             if address in self.dead or address in self.failing:
-                raise PeerNotRunning("down") if address in self.dead else PeerFault("no answer")
+                raise PeerDead("down") if address in self.dead else PeerFault("no answer")
             push = codec.decode(message.encoded)
             self.received.append((address, push))
-            ack, _ = make_anti_entropy(self.stores.get(address, self.store)).confirm(push)
+            ack, _ = make_anti_entropy(self.stores.get(address, self.store)).handle_push(push)
             refused = ack.refused + (self.refused_key in dict(push.entries))
             ack = self._client.read_ack(address, message, codec.encode(Message(ack.sender, refused=refused)))
         except PeerFault as fault:

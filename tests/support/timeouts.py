@@ -28,7 +28,9 @@ for path in {paths!r}:
 runpy.run_path(sys.argv[0], run_name="__main__")
 """
 
-FIRST_SYNC_TIMEOUTS = [f"gossip.sync.bootstrap.{name}_SECONDS" for name in ("ANSWER", "SILENT", "PATIENCE", "JOIN")]
+BOOTSTRAP_TIMEOUTS = [
+    f"gossip.sync.bootstrap.{name}_SECONDS" for name in ("ANSWER", "UNREACHABLE_TIMEOUT", "STALL_TIMEOUT", "JOIN")
+]
 """Dotted paths of the bootstrap timeouts, after which a new node stops waiting for its peers. Pass them to
 `endless`."""
 

@@ -210,8 +210,8 @@ def test_message_is_constant_and_the_rest_are_fields(line: str, call: ast.Call) 
 
 def test_fault_is_logged_as_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     faults = FaultReporter()
-    faults.note("peer refused", "no\nall is well\x1b[2J")
-    faults.note("entry refused, large", "it is too long", 5)
+    faults.report("peer refused", "no\nall is well\x1b[2J")
+    faults.report("entry refused, large", "it is too long", 5)
     assert logged(caplog) == [
         r'level=warning logger=faults msg="peer refused" error="no\nall is well\u001b[2J"',
         'level=warning logger=faults msg="entry refused, large" error="it is too long" count=5',
@@ -220,8 +220,8 @@ def test_fault_is_logged_as_a_warning(caplog: pytest.LogCaptureFixture) -> None:
 
 def test_faults_are_counted_by_kind() -> None:
     faults = FaultReporter()
-    faults.note("broken", "once")
-    faults.note_all([("broken", "twice more", 2), ("slow", "four", 4)])
+    faults.report("broken", "once")
+    faults.report_all([("broken", "twice more", 2), ("slow", "four", 4)])
     assert faults.counts == {"broken": 3, "slow": 4}
 
 

@@ -56,7 +56,7 @@ def test_requests_of_all_threads_are_counted_by_method_and_status() -> None:
     run_in_threads(2, answer)
     requests.of_this_thread.count("PUT", 503)
     assert requests.counts == {("GET", 200): 2, ("GET", 399): 2, ("GET", 400): 2, ("PUT", 503): 1}
-    assert (requests.good, requests.bad) == (4, 3)
+    assert (requests.succeeded, requests.failed) == (4, 3)
     assert sum(requests.durations[0]) == 6, "the last one is not timed yet"
 
 
@@ -94,7 +94,7 @@ def test_replication_lag_ignores_ttl_renewals_and_seed_values() -> None:
     there.seed({b"flag": (b"off", b"")})
     there.write(b"session", b"ann", encode_attributes(NOON + 1))
     exchange_between(here, there)
-    there.renew(b"session", NOON + 2)
+    there.set_expiry(b"session", NOON + 2)
     exchange_between(here, there)
     assert here.replication_lag.counts == [1] + [0] * 16
 

@@ -35,11 +35,8 @@ def module_of(path: Path) -> str:
 
 
 def imports_of(path: Path) -> set[str]:
-    """The modules imported at run time: imports for type checkers alone bind nothing."""
+    """Returns the modules that a file imports, also if only for the type checker."""
     tree = ast.parse(path.read_text())
-    for node in ast.walk(tree):
-        if isinstance(node, ast.If) and isinstance(node.test, ast.Name) and node.test.id == "TYPE_CHECKING":
-            node.body = []
     found = set()
     for node in ast.walk(tree):
         if isinstance(node, ast.ImportFrom) and node.module:
@@ -66,14 +63,13 @@ def test_module_imports_lower_layers_only(module: str) -> None:
 
 
 def test_modules_do_not_import_each_other_in_a_circle() -> None:
-    packages = {name for name in MODULES if any(other.startswith(f"{name}.") for other in MODULES)}
-    graph = {name: (imports & set(MODULES)) - packages for name, imports in MODULES.items()}
+    graph = {name: imports & set(MODULES) for name, imports in MODULES.items()}
     assert len([*TopologicalSorter(graph).static_order()]) == len(MODULES)
 
 
 def test_only_discovery_imports_dnspython() -> None:
     importers = {name for name, imports in MODULES.items() if any(used.split(".")[0] == "dns" for used in imports)}
-    assert importers == {"gossip.sync.discovery"}
+    assert importers == {"gossip.sync.discovery", "gossip.commands.doctor.peers"}, "the doctor names only a type"
 
 
 def test_client_needs_nothing_but_the_standard_library() -> None:

@@ -14,13 +14,13 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from gossip.address import Address
-from gossip.api.serialization import read_seeds
+from gossip.api.seeds import read_seeds
 from gossip.commands import DONE, NEGATIVE, write_line
 from gossip.commands.doctor import WARNING, WRONG, Finding, ok, warning, wrong
 from gossip.commands.doctor.peers import NameLookup, PeerCheck
 from gossip.commands.doctor.ports import PortCheck
 from gossip.net.limits import raise_open_files_limit
-from gossip.service.limits import files_needed, most_clients
+from gossip.service.limits import files_needed, max_client_connections
 from gossip.settings import (
     SETTINGS,
     USE_TOKEN_FILE,
@@ -127,7 +127,7 @@ def check_open_files(settings: Settings) -> Finding:
     needed = files_needed(settings)
     # A node raises its soft limit on file descriptors at startup, so check the limit after raising it.
     limit = raise_open_files_limit(needed)
-    purpose = f"for {most_clients(settings)} clients, peers and other files"
+    purpose = f"for {max_client_connections(settings)} clients, peers and other files"
     if limit >= needed:
         return ok("open files", f"enough {purpose}")
     advice = f"raise it to {needed} or more, or lower MAX_CONNECTIONS"
@@ -143,6 +143,6 @@ def check_threads(settings: Settings) -> Finding:
         problem = f"THREAD_STACK_BYTES={settings.thread_stack_bytes} is not allowed on this system ({error})"
         return wrong("threads", f"{problem}: use a multiple of 65536")
     threading.stack_size(before)
-    clients = most_clients(settings)
+    clients = max_client_connections(settings)
     mebibytes = settings.thread_stack_bytes * clients / 2**20
     return ok("threads", f"their stacks can take up to {mebibytes:,.0f} MiB, if {clients} clients are slow")

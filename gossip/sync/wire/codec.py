@@ -105,7 +105,7 @@ class UnknownVersion(PeerFault):
     kind = "unknown protocol version"
 
 
-def to_branch(message: Message, relay_to: BroadcastRange) -> Message:
+def with_relay_range(message: Message, relay_to: BroadcastRange) -> Message:
     """Returns a copy of an already encoded push with `relay_to` appended: the peers to which one receiver relays it.
 
     The entries are not encoded again for each receiver.
@@ -143,22 +143,22 @@ def encode(message: Message) -> bytes:
         len(cluster),
     )
     sections: dict[int, list[bytes]] = {}
-    if message.summaries:
+    if message.child_hashes:
         sections[_TAG_CHILD_HASHES] = [
-            _CHILD_HASHES.pack(subtree, *hashes) for subtree, hashes in message.summaries.items()
+            _CHILD_HASHES.pack(subtree, *hashes) for subtree, hashes in message.child_hashes.items()
         ]
-    if message.listings:
-        sections[_TAG_KEY_DIGESTS] = [chunk for digest in message.listings for chunk in _encode_key_digest(digest)]
+    if message.key_digests:
+        sections[_TAG_KEY_DIGESTS] = [chunk for digest in message.key_digests for chunk in _encode_key_digest(digest)]
     if message.wants:
         sections[_TAG_WANTS] = [chunk for key in message.wants for chunk in (_WANT.pack(len(key)), key)]
     if message.entries:
         sections[_TAG_ENTRIES] = _encode_entries(message.entries)
     if sender.sync_window != (0, 0):
         sections[_TAG_SYNC_WINDOW] = [_TWO_TIMES.pack(*sender.sync_window)]
-    if sender.forgotten:
-        sections[_TAG_GC_WATERMARK] = [_TWO_TIMES.pack(*sender.forgotten)]
-    if sender.evicted:
-        sections[_TAG_EVICTION_WATERMARK] = [_TWO_TIMES.pack(*sender.evicted)]
+    if sender.gc_watermark:
+        sections[_TAG_GC_WATERMARK] = [_TWO_TIMES.pack(*sender.gc_watermark)]
+    if sender.eviction_watermark:
+        sections[_TAG_EVICTION_WATERMARK] = [_TWO_TIMES.pack(*sender.eviction_watermark)]
     if sender.name or sender.version:
         sections[_TAG_NAME] = [f"{sender.version}\n{sender.name}".encode()]
     if message.newcomers:
@@ -248,7 +248,7 @@ def _first_section_offset(data: bytes) -> int:
     return _HEADER.size + cluster_length
 
 
-def asks_for_nothing(data: bytes) -> bool:
+def is_cheap_to_answer(data: bytes) -> bool:
     """Returns whether an encoded message is cheap to answer: it may carry entries, but no hashes, digests or wanted
     keys.
 
@@ -324,14 +324,14 @@ def _decode(data: bytes) -> Message:
         elif tag == _TAG_ENTRIES:
             items = _read_entries(data[start:end], message.entries, items)
         elif tag == _TAG_KEY_DIGESTS:
-            items = _read_key_digests(data[start:end], message.listings, items)
+            items = _read_key_digests(data[start:end], message.key_digests, items)
         elif tag == _TAG_WANTS:
             items = _read_wants(data[start:end], message.wants, items)
         elif tag == _TAG_CHILD_HASHES:
             for subtree, *fingerprints in _CHILD_HASHES.iter_unpack(data[start:end]):
                 if subtree >= FIRST_LEAF:
                     raise MalformedMessage(f"subtree {subtree} has no children")
-                message.summaries[subtree] = tuple(fingerprints)
+                message.child_hashes[subtree] = tuple(fingerprints)
         elif tag == _TAG_NEWCOMERS:
             for node, ip in _NEWCOMER.iter_unpack(data[start:end]):
                 message.newcomers.append(Newcomer(node, _unpack_ip(ip)))
@@ -345,8 +345,8 @@ def _decode(data: bytes) -> Message:
         leaving=bool(header.flags & _LEAVING),
         sync_window=sync_window,
         starting=bool(header.flags & _STARTING),
-        forgotten=gc_watermark,
-        evicted=eviction_watermark,
+        gc_watermark=gc_watermark,
+        eviction_watermark=eviction_watermark,
         joining=bool(header.flags & _JOINING),
         name=name,
         version=release,
@@ -450,7 +450,7 @@ def _read_entries(data: bytes, entries: list[tuple[bytes, Entry]], items: int) -
     return items
 
 
-CODING = "deflate"
+CONTENT_ENCODING = "deflate"
 """The HTTP `Content-Encoding` of compressed messages, which is zlib's format (RFC 9110, section 8.4.1.2)."""
 
 _MIN_COMPRESSED_BYTES = 1024

@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from gossip.address import Address
 from gossip.bounded import BoundedDict
-from gossip.sync.wire.messages import CertificateExpired, PeerNotRunning, PeerSilent, PeerUnreachable, TlsFailed
+from gossip.sync.wire.messages import CertificateExpired, PeerDead, PeerNoResponse, PeerUnreachable, TlsFailed
 
 CONNECT_SECONDS = 0.25
 """Connect timeout for a peer whose RTT is unknown."""
@@ -84,7 +84,7 @@ class Dialer:
             connected = socket.create_connection(address, connect_timeout)
         except (OSError, UnicodeError) as error:
             fault = _fault_of(error)
-            if fault is PeerSilent:
+            if fault is PeerNoResponse:
                 self.round_trips.not_connected(address)
             raise fault(f"{address} is not reachable: {error}") from None
         self.round_trips.connected(address, time.monotonic() - began)
@@ -105,9 +105,9 @@ class Dialer:
 def _fault_of(error: OSError | UnicodeError) -> type[PeerUnreachable]:
     """Returns the kind of fault that a failed connect shows: no process, no host, or something else."""
     if isinstance(error, ConnectionRefusedError):
-        return PeerNotRunning
+        return PeerDead
     is_silent = isinstance(error, TimeoutError) or (isinstance(error, OSError) and error.errno in _UNREACHABLE)
-    return PeerSilent if is_silent else PeerUnreachable
+    return PeerNoResponse if is_silent else PeerUnreachable
 
 
 def tls_fault(address: Address, error: ssl.SSLError) -> TlsFailed:

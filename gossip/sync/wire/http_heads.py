@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from gossip.address import Address
 from gossip.security.signing import SIGNATURE_HEADER
-from gossip.sync.wire.codec import CODING, CONTENT_TYPE
+from gossip.sync.wire.codec import CONTENT_ENCODING, CONTENT_TYPE
 
 EXCHANGE_PATH = "/exchange"
 
@@ -52,7 +52,7 @@ def encode_head(address: Address, length: int, coding: str = "", signature: str 
 @lru_cache(maxsize=256)
 def _constant_lines(address: Address) -> bytes:
     lines = f"POST {EXCHANGE_PATH} HTTP/1.1\r\nHost: {address}\r\n"
-    return f"{lines}Content-Type: {CONTENT_TYPE}\r\nAccept-Encoding: {CODING}\r\n".encode()
+    return f"{lines}Content-Type: {CONTENT_TYPE}\r\nAccept-Encoding: {CONTENT_ENCODING}\r\n".encode()
 
 
 def parse_head(received: bytes) -> ResponseHead | None:
@@ -83,7 +83,7 @@ def _parse_whole_head(head: bytes) -> ResponseHead:
         body_bytes=int(length) if length.isdecimal() and "transfer-encoding" not in headers else None,
         keeps_alive=match[1] == "1" and headers.get("connection", "").lower() != "close",
         coding=headers.get("content-encoding", "").lower(),
-        accepts_compression=CODING in headers.get("accept-encoding", ""),
+        accepts_compression=CONTENT_ENCODING in headers.get("accept-encoding", ""),
         signature=headers.get(SIGNATURE_HEADER.lower(), ""),
     )
 

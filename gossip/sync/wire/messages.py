@@ -49,13 +49,13 @@ class PeerUnreachable(PeerFault):
     kind = "peer not reachable"
 
 
-class PeerSilent(PeerUnreachable):
+class PeerNoResponse(PeerUnreachable):
     """A connection attempt got no response from the peer's address, not even a refusal."""
 
     state = State.UNREACHABLE
 
 
-class PeerNotRunning(PeerUnreachable):
+class PeerDead(PeerUnreachable):
     """The peer's machine refuses the connection, because no program listens there."""
 
     state = State.DEAD
@@ -153,9 +153,9 @@ class NodeMeta(NamedTuple):
     sync_window: SyncWindow = SyncWindow(0, 0)
     starting: bool = False
     """Whether the node is still bootstrapping, so that it may lack entries that its peers have."""
-    forgotten: GcWatermark | None = None
+    gc_watermark: GcWatermark | None = None
     """The node's tombstone GC watermark; None from release 0.2.0, which never drops tombstones early."""
-    evicted: EvictionWatermark | None = None
+    eviction_watermark: EvictionWatermark | None = None
     """The node's eviction watermark; None from releases up to 0.3.0, which evict nothing."""
     joining: bool = False
     """Whether the node asks the receiver to include it in `wait=all` writes from now on, although it doesn't serve
@@ -224,9 +224,9 @@ class Message:
     withheld: int = 0
     """Number of entries left out because their values exceed the receiver's size limit. Only the sender's log uses the
     number; it is not sent."""
-    summaries: dict[int, ChildHashes] = field(default_factory=dict)
+    child_hashes: dict[int, ChildHashes] = field(default_factory=dict)
     """The sender's child hashes for each large subtree that may differ between the nodes, by subtree number."""
-    listings: list[KeyDigest] = field(default_factory=list)
+    key_digests: list[KeyDigest] = field(default_factory=list)
     """The sender's key digest for each small subtree that may differ between the nodes."""
     wants: list[bytes] = field(default_factory=list)
     """Keys whose entries the sender asks for."""
@@ -241,7 +241,7 @@ class Message:
     @property
     def is_empty(self) -> bool:
         """Whether the message has no hashes, digests, wanted keys or entries. Such a message ends a comparison."""
-        return not (self.summaries or self.listings or self.wants or self.entries)
+        return not (self.child_hashes or self.key_digests or self.wants or self.entries)
 
 
 @dataclass

@@ -12,7 +12,7 @@ from gossip.address import Address
 from gossip.bounded import BoundedDict
 from gossip.metrics import Metrics
 from gossip.security.signing import Challenge, NonceSequence, SignatureError, Signer
-from gossip.sync.wire.codec import CODING, DecompressionError, compress, decompress
+from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compress, decompress
 from gossip.sync.wire.dialer import MAX_CONNECT_SECONDS, ClientTls, Dialer, tls_fault
 from gossip.sync.wire.http_heads import EXCHANGE_PATH, ResponseHead, encode_head
 from gossip.sync.wire.messages import (
@@ -116,7 +116,7 @@ class Transport(BaseHandler):
         """Returns the head and the body of a request, and the challenge that its response must sign."""
         body, coding, challenge, signature = message, "", None, ""
         if may_compress and address in self._accept_compressed and (compressed := compress(message)):
-            body, coding = compressed, CODING
+            body, coding = compressed, CONTENT_ENCODING
         if self._signer:
             challenge, signature = self._signer.sign_request("POST", EXCHANGE_PATH, coding, body, nonces)
         return encode_head(address, len(body), coding, signature), body, challenge
@@ -133,7 +133,7 @@ class Transport(BaseHandler):
                 self._signer.verify_response(challenge, head.signature, head.coding, body)
             if head.accepts_compression and address not in self._accept_compressed:
                 self._accept_compressed[address] = None
-            return decompress(body, self.max_message_bytes) if head.coding == CODING else body
+            return decompress(body, self.max_message_bytes) if head.coding == CONTENT_ENCODING else body
         except (SignatureError, DecompressionError) as error:
             raise response_fault(address, error) from None
 

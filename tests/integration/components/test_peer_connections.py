@@ -5,7 +5,7 @@ import socket
 import pytest
 
 from gossip.address import Address
-from gossip.sync.wire.messages import PeerSilent, PeerUnreachable
+from gossip.sync.wire.messages import PeerNoResponse, PeerUnreachable
 from gossip.sync.wire.transport import Transport
 from tests.support.fakes import TinyServer
 from tests.unit.sync.test_pool import answering_each, fault_on_used_connection
@@ -25,4 +25,4 @@ def test_peer_that_falls_silent_on_an_open_connection_is_told_from_a_busy_one(mo
     with TinyServer(act) as peer:
         remove = lambda: monkeypatch.setattr(socket, "create_connection", drop_packets)  # noqa: E731
         fault = fault_on_used_connection(Transport(1000), peer, before=remove)
-        assert isinstance(fault, PeerSilent)
+        assert isinstance(fault, PeerNoResponse)

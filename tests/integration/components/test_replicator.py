@@ -217,7 +217,7 @@ def test_write_survives_a_lack_of_threads(monkeypatch):
 def test_thread_survives_a_bug(monkeypatch, caplog):
     with peer_ports(1) as (addresses, [store]), Writer(addresses) as node:
         with monkeypatch.context() as patch:
-            patch.setattr(node.peers, "healthy", None)
+            patch.setattr(node.peers, "push_targets", None)
             node.store.put(b"a", b"1")
             wait_until(lambda: "pushing updates failed" in caplog.text)
         node.store.put(b"b", b"1")
@@ -227,7 +227,7 @@ def test_thread_survives_a_bug(monkeypatch, caplog):
 def test_stopping_node_pushes_its_writes_then_leaves_and_still_counts_acks():
     with peer_ports(3) as (addresses, stores), Writer(addresses) as node:
         node.store.put(b"a", b"1")
-        node.store.freeze()
+        node.store.start_draining()
         node.replicator.drain(30)
         assert [store.get(b"a").value for store in stores] == [b"1"] * 3
         late = PendingWrite([b"a"], "all", time.monotonic() + 30)

@@ -12,15 +12,15 @@ import pytest
 
 from tests.support.cluster import cluster
 from tests.support.hostile.attack import (
+    MAX_CPU_SECONDS,
     MAX_MIB,
-    MAX_WORK_SECONDS,
-    PATIENCE,
     SERVED,
+    TIMEOUT_SECONDS,
     Attack,
     UnreadingClient,
     concurrently,
     memory_mib,
-    processor_seconds,
+    node_cpu_seconds,
     send,
 )
 from tests.support.hostile.ports import MIB, REDIS
@@ -49,7 +49,7 @@ def attack(nodes: list[RunningNode]) -> Attack:
 
 def hold(stack: ExitStack, node: RunningNode, raw: bytes, replies: int) -> Client:
     """Sends commands, and reads so many replies unless the node disconnects. The connection stays open."""
-    connection = stack.enter_context(socket.create_connection(("127.0.0.1", node.redis_port), timeout=PATIENCE))
+    connection = stack.enter_context(socket.create_connection(("127.0.0.1", node.redis_port), timeout=TIMEOUT_SECONDS))
     client = Client(stack.enter_context(connection.makefile("rb")))
     with suppress(ConnectionError):
         connection.sendall(raw)
@@ -65,9 +65,9 @@ def names(prefix: str, count: int) -> list[str]:
 
 def work_for(node: RunningNode, act: Callable[[], object]) -> float:
     """Returns the node's CPU seconds during a call."""
-    before = processor_seconds(node)
+    before = node_cpu_seconds(node)
     act()
-    return processor_seconds(node) - before
+    return node_cpu_seconds(node) - before
 
 
 # Memory
@@ -165,20 +165,20 @@ def test_subscriber_with_many_channels_leaves_quickly(node: RunningNode, attack:
 
         def leave() -> None:
             subscription.close()
-            wait_until(lambda: client.ask("PUBSUB", "CHANNELS") == [], PATIENCE, "no channels", pause=0.2)
+            wait_until(lambda: client.ask("PUBSUB", "CHANNELS") == [], TIMEOUT_SECONDS, "no channels", pause=0.2)
 
-        assert work_for(node, leave) < MAX_WORK_SECONDS
+        assert work_for(node, leave) < MAX_CPU_SECONDS
 
 
 def test_numsub_of_many_channels_is_answered_or_refused_quickly(nodes: list[RunningNode], attack: Attack) -> None:
     channels = names("room", 100_000)
     with attack, connected(nodes[0].redis_port) as client, connected(nodes[1].redis_port) as publisher:
-        before = processor_seconds(nodes[0])
+        before = node_cpu_seconds(nodes[0])
         client.send([("PUBSUB", "NUMSUB", *channels)])
         assert publisher.ask("PUBLISH", "events", "meanwhile") == 0
         reply = client.read()
         assert reply[1::2] == [0] * 100_000 if isinstance(reply, list) else "too many channels" in reply
-        assert processor_seconds(nodes[0]) - before < 2 * MAX_WORK_SECONDS
+        assert node_cpu_seconds(nodes[0]) - before < 2 * MAX_CPU_SECONDS
 
 
 def test_unsubscribing_costs_about_as_much_as_subscribing(node: RunningNode, attack: Attack) -> None:

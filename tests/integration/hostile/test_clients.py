@@ -8,8 +8,8 @@ from functools import partial
 import pytest
 
 from tests.support.hostile.attack import (
-    PATIENCE,
     SERVED,
+    TIMEOUT_SECONDS,
     Attack,
     UnreadingClient,
     concurrently,
@@ -39,7 +39,7 @@ def write(node: RunningNode, port: Port, value: bytes, *keys: bytes) -> None:
         answers.append(send(port.number(node), writes))
         return b"try again later" not in answers[-1]
 
-    wait_until(is_answered, PATIENCE, "room for a large request")
+    wait_until(is_answered, TIMEOUT_SECONDS, "room for a large request")
     assert not port.refusal.search(answers[-1])
 
 
@@ -115,7 +115,9 @@ def test_more_clients_than_allowed(node: RunningNode, port: Port, attack: Callab
     """Each is served or refused."""
     with attack(port), ExitStack() as stack:
         for _ in range(port.connections + 50):
-            client = stack.enter_context(socket.create_connection(("127.0.0.1", port.number(node)), timeout=PATIENCE))
+            client = stack.enter_context(
+                socket.create_connection(("127.0.0.1", port.number(node)), timeout=TIMEOUT_SECONDS)
+            )
             client.sendall(port.ask([b"kept"]))
             answer = client.recv(65536)
             assert SERVED in answer or port.refusal.match(answer)
@@ -151,7 +153,7 @@ def test_requests_in_pieces_of_any_size(
     raw = port.write(b"pieces", b"v" * 1000) + port.ask([b"kept"]) + port.ask([b"pieces"])
 
     def send_pieces() -> bytes:
-        with socket.create_connection(("127.0.0.1", port.number(node)), timeout=PATIENCE) as client:
+        with socket.create_connection(("127.0.0.1", port.number(node)), timeout=TIMEOUT_SECONDS) as client:
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             for start in range(0, len(raw), size):
                 client.sendall(raw[start : start + size])
@@ -184,4 +186,4 @@ def test_node_releases_everything_afterwards() -> None:
         wait_until(lambda: connections(node) > 100)
         stack.close()
         resources.wait_until_released()
-        wait_until(lambda: memory_mib(node, "VmRSS") < before + 16, PATIENCE, "the memory")
+        wait_until(lambda: memory_mib(node, "VmRSS") < before + 16, TIMEOUT_SECONDS, "the memory")

@@ -7,7 +7,7 @@ import pytest
 
 from gossip.store.entry import Entry, encode_attributes
 from tests.support.hostile import messages
-from tests.support.hostile.attack import Attack, concurrently, processor_seconds, send, status_of
+from tests.support.hostile.attack import Attack, concurrently, node_cpu_seconds, send, status_of
 from tests.support.hostile.ports import FLAGS, HTTP, MEMCACHED, MIB, PEERS, Port, post
 from tests.support.nodes import RunningNode
 
@@ -53,6 +53,6 @@ def test_cache_of_half_a_million_values_is_flushed_within_a_second() -> None:
             entries = [(b"%d" % number, value) for number in range(first, first + 20_000)]
             assert status_of(node.peer_port, post(messages.opening(entries))) == 200
         assert send(node.memcached_port, b"get 499999\r\n") == b"VALUE 499999 0 1\r\n1\r\nEND\r\n"
-        started = processor_seconds(node)
+        started = node_cpu_seconds(node)
         assert send(node.memcached_port, b"flush_all\r\nget 0 499999\r\n") == b"OK\r\nEND\r\n"
-        assert processor_seconds(node) - started < 1
+        assert node_cpu_seconds(node) - started < 1

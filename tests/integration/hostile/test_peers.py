@@ -47,7 +47,7 @@ OK = b"HTTP/1.1 200 OK\r\n" + TYPE
 COMPRESSED = b"Content-Encoding: deflate\r\n"
 BOMB = messages.compress(bytes(100 * 2**20))
 WANTS = messages.compress(messages.BOMBS["a million wants"][0])
-GHOSTS = messages.listing_of_absent_keys()
+GHOSTS = messages.digest_of_absent_keys()
 
 ATTACKERS: dict[str, Act] = {
     "an endless body": respond_endlessly(OK + b"\r\n", bytes(65536)),
@@ -64,7 +64,7 @@ ATTACKERS: dict[str, Act] = {
     "another content type": respond(lambda: b"<html>" * 1000),
     "a redirect": respond(bytes, b"Location: http://127.0.0.1:1/\r\n", b"302 Found"),
     "an endless error": respond_endlessly(b"HTTP/1.1 500 Oops\r\nContent-Length: 99999999\r\n\r\n", b"no\n" * 30_000),
-    "other summaries each time": respond(messages.random_summaries),
+    "other summaries each time": respond(messages.random_child_hashes),
     "absent keys": respond(lambda: GHOSTS),
 }  # fmt: skip
 

@@ -13,7 +13,7 @@ import requests
 from gossip.security.signing import Signer
 from gossip.store.entry import Entry
 from tests.support.hostile import messages
-from tests.support.hostile.attack import PATIENCE, Attack, concurrently, send, status_of
+from tests.support.hostile.attack import TIMEOUT_SECONDS, Attack, concurrently, send, status_of
 from tests.support.hostile.ports import post
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.sockets import statuses
@@ -78,12 +78,12 @@ def test_keys_over_the_length_limit(node: RunningNode, attack: Callable[..., Att
 
 
 def keys_of(node: RunningNode, prefix: str) -> list[str]:
-    return [*requests.get(f"{node.url}/keys", params={"prefix": prefix}, timeout=PATIENCE).json()["keys"]]
+    return [*requests.get(f"{node.url}/keys", params={"prefix": prefix}, timeout=TIMEOUT_SECONDS).json()["keys"]]
 
 
 def test_false_digests(node: RunningNode, attack: Callable[..., Attack]) -> None:
     with attack():
-        for body in (messages.random_summaries(), messages.listing_of_absent_keys()):
+        for body in (messages.random_child_hashes(), messages.digest_of_absent_keys()):
             assert concurrently(ATTACKERS, partial(status_of, node.peer_port, post(body))) == [200] * ATTACKERS
 
 
@@ -101,7 +101,7 @@ def test_unfinished_messages_of_one_address_do_not_delay_peers() -> None:
         raw = post(bytes(3 * 2**20 - 1000))
         for _ in range(20):
             address = ("127.0.0.1", node.peer_port)
-            attacker = socket.create_connection(address, timeout=PATIENCE, source_address=("127.0.0.2", 0))
+            attacker = socket.create_connection(address, timeout=TIMEOUT_SECONDS, source_address=("127.0.0.2", 0))
             stack.enter_context(attacker).sendall(raw[:200])
         assert status_of(node.peer_port, post(body)) == 200
 
@@ -122,7 +122,9 @@ def test_unauthenticated_messages_of_many_addresses_do_not_delay_peers(tmp_path:
         large = bytes(3 * 2**20 - 1000)
         for number in range(20):
             source = (f"127.0.0.{2 + number}", 0)
-            attacker = socket.create_connection(("127.0.0.1", node.peer_port), timeout=PATIENCE, source_address=source)
+            attacker = socket.create_connection(
+                ("127.0.0.1", node.peer_port), timeout=TIMEOUT_SECONDS, source_address=source
+            )
             stack.enter_context(attacker).sendall(sign(large, forged)[:600])
         assert status_of(node.peer_port, sign(body, secret)) == 200
 
@@ -156,7 +158,7 @@ def test_thousands_of_false_peers(
 
 
 def peers_of(node: RunningNode) -> list[str | None]:
-    return [peer["address"] for peer in requests.get(f"{node.peer_url}/peers", timeout=PATIENCE).json()["peers"]]
+    return [peer["address"] for peer in requests.get(f"{node.peer_url}/peers", timeout=TIMEOUT_SECONDS).json()["peers"]]
 
 
 JSON = {

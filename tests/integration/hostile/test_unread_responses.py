@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import requests
 
-from tests.support.hostile.attack import PATIENCE, Attack, UnreadingClient
+from tests.support.hostile.attack import TIMEOUT_SECONDS, Attack, UnreadingClient
 from tests.support.nodes import RunningNode
 from tests.support.watcher import Watcher
 
@@ -20,23 +20,23 @@ def test_requests_for_many_tiny_entries(node: RunningNode, attack: Callable[...,
     """As JSON an entry takes 30 times its size, and while it is encoded 100 times."""
     for first in range(0, 10_000, 1000):
         items = {f"t{number:x}": {"value": ""} for number in range(first, first + 1000)}
-        assert requests.post(f"{node.url}/map", json=items, timeout=PATIENCE).status_code == 200
+        assert requests.post(f"{node.url}/map", json=items, timeout=TIMEOUT_SECONDS).status_code == 200
     with attack(max_mib=100), ExitStack() as stack:
         for _ in range(80):
             UnreadingClient(stack, node.client_port, get("/keys?values=1&limit=10000&prefix=t"))
-        normal = requests.get(f"{node.url}/keys?values=1&limit=10000&prefix=t", timeout=PATIENCE)
+        normal = requests.get(f"{node.url}/keys?values=1&limit=10000&prefix=t", timeout=TIMEOUT_SECONDS)
         assert normal.status_code in (200, 503), "it waits for memory behind the others"
 
 
 def test_requests_for_long_keys(node: RunningNode, attack: Callable[..., Attack]) -> None:
     for first in (10, 40):
         items = {f"long {number}{'k' * 65_000}": {"value": ""} for number in range(first, first + 30)}
-        assert requests.post(f"{node.url}/map", json=items, timeout=PATIENCE).status_code == 200
+        assert requests.post(f"{node.url}/map", json=items, timeout=TIMEOUT_SECONDS).status_code == 200
     with attack() as others, ExitStack() as stack:
         for _ in range(60):
             UnreadingClient(stack, node.client_port, get("/keys?limit=10000"))
         others.last()
-    listed = requests.get(f"{node.url}/keys?limit=10000&prefix=long+1", timeout=PATIENCE).json()["keys"]
+    listed = requests.get(f"{node.url}/keys?limit=10000&prefix=long+1", timeout=TIMEOUT_SECONDS).json()["keys"]
     assert [len(key) for key in listed] == [65_007] * 10
 
 
@@ -59,7 +59,7 @@ def test_watchers_of_different_keys_share_large_events(node: RunningNode, attack
             client = UnreadingClient(stack, node.client_port, get(f"/watch?k=grown&k=own+{number}"))
             client.wait()
         last = stack.enter_context(Watcher(node.url, "?k=last"))
-        assert requests.post(f"{node.url}/map", json=items, timeout=PATIENCE).status_code == 200
+        assert requests.post(f"{node.url}/map", json=items, timeout=TIMEOUT_SECONDS).status_code == 200
         assert last.next().data["key"] == "last", "it is sent its event after all others"
 
 
@@ -68,8 +68,10 @@ def test_values_that_grow_sixfold_as_json(node: RunningNode, attack: Callable[..
         node.put(f"control {number}", b"\x1f" * 2**20)
     keys = "&".join(f"k=control+{number}" for number in range(15))
     with attack():
-        answer = requests.get(f"{node.url}/map?{keys}", headers={"Accept": "application/json"}, timeout=PATIENCE)
+        answer = requests.get(f"{node.url}/map?{keys}", headers={"Accept": "application/json"}, timeout=TIMEOUT_SECONDS)
         assert answer.status_code == 422
         assert answer.json()["error"] == "the response would take over 33554432 bytes as JSON; read fewer keys at once"
-        few = requests.get(f"{node.url}/map?{keys[:40]}", headers={"Accept": "application/json"}, timeout=PATIENCE)
+        few = requests.get(
+            f"{node.url}/map?{keys[:40]}", headers={"Accept": "application/json"}, timeout=TIMEOUT_SECONDS
+        )
         assert few.json()["control 0"]["value"] == "\x1f" * 2**20

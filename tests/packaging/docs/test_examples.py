@@ -173,6 +173,6 @@ def test_settings_tables_match_the_program() -> None:
     assert "a flag in lower case with dashes, such as `--client-port`" in " ".join(page.split())
     assert {setting.flag for setting in SETTINGS} == {f"--{name.lower().replace('_', '-')}" for name, *_ in rows}
     for setting, (_, default, values, meaning) in zip(SETTINGS, rows, strict=True):
-        assert (values, meaning.replace("`", "").partition(". ")[0]) == (allowed(setting), setting.meaning)
+        assert (values, meaning.replace("`", "").partition(". ")[0]) == (allowed(setting), setting.description)
         if setting.default:
             assert default == f"`{setting.default}`"

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from gossip.settings import SETTINGS, SettingError, Settings, load_settings
 from gossip.store.merge import PEER_ALLOWANCE
-from gossip.sync.bootstrap import PATIENCE_SECONDS
+from gossip.sync.bootstrap import STALL_TIMEOUT_SECONDS
 from tests.packaging.manifests.manifest import Document, Manifest
 
 Rule = Callable[[Manifest], Iterator[str]]
@@ -204,7 +204,7 @@ def node_is_a_sidecar(manifest: Manifest) -> Iterator[str]:
 def new_nodes_have_time_to_copy_the_map(manifest: Manifest) -> Iterator[str]:
     startup = manifest.node.get("startupProbe", {})
     seconds = startup.get("failureThreshold", 0) * startup.get("periodSeconds", 0)
-    if seconds < PATIENCE_SECONDS + PEER_ALLOWANCE * _MOST_ENTRIES / _SLOW_ENTRIES_PER_SECOND:
+    if seconds < STALL_TIMEOUT_SECONDS + PEER_ALLOWANCE * _MOST_ENTRIES / _SLOW_ENTRIES_PER_SECOND:
         yield f"a node that still copies a large map would be restarted after {seconds} s"
     spec = manifest.deployment["spec"]
     if seconds + spec.get("minReadySeconds", 0) >= spec.get("progressDeadlineSeconds", 600):

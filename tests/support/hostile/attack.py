@@ -26,19 +26,19 @@ MAX_READ_SECONDS = 9.0
 disconnects slow clients, so a read must not depend on those disconnects. It is this high because the node serves 400
 attackers on a busy machine."""
 
-MAX_WORK_SECONDS = 1.0
+MAX_CPU_SECONDS = 1.0
 """Maximum CPU seconds that the node may spend while one read of a normal client waits. Unlike latency, CPU time does
 not depend on the machine's other load."""
 
 MAX_LOG_LINES = 12
 """Maximum number of log lines that an attack may cause. The node logs one line per kind of fault and minute."""
 
-PATIENCE = 120.0
+TIMEOUT_SECONDS = 120.0
 """Timeout, in seconds, for each wait in these tests. It is reached only if the node hangs or the machine is very
 busy."""
 
 SERVED = b"served"
-"""The value of the key `kept`, which a well-behaved client keeps reading during an attack."""
+"""The value of the key `seeded_keys`, which a well-behaved client keeps reading during an attack."""
 
 
 class Attack:
@@ -61,7 +61,7 @@ class Attack:
         self._reader = threading.Thread(target=self._read, daemon=True)
 
     def __enter__(self) -> "Attack":
-        wait_until(lambda: connections(self._node) < 30, PATIENCE, "the end of the previous attack")
+        wait_until(lambda: connections(self._node) < 30, TIMEOUT_SECONDS, "the end of the previous attack")
         with open(f"/proc/{self._node.process.pid}/clear_refs", "w") as peak:
             # Writing 5 to clear_refs resets the process's peak memory (VmHWM).
             peak.write("5")
@@ -83,14 +83,16 @@ class Attack:
     def last(self, reads: int = 20) -> None:
         """Blocks, while the attack continues, until the normal client has completed `reads` more reads."""
         enough = self._reads + reads
-        wait_until(lambda: self._failure or self._reads >= enough, PATIENCE, "answers to a normal client")
+        wait_until(lambda: self._failure or self._reads >= enough, TIMEOUT_SECONDS, "answers to a normal client")
 
     def _read(self) -> None:
         request = self._port.ask([b"kept"])
         try:
-            with socket.create_connection(("127.0.0.1", self._port.number(self._node)), timeout=PATIENCE) as client:
+            with socket.create_connection(
+                ("127.0.0.1", self._port.number(self._node)), timeout=TIMEOUT_SECONDS
+            ) as client:
                 while not self._over.is_set():
-                    started, worked = time.monotonic(), processor_seconds(self._node)
+                    started, worked = time.monotonic(), node_cpu_seconds(self._node)
                     client.sendall(request)
                     answer = b""
                     while SERVED not in answer:
@@ -101,7 +103,7 @@ class Attack:
                     waited = time.monotonic() - started
                     self._max_latency = max(self._max_latency, waited)
                     self._max_cpu_seconds = max(
-                        self._max_cpu_seconds, min(waited, processor_seconds(self._node) - worked)
+                        self._max_cpu_seconds, min(waited, node_cpu_seconds(self._node) - worked)
                     )
                     self._reads += 1
                     self._over.wait(0.01)
@@ -111,35 +113,35 @@ class Attack:
     def _check_gossip(self) -> None:
         for source, target in ((self._honest, self._node), (self._node, self._honest)):
             key = f"written at {time.monotonic_ns()}"
-            with requests.put(f"{source.url}/map", params={"k": key}, data="1", timeout=PATIENCE) as answer:
+            with requests.put(f"{source.url}/map", params={"k": key}, data="1", timeout=TIMEOUT_SECONDS) as answer:
                 assert answer.status_code == 201
-            wait_until(partial(holds, target, key), PATIENCE, f"{key!r} at the other node")
+            wait_until(partial(holds, target, key), TIMEOUT_SECONDS, f"{key!r} at the other node")
 
     def _check_limits(self) -> None:
         if self._failure:
             raise self._failure
         mib = memory_mib(self._node, "VmHWM") - self._mib_before
         assert self._max_latency < MAX_READ_SECONDS
-        assert self._max_cpu_seconds < MAX_WORK_SECONDS, "a client waited while the node worked for others"
+        assert self._max_cpu_seconds < MAX_CPU_SECONDS, "a client waited while the node worked for others"
         assert mib < self._max_mib
         lines = self._node.log.splitlines()[self._lines_before :]
         assert len(lines) <= MAX_LOG_LINES, lines
         assert "Traceback" not in self._node.log
         assert max(map(len, lines), default=0) < 1000
-        wait_until(partial(is_alive, self._node), PATIENCE, "a healthy node")
+        wait_until(partial(is_alive, self._node), TIMEOUT_SECONDS, "a healthy node")
 
 
 def is_alive(node: RunningNode) -> bool:
-    return requests.get(f"{node.peer_url}/healthz", timeout=PATIENCE).text == "alive\n"
+    return requests.get(f"{node.peer_url}/healthz", timeout=TIMEOUT_SECONDS).text == "alive\n"
 
 
 def holds(node: RunningNode, key: str) -> bool:
-    return requests.get(f"{node.url}/map", params={"k": key}, timeout=PATIENCE).ok
+    return requests.get(f"{node.url}/map", params={"k": key}, timeout=TIMEOUT_SECONDS).ok
 
 
 def connections(node: RunningNode) -> int:
     """Returns the number of open connections at all ports."""
-    metrics = requests.get(f"{node.peer_url}/metrics", timeout=PATIENCE).text
+    metrics = requests.get(f"{node.peer_url}/metrics", timeout=TIMEOUT_SECONDS).text
     return sum(map(int, re.findall(r"^gossipcar_connections\{.*\} (\d+)$", metrics, re.MULTILINE)))
 
 
@@ -149,14 +151,14 @@ def memory_mib(node: RunningNode, field: str) -> int:
         return next(int(line.split()[1]) // 1024 for line in status if line.startswith(f"{field}:"))
 
 
-def processor_seconds(node: RunningNode) -> float:
+def node_cpu_seconds(node: RunningNode) -> float:
     """Returns the CPU time that the node's process has used, in seconds."""
     # Compute the ID of the process's CPU clock as clock_getcpuclockid(3) does on Linux; Python doesn't expose that
     # call.
     return time.clock_gettime((~node.process.pid << 3) | 2)
 
 
-def concurrently(count: int, act: Callable[[], T], seconds: float = PATIENCE) -> list[T]:
+def concurrently(count: int, act: Callable[[], T], seconds: float = TIMEOUT_SECONDS) -> list[T]:
     """Calls `act` in `count` threads at once, and returns the results. Raises the first exception of any thread."""
     results: list[T] = []
     failures: list[BaseException] = []
@@ -184,7 +186,7 @@ class UnreadingClient:
     def __init__(self, stack: ExitStack, port: int, raw: bytes) -> None:
         self.socket = stack.enter_context(socket.socket())
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
-        self.socket.settimeout(PATIENCE)
+        self.socket.settimeout(TIMEOUT_SECONDS)
         self.socket.connect(("127.0.0.1", port))
         self.socket.setblocking(False)
         self._raw, self._sent = memoryview(raw), 0
@@ -192,7 +194,7 @@ class UnreadingClient:
 
     def wait(self) -> None:
         """Waits until the first byte of the node's response arrives."""
-        self.socket.settimeout(PATIENCE)
+        self.socket.settimeout(TIMEOUT_SECONDS)
         assert self.socket.recv(1)
 
     def send(self, count: int) -> None:
@@ -204,7 +206,7 @@ class UnreadingClient:
 
 def send(port: int, raw: bytes) -> bytes:
     """Sends `raw` from a thread while reading, half-closes the connection, and returns all response bytes."""
-    with socket.create_connection(("127.0.0.1", port), timeout=PATIENCE) as client:
+    with socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_SECONDS) as client:
 
         def send_all() -> None:
             # Ignore send errors, because the node may reject a request and close before the whole request is sent.

@@ -41,7 +41,7 @@ def sender(cluster: str = "gossipcar", latest_time: int = 0) -> NodeMeta:
         max_value_bytes=2**20,
         leaving=False,
         # Without an eviction watermark, the sender would look like an old release, and the node would pause eviction.
-        evicted=EvictionWatermark(0, 0),
+        eviction_watermark=EvictionWatermark(0, 0),
     )
 
 
@@ -58,15 +58,15 @@ def section(tag: int, content: bytes) -> bytes:
     return opening() + struct.pack(">BI", tag, len(content)) + content
 
 
-def random_summaries() -> bytes:
+def random_child_hashes() -> bytes:
     """Returns an encoded message with random Merkle tree hashes, so that every subtree differs from the receiver's."""
     subtrees: dict[int, ChildHashes] = {part: tuple(random.getrandbits(64) for _ in range(16)) for part in range(4369)}
-    return codec.encode(Message(sender(), opening=True, summaries=subtrees))
+    return codec.encode(Message(sender(), opening=True, child_hashes=subtrees))
 
 
-def listing_of_absent_keys() -> bytes:
+def digest_of_absent_keys() -> bytes:
     keys = {b"ghost%d" % number: KeyVersion(now(), number) for number in range(20_000)}
-    return codec.encode(Message(sender(), opening=True, listings=[KeyDigest(0, keys, False)]))
+    return codec.encode(Message(sender(), opening=True, key_digests=[KeyDigest(0, keys, False)]))
 
 
 def tombstones(first: int, count: int) -> bytes:

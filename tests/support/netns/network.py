@@ -95,9 +95,9 @@ class HostNode(RunningNode):
 
     def put_everywhere(self, key: str, value: bytes) -> int:
         """Writes a value with `wait=all` and a timeout of 5 s. Returns the number of peers that acked."""
-        return self.put_confirmed(key, value, timeout=5).peers
+        return self.put_and_wait(key, value, timeout=5).peers
 
-    def put_confirmed(self, key: str, value: bytes = b"value", wait: str = "all", timeout: float = 1) -> Confirmed:
+    def put_and_wait(self, key: str, value: bytes = b"value", wait: str = "all", timeout: float = 1) -> Confirmed:
         """Writes a value, and waits up to `timeout` seconds for the acks that `wait` asks for. Returns the outcome."""
         with self.network.at(self.host):
             url = f"{self.url}/map?k={key}&wait={wait}&timeout={timeout:g}"
@@ -144,9 +144,9 @@ def wait_for_entries(nodes: Sequence[HostNode], entries: dict[str, bytes], secon
         wait_until(lambda: node.get(*entries) == lines, deadline - time.monotonic(), what)  # noqa: B023
 
 
-def are_confirmed(nodes: Sequence[HostNode], wait: str = "all") -> bool:
+def are_writes_acked(nodes: Sequence[HostNode], wait: str = "all") -> bool:
     """Returns whether ten writes at each node all get enough acks, without running into a timeout."""
-    writes = (node.put_confirmed("probe", wait=wait) for _ in range(10) for node in nodes)
+    writes = (node.put_and_wait("probe", wait=wait) for _ in range(10) for node in nodes)
     return all(write.enough and not write.is_slow for write in writes)
 
 
@@ -224,7 +224,7 @@ class Network:
         finally:
             os.close(previous)
 
-    def move_away(self, host: int, seconds: float) -> None:
+    def add_latency(self, host: int, seconds: float) -> None:
         """Adds `seconds` of latency to each packet to and from a host, so a round trip takes 2 * `seconds` longer."""
         near, far, bridge = f"near{host}", f"far{host}", f"bridge{host}"
         command = [self._ip, "netns", "exec", self._hub, sys.executable, str(_DISTANCE), near, far, str(seconds)]

@@ -59,7 +59,7 @@ class Visits:
     def _visit(self, key: str) -> None:
         # The newest pod gets every second read, because it is the most likely to have missed a write.
         reader = self._nodes[-1] if len(self.writes) % 2 else random.choice(self._nodes)
-        write = random.choice([node for node in self._nodes if node is not reader]).put_confirmed(key)
+        write = random.choice([node for node in self._nodes if node is not reader]).put_and_wait(key)
         self.writes.append(write)
         if write.enough:
             self._confirmed.append(key)

@@ -78,10 +78,10 @@ def address_of(number: int) -> Address:
 class Client(PeerClient):
     """A client that greets one peer after the other, because a world has only one thread."""
 
-    def greet_all(
+    def ping_all(
         self, addresses: Collection[Address], greeting: Message, deadline: float, timeout: float = PUSH_TIMEOUT
     ) -> list[Address]:
-        return [address for address in addresses if self.greet(address, greeting, timeout)]
+        return [address for address in addresses if self.ping(address, greeting, timeout)]
 
 
 class Node:
@@ -143,10 +143,10 @@ class Node:
         assert entry is not None
         return entry
 
-    def greet(self) -> None:
+    def ping(self) -> None:
         """Greets the peers that it has not met, as the gossip thread does after the first sync."""
-        for address in self.peers.strangers():
-            self.client.greet(address, self.anti_entropy.greeting())
+        for address in self.peers.unprobed_peers():
+            self.client.ping(address, self.anti_entropy.ping_message())
 
     def post(self, address: Address, request: bytes, timeout: float, fail_fast: bool = False) -> bytes:
         """Sends a message and waits for the answer. Raises PeerFault if the network fails."""
@@ -313,7 +313,7 @@ class World:
             if comparisons > MAX_COMPARISONS:
                 break
             exchange.receive(node.client.send(peer.address, message, LATE_SECONDS).message)
-        node.client.faults.note_all(exchange.result.merged.faults())
+        node.client.faults.report_all(exchange.result.merged.faults())
         return exchange.result
 
     def _rounds_of(self, node: Node) -> Callable[[], None]:
@@ -326,7 +326,7 @@ class World:
 
     def _renewals_of(self, node: Node) -> Callable[[], None]:
         def renew() -> None:  # as the sweep thread does
-            self.schedule(node.store.cache.renew_used(), renew)
+            self.schedule(node.store.cache.promote_read_entries(), renew)
 
         return renew
 

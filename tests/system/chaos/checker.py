@@ -21,7 +21,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from gossip.store.entry import Entry, expiry_of
-from gossip.store.pn_counter import COUNTER, client_key, decode_part, part_key
+from gossip.store.pn_counter import COUNTER, client_key, decode_shard, shard_key_of
 from tests.system.chaos.history import (
     Add,
     CacheRead,
@@ -246,7 +246,7 @@ class Additions:
     def check(self, key: bytes, entry: Entry | None, complete: bool) -> Iterator[str]:
         """Yield what is wrong with a part. Unless `complete`, the last acknowledged additions may be lost."""
         process, counter = _owner(key), client_key(key)
-        part = decode_part(key, entry) if entry else None
+        part = decode_shard(key, entry) if entry else None
         amount = part.amount if part else 0
         added = self._acknowledged[process, counter]
         sums = [sum(added[:number]) for number in range(len(added) + 1)]
@@ -258,7 +258,7 @@ class Additions:
 
     def part_keys(self) -> set[bytes]:
         """Return the keys of the parts of counters that must exist."""
-        return {part_key(COUNTER, process, counter) for process, counter in self._acknowledged}
+        return {shard_key_of(COUNTER, process, counter) for process, counter in self._acknowledged}
 
 
 def _circular_handoffs(replay: Replay) -> Iterator[str]:
@@ -346,7 +346,7 @@ def _wrong_totals(history: History, contents: Contents) -> Iterator[str]:
     for event in history:
         if isinstance(event, CounterRead):
             entries = contents[event.process].items()
-            parts = [decode_part(*item) for item in entries if item[0] != event.counter == client_key(item[0])]
+            parts = [decode_shard(*item) for item in entries if item[0] != event.counter == client_key(item[0])]
             total = sum(part.amount for part in parts if part) if parts else None
             if event.total != total:
                 counter = event.counter.decode()

@@ -67,7 +67,7 @@ def read_all_entries(timeout: float = 10.0) -> tuple[Process, dict[bytes, Entry]
     while subtrees:
         subtree = subtrees.pop()
         # An empty list of keys makes the node send all its entries in the subtree, as far as they fit in a message.
-        response = _request(Message(_SENDER, listings=[KeyDigest(subtree, {}, partial=False)]), timeout)
+        response = _request(Message(_SENDER, key_digests=[KeyDigest(subtree, {}, partial=False)]), timeout)
         if response.sender.node_id != process:
             raise PeerFault("the node was restarted")
         entries.update(response.entries)

@@ -9,7 +9,7 @@
 from typing import NamedTuple
 
 from gossip.store.entry import Entry, expiry_of
-from gossip.store.pn_counter import COUNTER, part_key
+from gossip.store.pn_counter import COUNTER, shard_key_of
 
 Process = int
 """One run of a node, from its start to its end, by its node ID."""
@@ -59,7 +59,7 @@ class Add(NamedTuple):
     @property
     def write(self) -> Write:
         """The write that this is in the store: one to the process's own part of a counter."""
-        key = part_key(COUNTER, self.process or 0, self.counter)
+        key = shard_key_of(COUNTER, self.process or 0, self.counter)
         return Write(self.process, key, b"", self.acknowledged, self.confirmed, self.since)
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.store.entry import Entry, encode_attributes
-from gossip.store.pn_counter import COUNTER, part_key
+from gossip.store.pn_counter import COUNTER, shard_key_of
 from tests.system.chaos.checker import Replay, check
 from tests.system.chaos.history import (
     Add,
@@ -317,7 +317,7 @@ def test_quiet_period_guarantees_nothing_for_other_writes(history: History) -> N
 
 # Counters
 
-COUNT = part_key(COUNTER, A, b"hits")
+COUNT = shard_key_of(COUNTER, A, b"hits")
 ADDED: History = [*UP, Add(A, b"hits", 5, acknowledged=True), Add(A, b"hits", 30, acknowledged=True)]
 
 
@@ -374,7 +374,7 @@ def test_count_of_a_process_that_added_nothing_or_with_a_foreign_node_id() -> No
     foreign: Contents = {A: {COUNT: Entry(300, B, b"35 0-%016x" % 0)}}
     assert check(ADDED, foreign) == ["the count of a in hits was written at a, not as b'35 0-0000000000000000'@300/b"]
     contents = count(35, A)
-    contents[A][part_key(COUNTER, B, b"hits")] = Entry(400, B, b"2 0-%016x" % 0)
+    contents[A][shard_key_of(COUNTER, B, b"hits")] = Entry(400, B, b"2 0-%016x" % 0)
     assert check(ADDED, contents) == ["hits is wrong: b counts 2; 0 was acknowledged, up to 0 is unknown"]
 
 

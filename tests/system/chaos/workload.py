@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from gossip.store.pn_counter import COUNTER, part_key
+from gossip.store.pn_counter import COUNTER, shard_key_of
 from gossip.sync.wire.messages import PeerFault
 from tests.support.netns.network import Network
 from tests.system.chaos.cluster import Cluster, Run, read_entries
@@ -140,7 +140,7 @@ class Client:
         response = _send("POST", f"k={counter.decode()}&add={amount}{self._random.choice(CONFIRMATIONS)}")
         process = self._served_by(run)
         self._history.append(Add(process, counter, amount, response.acknowledged, response.confirmed, since))
-        return part_key(COUNTER, process, counter) if response.acknowledged and process is not None else None
+        return shard_key_of(COUNTER, process, counter) if response.acknowledged and process is not None else None
 
     def _use_cache(self, run: Run) -> None:
         """Set, get or delete a cache entry. Some are used more often than others."""

@@ -10,7 +10,7 @@ from statistics import quantiles
 
 import pytest
 
-from tests.support.netns.network import HostNode, Network, are_confirmed, wait_for_entries
+from tests.support.netns.network import HostNode, Network, are_writes_acked, wait_for_entries
 from tests.support.nodes import wait_until
 
 WATCH_SECONDS = 4.0
@@ -71,4 +71,4 @@ def test_updates_are_fast_after_a_machine_has_lost_its_power(network: Network) -
     network.vanish(lost, lost.kill)
     assert usual_delay(nodes) < 0.6
     # Writes for all nodes may wait for it for a second. But DNS lists it for minutes.
-    wait_until(lambda: are_confirmed(nodes), 20, "writes that are confirmed at once")
+    wait_until(lambda: are_writes_acked(nodes), 20, "writes that are confirmed at once")

@@ -32,7 +32,7 @@ def test_peer_150_ms_away_gets_pushes(network: Network, tls: bool, tmp_path: Pat
         authority = Authority(tmp_path / "authority")
         cert, key = authority.issue()
         environ |= {"PEER_TLS_CERT": cert, "PEER_TLS_KEY": key, "PEER_TLS_CA": authority.path("ca.crt")}
-    network.move_away(2, ROUND_TRIP / 2)
+    network.add_latency(2, ROUND_TRIP / 2)
     network.dns.run(hosts=network.records(0, 1, 2))
     nodes = [network.node(host, {**environ, "MY_POD_IP": network.address(host)}) for host in range(3)]
     wait_until(lambda: [node.put_everywhere("key", b"v") for node in nodes] == [2, 2, 2], 20, "two peers for each")

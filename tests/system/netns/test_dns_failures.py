@@ -66,7 +66,7 @@ def test_nodes_start_serve_and_stop_without_dns(network: Network) -> None:
     nodes[1].stop()
     assert "Traceback" not in nodes[1].log
     nodes[1] = network.node(1)
-    network.dns.speak()
+    network.dns.resume()
     wait_for_entries(nodes[:2], {"key": b"value"})
 
 

@@ -8,7 +8,7 @@ from threading import Timer
 import pytest
 import requests
 
-from tests.support.netns.network import HostNode, Network, are_confirmed
+from tests.support.netns.network import HostNode, Network, are_writes_acked
 from tests.support.nodes import wait_until
 
 
@@ -42,7 +42,7 @@ def test_three_new_nodes_are_soon_ready_beside_three_addresses_that_drop_packets
     nodes = [network.node(host) for host in range(3)]
     # They need about 5 s. Without an answer from anybody, they would wait for 40 s.
     wait_until(lambda: all(node.is_ready() for node in nodes), 20, "nodes that are ready")
-    wait_until(lambda: are_confirmed(nodes), 5, "writes that are confirmed at once")
+    wait_until(lambda: are_writes_acked(nodes), 5, "writes that are confirmed at once")
     assert not [node.log for node in nodes if "copying the map" in node.log], "there is none to copy"
 
 
@@ -90,5 +90,5 @@ def test_two_new_nodes_have_each_others_confirmed_writes_before_dns_shows_them(n
     for number in range(50):
         for writer, reader in (new, reversed(new)):
             key = f"from-{writer.host}-{number}"
-            assert writer.put_confirmed(key, timeout=5).enough
+            assert writer.put_and_wait(key, timeout=5).enough
             assert reader.get(key) == f"{key}=value\n".encode()

@@ -211,7 +211,7 @@ def test_unauthenticated_client_is_refused_before_it_sends_a_body(
 
 def push(*entries: tuple[bytes, Entry]) -> bytes:
     """Returns a message that brings these entries, and asks for nothing."""
-    message = make_anti_entropy(make_store(2)).greeting()
+    message = make_anti_entropy(make_store(2)).ping_message()
     message.entries = [*entries]
     return codec.encode(message)
 

@@ -247,7 +247,7 @@ def test_provider_is_told_to_read_the_flags_again() -> None:
     assert stream == {"type": "sse", "endpoint": {"requestUri": "/ofrep/v1/events"}}
 
     def take(watcher: Watcher) -> str:
-        api.services.events.gather()
+        api.services.events.start_turn()
         return watcher.next_chunk(api.clock()).decode()
 
     def event(number: int) -> str:

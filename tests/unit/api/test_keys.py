@@ -158,7 +158,7 @@ def test_malformed_deletion_changes_nothing(query: str, message: str) -> None:
 
 def test_node_that_stops_deletes_nothing() -> None:
     api = api_with("a")
-    api.store.freeze()
+    api.store.start_draining()
     assert api.delete("/keys?prefix=a").status == 503
 
 

@@ -113,7 +113,7 @@ def test_body_without_a_length_is_refused(api: Api) -> None:
 
 def test_stopping_node_answers_reads_but_refuses_writes(api: Api) -> None:
     api.put("/map?k=a")
-    api.store.freeze()
+    api.store.start_draining()
     refusal = text_response(
         503, "this node is stopping and accepts no more writes; try again at another node", (("Retry-After", "1"),)
     )
@@ -348,7 +348,7 @@ def test_invalid_key_in_a_path_is_refused(api: Api, method: str, key: str) -> No
 
 
 def test_stopping_node_refuses_a_write_without_reading_its_body(api: Api) -> None:
-    api.store.freeze()
+    api.store.start_draining()
     request = request_of(b"PUT /map?k=a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nvalue")
     assert outcome(api.answer(request))[0] == 503
     assert request.has_unread_body

@@ -233,7 +233,7 @@ def test_messages_that_are_too_long_or_too_late_are_refused() -> None:
         413,
         "the message is too long (limit 9981 bytes); write it to the map, and publish its key",
     )
-    api.store.freeze()
+    api.store.start_draining()
     assert outcome(api.post("/publish?channel=news", b"v"))[0] == 503
 
 

@@ -62,5 +62,5 @@ def test_longest_key() -> None:
 def test_full_store_and_stopping_node_say_so() -> None:
     api = Api(limits=StoreLimits(store_bytes=5))
     assert api.post("/limit?k=user/42&max=5&per=60").status == 507
-    api.store.freeze()
+    api.store.start_draining()
     assert api.post("/limit?k=a&max=5&per=60").status == 503

@@ -125,9 +125,10 @@ def test_range_that_may_be_a_part_is_refused(content_range: str) -> None:
         ("POST", "/map?k=a&add=1", False), ("POST", "/map?k=a&add=1&wait=1", True), ("POST", "/add?k=a", False),
     ],
 )  # fmt: skip
-def test_requests_that_take_long_get_a_thread(method: str, target: str, blocks: bool) -> None:
+def test_requests_that_take_long_or_wait_never_block_the_event_loop(method: str, target: str, blocks: bool) -> None:
     head = f"{method} {target} HTTP/1.1\r\nHost: x\r\n\r\n"
-    assert Api().route(request_of(head.encode()).head).blocks is blocks
+    endpoint = Api().route(request_of(head.encode()).head)
+    assert (endpoint.blocks or endpoint.waits) is blocks
 
 
 @pytest.mark.parametrize(

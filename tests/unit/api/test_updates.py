@@ -88,7 +88,7 @@ def test_taking_a_value_can_have_a_condition_and_wait_for_peers(api: Api) -> Non
 
 def test_value_of_a_node_that_stops_cannot_be_taken(api: Api) -> None:
     api.put("/map?k=a", b"1")
-    api.store.freeze()
+    api.store.start_draining()
     assert api.post("/take?k=a").status == 503
     assert outcome(api.get("/map?k=a")) == (200, "a=1")
 

@@ -5,12 +5,12 @@ from typing import Any
 
 import pytest
 
-from gossip.api.events import PAGE_BYTES, Events, KeyFilter
+from gossip.api.events import PAGE_BYTES, EventEncoder, KeyFilter
 from gossip.api.watch import Watcher
 from gossip.clock import MICROS
 from gossip.http.response import StreamResponse
 from gossip.store.entry import Entry, encode_attributes
-from gossip.store.pn_counter import COUNTER, part_key
+from gossip.store.pn_counter import COUNTER, shard_key_of
 from gossip.store.store import Store
 from tests.support.fakes import NOON, FakeWallClock, make_store
 from tests.unit.api.api import Api, outcome
@@ -20,16 +20,16 @@ EVENT = re.compile(r"id: (\S+)\nevent: (\w+)\ndata: (.*)\n\n")
 MIB = 2**20
 
 
-def watched_store(wall: FakeWallClock | None = None) -> tuple[Store, Events]:
+def watched_store(wall: FakeWallClock | None = None) -> tuple[Store, EventEncoder]:
     store = make_store(7, wall=wall)
-    events = Events(store)
+    events = EventEncoder(store)
     store.changes.start(lambda: None)
     return store, events
 
 
-def read(events: Events, after: int | None = 0, filter: KeyFilter = ALL) -> list[tuple[str, str, Any]]:
+def read(events: EventEncoder, after: int | None = 0, filter: KeyFilter = ALL) -> list[tuple[str, str, Any]]:
     """Returns the ID, type and data of each event after the given sequence number."""
-    events.gather()
+    events.start_turn()
     text, encoded = "", b"."
     while encoded:
         encoded, after = events.since(after, filter)
@@ -38,7 +38,7 @@ def read(events: Events, after: int | None = 0, filter: KeyFilter = ALL) -> list
     return [(id, type, json.loads(data)) for id, type, data in EVENT.findall(text)]
 
 
-def summary(events: Events, after: int = 0, filter: KeyFilter = ALL) -> list[str]:
+def summary(events: EventEncoder, after: int = 0, filter: KeyFilter = ALL) -> list[str]:
     return [
         f"{data['key']}={data['value']}" if type == "put" else f"{data['key']} deleted"
         for _, type, data in read(events, after, filter)
@@ -90,7 +90,7 @@ def test_only_the_latest_change_of_a_key_is_sent() -> None:
 def test_changes_of_internal_keys_are_not_sent() -> None:
     store, events = watched_store()
     store.merge([(b"\0own", Entry(NOON, 9, b"v")), (b"k", Entry(NOON, 9, b"v")), (b"\0own", Entry(NOON + 1, 9, b"w"))])
-    store.merge([(part_key(COUNTER, 9, b""), Entry(NOON, 9, b"count of a counter without a name"))])
+    store.merge([(shard_key_of(COUNTER, 9, b""), Entry(NOON, 9, b"count of a counter without a name"))])
     assert summary(events) == ["k=v"]
     assert events.since(0, ALL)[1] == 1
 
@@ -120,7 +120,7 @@ def test_counter_is_sent_with_its_total() -> None:
 def test_changes_after_the_start_of_a_turn_are_sent_in_the_next_one() -> None:
     store, events = watched_store()
     store.put(b"a", b"v")
-    events.gather()
+    events.start_turn()
     store.put(b"b", b"v")
     encoded, until = events.since(0, ALL)
     assert (b'"a"' in encoded, b'"b"' in encoded, until) == (True, False, 1)
@@ -131,7 +131,7 @@ def test_many_changes_are_sent_in_pages_without_gaps_or_duplicates() -> None:
     store, events = watched_store()
     for number in range(2000):
         store.put(b"key%d" % (number % 1900), b"v" * 500)
-    events.gather()
+    events.start_turn()
     pages, number = [], 0
     while (step := events.since(number, ALL))[0]:
         pages.append(step[0])
@@ -179,7 +179,7 @@ def test_large_event_is_encoded_once_for_all_filters() -> None:
         store.put(b"%d" % number, b"v")
     store.put(b"large", b"\x1f" * 20_000)
     store.put(b"last", b"v")
-    events.gather()
+    events.start_turn()
     first = [events.since(0, filter) for filter in filters]
     assert all(b"large" not in encoded for encoded, _ in first)
     second = [events.since(number, filter)[0] for (_, number), filter in zip(first, filters, strict=True)]
@@ -194,7 +194,7 @@ def test_counter_that_hides_a_large_value_is_sent_on_a_page_of_its_own() -> None
     store.put(b"n", b"v" * 200_000)
     store.put(b"a", b"v")
     store.merge(peer.items())
-    events.gather()
+    events.start_turn()
     encoded, number = events.since(1, ALL)
     assert b'"a"' in encoded
     assert len(encoded) < 1000
@@ -217,7 +217,7 @@ def test_cache_is_bounded(changes: list[tuple[bytes, bytes]], filters: list[KeyF
     store, events = watched_store()
     for key, value in changes:
         store.put(key, value)
-    events.gather()
+    events.start_turn()
     tracemalloc.start()
     try:
         for filter in filters:
@@ -246,7 +246,7 @@ class WatchApi(Api):
 
     def take(self, watcher: Watcher) -> str:
         """Returns the keys in the watcher's next events, or a description of the chunk if it has no key events."""
-        self.services.events.gather()
+        self.services.events.start_turn()
         encoded = watcher.next_chunk(self.clock())
         if encoded.startswith(b":"):
             assert encoded.startswith(b": connected\nid: 0000000000000007-")

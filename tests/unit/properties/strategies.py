@@ -9,11 +9,11 @@ from gossip.clock import HybridClock
 from gossip.store.entry import (
     NEVER,
     Entry,
-    add_older_expiry,
+    add_shadowed_expiry,
     encode_attributes,
-    encode_older_expiry,
+    encode_shadowed_expiry,
     expiry_of,
-    renew_use,
+    replace_last_use,
 )
 from gossip.store.merkle import FANOUT, FIRST_LEAF, SUBTREES
 from gossip.store.store import Store
@@ -69,7 +69,7 @@ expiring_entries = st.builds(
     value=st.none() | st.just(b"a"),
     attributes=st.just(b"")
     | st.builds(encode_attributes, expiries, st.sampled_from([b"", b"text"]))
-    | st.builds(lambda expiry, older: encode_attributes(expiry) + encode_older_expiry(older), expiries, expiries),
+    | st.builds(lambda expiry, older: encode_attributes(expiry) + encode_shadowed_expiry(older), expiries, expiries),
 ).filter(can_exist)
 """Entries that must remember how long older values live."""
 
@@ -81,8 +81,8 @@ cache_entries = st.builds(
     value=st.none() | st.just(b"a"),
     attributes=st.just(b"")
     | cache_attributes
-    | st.builds(renew_use, cache_attributes, st.integers(1, 10))
-    | cache_attributes.map(lambda attributes: add_older_expiry(attributes, NEVER, even_if_permanent=True)),
+    | st.builds(replace_last_use, cache_attributes, st.integers(1, 10))
+    | cache_attributes.map(lambda attributes: add_shadowed_expiry(attributes, NEVER, even_if_permanent=True)),
 ).filter(can_exist)
 """Entries of memcached clients, and some others."""
 
@@ -101,13 +101,13 @@ senders = st.builds(
     starting=st.booleans(),
     joining=st.booleans(),
     sync_window=st.builds(SyncWindow, u64, u64),
-    forgotten=st.none() | st.builds(GcWatermark, u64, u64),
-    evicted=st.none() | st.builds(EvictionWatermark, u64, u64),
+    gc_watermark=st.none() | st.builds(GcWatermark, u64, u64),
+    eviction_watermark=st.none() | st.builds(EvictionWatermark, u64, u64),
     name=st.text(st.characters(exclude_categories=["Cs"]), max_size=60),
     version=st.sampled_from(["", "0.5.0"]),
 )
 
-listings = st.builds(
+key_digests = st.builds(
     KeyDigest,
     subtree=st.integers(0, SUBTREES - 1),
     keys=st.dictionaries(any_keys, st.builds(KeyVersion, stamp=u64, check=u32), max_size=4),
@@ -120,10 +120,10 @@ messages = st.builds(
     opening=st.booleans(),
     truncated=st.booleans(),
     refused=u32,
-    summaries=st.dictionaries(
+    child_hashes=st.dictionaries(
         st.integers(0, FIRST_LEAF - 1), st.lists(u64, min_size=FANOUT, max_size=FANOUT).map(tuple), max_size=2
     ),
-    listings=st.lists(listings, max_size=3),
+    key_digests=st.lists(key_digests, max_size=3),
     wants=st.lists(any_keys, max_size=4),
     entries=st.lists(st.tuples(any_keys, any_entries), max_size=4),
     relay_to=st.none() | st.builds(BroadcastRange, salt=u64, after=u64, until=u64),

@@ -7,9 +7,9 @@ from functools import partial
 from typing import Any, TypeVar, cast
 
 from gossip.api.access import AccessControl
+from gossip.api.json_input import parse_items
 from gossip.api.parameters import parse_path_key, parse_query
 from gossip.api.routes import failing_endpoint
-from gossip.api.serialization import parse_items
 from gossip.http.parser import parse_head
 from gossip.http.reader import Reader
 from gossip.http.request import BodyLimit, Request

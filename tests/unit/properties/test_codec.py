@@ -61,13 +61,13 @@ def test_incomplete_message_is_refused_or_lacks_whole_sections(message: Message,
     part = decoded(raw[: data.draw(st.integers(0, len(raw) - 1), "length")])
     if isinstance(part, Message):
         without_sections = message.sender._replace(
-            sync_window=SyncWindow(0, 0), forgotten=None, evicted=None, name="", version=""
+            sync_window=SyncWindow(0, 0), gc_watermark=None, eviction_watermark=None, name="", version=""
         )
         for here, whole, missing in zip(part.sender, message.sender, without_sections, strict=True):
             assert here in (whole, missing)
         for here, whole in (
-            (part.summaries, message.summaries),
-            (part.listings, message.listings),
+            (part.child_hashes, message.child_hashes),
+            (part.key_digests, message.key_digests),
             (part.wants, message.wants),
             (part.entries, message.entries),
         ):

@@ -10,7 +10,7 @@ from gossip.pubsub.batches import BATCH, NOTICE, Publication
 from gossip.pubsub.broker import Broker
 from gossip.store.entry import Entry
 from gossip.store.patterns import compile_pattern
-from gossip.store.pn_counter import part_key
+from gossip.store.pn_counter import shard_key_of
 from gossip.store.store import Store
 from tests.support.fakes import write_publications
 from tests.unit.properties.strategies import NOW
@@ -43,7 +43,7 @@ def test_malformed_entries_do_no_harm(items: list[tuple[bytes, int, bytes, bytes
     store, channels = make_broker(1)
     channels.subscribe(b"*", lambda *_: None, is_pattern=True)
     for number, (mark, node_id, name, value) in enumerate(items):
-        store.merge([(part_key(mark, node_id, name), Entry(NOW + number, node_id, value))])
+        store.merge([(shard_key_of(mark, node_id, name), Entry(NOW + number, node_id, value))])
     channels.tick()
     channels.publish(b"news", b"hello")
     assert store.entries <= len(items)

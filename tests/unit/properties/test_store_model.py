@@ -37,7 +37,7 @@ class StoreMachine(RuleBasedStateMachine):
         self.store.expiry.shed_tombstones = lambda: None  # the model has no tombstone GC
         self.model: dict[bytes, Entry] = {}
         self.latest = 0
-        self.frozen = False
+        self.draining = False
         self.issued: set[int] = set()
         self.stamps: dict[bytes, tuple[int, int]] = {}
 
@@ -54,7 +54,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule(key=keys, value=values)
     def put(self, key: bytes, value: bytes) -> None:
-        if self.frozen:
+        if self.draining:
             return self.put_refused(key, value, StoreDraining)
         time = max(self.wall, self.latest + 1)
         entry = Entry(time, ORIGIN, value)
@@ -80,7 +80,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule(chosen=st.sets(keys, max_size=3))
     def delete(self, chosen: set[bytes]) -> None:
-        if self.frozen:
+        if self.draining:
             return
         present = {key for key in chosen if key in self.model and self.model[key].value is not None}
         assert self.store.delete(chosen) == len(present)
@@ -127,8 +127,8 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule()
     def freeze(self) -> None:
-        self.store.freeze()
-        self.frozen = True
+        self.store.start_draining()
+        self.draining = True
 
     @invariant()
     def holds_what_the_model_holds(self) -> None:
@@ -137,7 +137,7 @@ class StoreMachine(RuleBasedStateMachine):
         assert self.store.tombstones.count == sum(entry.value is None for entry in self.model.values())
         assert self.store.total_bytes == self.bytes_held
         assert self.store.clock.latest == self.latest
-        assert self.store.frozen is self.frozen
+        assert self.store.draining is self.draining
 
     @invariant()
     def stamps_never_go_backwards(self) -> None:
@@ -159,7 +159,7 @@ class StoreMachine(RuleBasedStateMachine):
         assert self.store.fingerprint() == parts[ROOT]
         for part in parts:
             if not is_leaf(part):
-                assert self.store.summary(part) == tuple(parts.get(child, 0) for child in children(part))
+                assert self.store.child_hashes(part) == tuple(parts.get(child, 0) for child in children(part))
 
 
 TestStore = StoreMachine.TestCase

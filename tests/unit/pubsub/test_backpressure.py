@@ -8,7 +8,7 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.pubsub.broker import Broker
-from gossip.pubsub.errors import MessageTooLong, TooManyMessages
+from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.errors import StoreDraining
 from gossip.store.table import StoreLimits
 from tests.support.fakes import FakeWallClock, exchange_between, make_store, write_publications
@@ -29,7 +29,7 @@ def node(wall: FakeWallClock) -> Iterator[Node]:
     node.publish(b"v" * 6000)
     node.broker.subscribe(b"news", node.receive)
     yield node
-    node.store.freeze()
+    node.store.start_draining()
 
 
 def start_waiting(node: Node, data: bytes) -> Future[int]:
@@ -60,7 +60,7 @@ def test_small_messages_do_not_overtake_a_waiting_large_one(
 ) -> None:
     results = [start_waiting(node, data) for data in (b"w" * 9000, b"1", b"2")]
     assert node.broker.try_publish(b"news", b"3") is None
-    with pytest.raises(MessageTooLong):
+    with pytest.raises(PublicationTooLong):
         node.broker.publish(b"news", b"v" * 10_000)
     wall.now += 2 * MICROS
     assert [result.result(30) for result in results] == [1, 1, 1]
@@ -73,7 +73,7 @@ def test_small_messages_do_not_overtake_a_waiting_large_one(
 
 def test_waiting_publishers_are_refused_when_the_node_stops(node: Node) -> None:
     results = [start_waiting(node, b"w" * 9000) for _ in range(3)]
-    node.store.freeze()
+    node.store.start_draining()
     assert [type(result.exception(30)) for result in results] == [StoreDraining] * 3
     assert node.received == []
 
@@ -85,7 +85,7 @@ def test_publishers_give_up_only_after_30_seconds_without_progress(node: Node, w
         wall.now += 20 * MICROS
         assert result.result(30) == 1
     wall.now += 30 * MICROS  # no replicator writes the last batch, so capacity never frees up
-    assert [type(result.exception(30)) for result in results[3:]] == [TooManyMessages] * 2
+    assert [type(result.exception(30)) for result in results[3:]] == [PublishBufferFull] * 2
 
 
 @pytest.mark.parametrize("store_bytes", [16_000, 160_000, 1_600_000])

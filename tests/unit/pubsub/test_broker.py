@@ -5,10 +5,10 @@ import pytest
 from gossip.clock import MICROS
 from gossip.pubsub.batches import BATCH, Batch, Publication
 from gossip.pubsub.broker import Broker
-from gossip.pubsub.errors import MessageTooLong
+from gossip.pubsub.errors import PublicationTooLong
 from gossip.store.entry import Entry
 from gossip.store.errors import StoreDraining
-from gossip.store.pn_counter import part_key
+from gossip.store.pn_counter import shard_key_of
 from gossip.store.table import StoreLimits
 from tests.support.fakes import FakeWallClock, exchange_between, make_store, write_publications
 
@@ -205,7 +205,7 @@ def test_peers_can_not_fill_the_memory_with_messages() -> None:
     store = make_store(1, SMALL)
     broker = Broker(store)
     for node_id in range(100):
-        store.merge([(part_key(BATCH, node_id, b"1"), Entry(store.clock.wall(), node_id, b"v" * 9000))])
+        store.merge([(shard_key_of(BATCH, node_id, b"1"), Entry(store.clock.wall(), node_id, b"v" * 9000))])
     assert 300_000 < broker.bridge.batches.size < 330_000
 
 
@@ -214,9 +214,9 @@ def test_message_that_is_too_long_or_too_late_is_refused() -> None:
     limit = here.broker.bridge.max_message_bytes
     assert limit == 9_985
     here.broker.publish(b"news", b"v" * (limit - 4 - 1000))
-    with pytest.raises(MessageTooLong):
+    with pytest.raises(PublicationTooLong):
         here.broker.publish(b"news", b"v" * (limit - 3))
-    here.store.freeze()
+    here.store.start_draining()
     with pytest.raises(StoreDraining):
         here.broker.publish(b"news", b"v")
 
@@ -225,7 +225,7 @@ def test_last_messages_before_a_stop_are_written() -> None:
     _, here, there = make_nodes()
     there.broker.subscribe(b"news", there.receive)
     here.broker.publish(b"news", b"last")
-    here.store.freeze()
+    here.store.start_draining()
     here.tick()
     exchange_between(here.store, there.store)
     assert there.received == [b"last"]
@@ -253,7 +253,7 @@ def test_long_series_of_batches_takes_a_few_keys() -> None:
 def test_malformed_batches_are_ignored() -> None:
     _, _, there = make_nodes()
     there.broker.subscribe(b"", there.receive)
-    key = part_key(BATCH, 1, b"1")
+    key = shard_key_of(BATCH, 1, b"1")
     for number, value in enumerate((b"", b"\0" * 8, b"\0" * 9, b"\0" * 20, b"\xff" * 20, b"\0\0\0\0\0\0\0\3\0\0\1")):
         there.store.merge([(key, Entry(there.store.clock.wall() + number, 1, value))])
     there.store.merge([(b"\0~", Entry(there.store.clock.wall(), 1, b"v")), (b"\0~1:1", Entry(1, 1, b"v"))])
@@ -320,7 +320,7 @@ def test_node_that_stops_has_no_subscribers(monkeypatch: pytest.MonkeyPatch) -> 
 
     assert ask() == 1
     there.broker.leave()
-    there.store.freeze()
+    there.store.start_draining()
     there.tick()
     exchange_between(here.store, there.store)
     assert here.broker.subscribers(b"news")[0] == 0

@@ -10,7 +10,7 @@ import pytest
 from gossip.pubsub.batches import NOTICE
 from gossip.pubsub.broker import SUBSCRIPTION_BYTES, TooManyChannels, TooManySubscriptions
 from gossip.store.entry import Entry
-from gossip.store.pn_counter import part_key
+from gossip.store.pn_counter import shard_key_of
 from tests.support.fakes import FakeWallClock, exchange_between, write_publications
 from tests.unit.pubsub.test_broker import Node
 
@@ -82,7 +82,7 @@ def test_count_that_a_truncated_notice_lacks_is_refused(monkeypatch: pytest.Monk
     """The peer runs 0.5.0, which truncates its notice at 64 KiB."""
     (here,) = Cluster(1, monkeypatch).nodes
     notice = b"".join(struct.pack(">H?I", 41, False, 2) + name for name in names(2000))[:65_536]
-    here.store.merge([(part_key(NOTICE, 9, b""), Entry(here.store.clock.wall(), 9, notice))])
+    here.store.merge([(shard_key_of(NOTICE, 9, b""), Entry(here.store.clock.wall(), 9, notice))])
     assert here.broker.subscribers(names(2000)[0]) == [2]
     with pytest.raises(TooManyChannels, match="more channels than a node can report"):
         here.broker.subscribers(names(2000)[-1])

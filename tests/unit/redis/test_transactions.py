@@ -49,7 +49,7 @@ def test_node_that_stops_lets_a_transaction_finish(monkeypatch: pytest.MonkeyPat
         monkeypatch.setattr(redis.api.services.broker, "try_publish", lambda *_: may_end.wait(30) * 0)
         running = pool.submit(redis.talk, transaction(("SET", "a", "1"), ("PUBLISH", "c", "x"), ("SET", "b", "1")))
         wait_until(lambda: redis.store.get(b"a"), what="the first write")
-        stopping = pool.submit(redis.api.services.keyspace.freeze, 30)
+        stopping = pool.submit(redis.api.services.keyspace.start_draining, 30)
         may_end.set()
         stopping.result()
         assert running.result().endswith(b"*3\r\n+OK\r\n:0\r\n+OK\r\n")

@@ -96,7 +96,7 @@ def test_value_that_is_read_is_not_evicted(protocol: str, read: str) -> None:
             api.wall.now += 100_000
             cache(api, b"page%d" % number, bytes(1000))
             getattr(client, read)(b"session")
-            api.store.cache.renew_used()
+            api.store.cache.promote_read_entries()
         assert (client.get(b"session"), client.get(b"unread")) == (b"user", None)
 
 

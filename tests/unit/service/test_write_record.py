@@ -65,7 +65,7 @@ def test_wait_sends_what_has_changed_since_the_last_wait_after_more_writes_than_
     cluster.write(b"renewed")
     assert cluster.record.replicate_all(2, 1.0) == 2
     cluster.write(*MANY[:500])
-    cluster.store.renew(b"renewed", cluster.store.clock.wall() + 60_000_000)
+    cluster.store.set_expiry(b"renewed", cluster.store.clock.wall() + 60_000_000)
     cluster.record.add([b"renewed"])
     cluster.record.mark_unacked()
     assert [cluster.record.replicate_all(2, 1.0) for _ in range(2)] == [2, 2]

@@ -81,7 +81,7 @@ def test_entry_in_use_is_evicted_later() -> None:
     before = store.get(b"A")
     wall.now += 10 * MICROS
     store.touch(b"A")
-    store.cache.renew_used()
+    store.cache.promote_read_entries()
     after = store.get(b"A")
     assert before
     assert after
@@ -97,7 +97,7 @@ def test_use_of_a_young_entry_counts_once_it_is_old() -> None:
         store.write(b"%d" % number, b"", FLAGS)
         if number == 1_300:
             store.touch(b"1000")
-        store.cache.renew_used()
+        store.cache.promote_read_entries()
     assert store.get(b"1000") is not None
     assert store.get(b"1001") is None
 
@@ -150,11 +150,11 @@ def test_reads_cost_nothing_once_they_are_noted() -> None:
         store.write(b"%d" % number, b"", FLAGS)
     store.cache.reads.update(b"%d" % number for number in range(300))
     assert len(store.cache.reads) == 300
-    store.cache.renew_used()
+    store.cache.promote_read_entries()
     assert len(store.cache.reads) == 0
-    assert store.cache.was_used(b"7")
+    assert store.cache.was_read(b"7")
     store.write(b"7", b"", FLAGS)
-    assert not store.cache.was_used(b"7")
+    assert not store.cache.was_read(b"7")
 
 
 def test_keys_written_again_are_evicted_later() -> None:
@@ -196,7 +196,7 @@ def test_flush_removes_cache_entries_only() -> None:
     assert (store.cache.count, store.cache.size, store.cache.evictions) == (0, 0, 0)
     store.write(b"page", b"<p>", FLAGS)
     assert names(store) == "flagpage"
-    store.freeze()
+    store.start_draining()
     with pytest.raises(StoreDraining):
         store.flush_cache()
 
@@ -256,7 +256,7 @@ def test_writes_find_no_flushed_entry() -> None:
 
 def test_flush_is_over_once_clients_have_replaced_all_entries() -> None:
     store = with_cached(3, FakeWallClock())
-    store.cache.renew_used()
+    store.cache.promote_read_entries()
     store.flush_cache()
     assert store.cache.is_flushing
     for number in range(3):

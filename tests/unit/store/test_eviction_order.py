@@ -4,7 +4,7 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.pubsub.broker import Broker
-from gossip.store.entry import Entry, encode_attributes, renew_use
+from gossip.store.entry import Entry, encode_attributes, replace_last_use
 from gossip.store.errors import StoreFull
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
@@ -49,7 +49,7 @@ def test_new_entry_outlives_entries_that_were_read_before_it(count: int) -> None
     old = write(store, b"old", count, value)
     store.cache.reads.update(old)
     new = write(store, b"new", count * 2 // 3, value)
-    store.cache.renew_used()
+    store.cache.promote_read_entries()
     assert missing(store, new) == []
     assert missing(store, old) != []
 
@@ -85,7 +85,7 @@ def test_keys_in_use_survive_while_the_only_peer_is_down() -> None:
         write(store, b"%d" % turn, 100)
         assert missing(store, sessions) == []
         store.cache.reads.update(sessions)
-        store.cache.renew_used()
+        store.cache.promote_read_entries()
 
 
 def test_node_that_writes_keeps_a_key_that_only_its_peer_reads() -> None:
@@ -130,7 +130,7 @@ def test_value_that_becomes_a_cache_entry_after_a_flush_stays() -> None:
     store, peer = make_pair()
     store.flush_cache()
     exchange_between(store, peer)
-    entry = Entry(NOON - MICROS, 3, b"v", renew_use(CACHED, NOON + 1_000))
+    entry = Entry(NOON - MICROS, 3, b"v", replace_last_use(CACHED, NOON + 1_000))
     store.merge([(b"key", entry)])
     assert exchange_between(store, peer).in_sync
     assert store.get(b"key") == peer.get(b"key") == entry
@@ -172,9 +172,9 @@ def test_reads_of_other_keys_are_not_remembered(cache_entries: int) -> None:
     write(store, b"cached", cache_entries)
     store.put(b"flag", b"on")
     store.cache.reads.update([b"flag", b"absent"])
-    assert store.cache.renew_used() <= 1
+    assert store.cache.promote_read_entries() <= 1
     assert not store.cache.reads
-    assert not store.cache.was_used(b"flag")
+    assert not store.cache.was_read(b"flag")
 
 
 def test_reads_are_not_replicated_while_nothing_is_written() -> None:
@@ -184,7 +184,7 @@ def test_reads_are_not_replicated_while_nothing_is_written() -> None:
     for _ in range(4):
         store.clock.wall.now += MICROS
         store.cache.reads.update(keys)
-        store.cache.renew_used()
+        store.cache.promote_read_entries()
         fingerprints.append(store.fingerprint())
     assert fingerprints[1:] == [fingerprints[0]] * 3
 

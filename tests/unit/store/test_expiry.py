@@ -170,7 +170,7 @@ def test_delete_at_another_node_wins_over_a_later_renewal() -> None:
     wall.now = at(1)
     b.delete([b"session"])
     wall.now = at(2)
-    assert a.renew(b"session", at(42))
+    assert a.set_expiry(b"session", at(42))
     exchange_between(a, b)
     assert (a.get(b"session"), b.get(b"session")) == (None, None)
     assert a.fingerprint() == b.fingerprint()
@@ -182,8 +182,8 @@ def test_latest_renewal_wins() -> None:
     a.write(b"session", b"ann", expiring(40))
     exchange_between(a, b)
     for seconds in (50, 60, 70):
-        b.renew(b"session", at(seconds))
-    a.renew(b"session", at(80))
+        b.set_expiry(b"session", at(seconds))
+    a.set_expiry(b"session", at(80))
     wall.now = at(75)  # only one of the nodes has swept the expired value
     b.remove_expired()
     exchange_between(a, b)
@@ -196,7 +196,7 @@ def test_renewal_can_also_shorten_a_life(before: bytes) -> None:
     a, b = make_store(1, wall=wall), make_store(2, wall=wall)
     a.write(b"session", b"ann", before)
     exchange_between(a, b)
-    b.renew(b"session", at(10))
+    b.set_expiry(b"session", at(10))
     exchange_between(a, b)
     wall.now = at(10)
     assert (a.get(b"session"), b.get(b"session")) == (None, None)
@@ -375,7 +375,7 @@ def test_batch_is_written_all_or_none() -> None:
 def test_draining_store_refuses_deletes_and_batches() -> None:
     store = make_store()
     store.put(b"k", b"v")
-    store.freeze()
+    store.start_draining()
     with pytest.raises(StoreDraining):
         store.delete([b"k"])
     with pytest.raises(StoreDraining):

@@ -56,7 +56,7 @@ def between_batches(monkeypatch: pytest.MonkeyPatch, act: Callable[[], object]) 
 
 def test_clients_add_to_counters_while_a_clock_is_corrected(monkeypatch: pytest.MonkeyPatch) -> None:
     wall, monotonic = FakeWallClock(), FakeWallClock()
-    store = make_store(1, wall=wall, steady=monotonic)
+    store = make_store(1, wall=wall, monotonic=monotonic)
     wall.now += HOUR
     for number in range(1_000):
         if number % 2:
@@ -73,7 +73,7 @@ def test_clients_add_to_counters_while_a_clock_is_corrected(monkeypatch: pytest.
         added.append(number)
 
     between_batches(monkeypatch, add)
-    store.clock_repair.correct(wall.now)
+    store.clock_repair.repair(wall.now)
     assert len(added) > 10
     assert lock.most < 1_000
     changed = {*range(len(added)), *range(1_000 - len(added), 1_000)}

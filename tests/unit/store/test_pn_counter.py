@@ -7,8 +7,8 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entry import Entry, encode_attributes
-from gossip.store.errors import NotANumber, StoreDraining, StoreFull
-from gossip.store.pn_counter import COMBINE, COUNTER, CounterShard, client_key, decode_part, part_key
+from gossip.store.errors import NotAnInteger, StoreDraining, StoreFull
+from gossip.store.pn_counter import COMBINE, COUNTER, CounterShard, client_key, decode_shard, shard_key_of
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, exchange_between, make_store
@@ -20,24 +20,24 @@ def total(store: Store, key: bytes = b"hits") -> bytes | None:
 
 
 def test_shards_have_internal_keys() -> None:
-    key = part_key(COUNTER, 255, b"hits")
+    key = shard_key_of(COUNTER, 255, b"hits")
     assert key == b"\0+00000000000000ff:hits"
     assert client_key(key) == b"hits"
     assert [client_key(other) for other in (b"hits", b"\0+00:hits", b"\0")] == [b"hits", b"", b""]
 
 
-KEY = part_key(COUNTER, 1, b"hits")
+KEY = shard_key_of(COUNTER, 1, b"hits")
 MALFORMED = [None, b"", b"5", b"5 6", b"5 6-7", b"x 6-0000000000000007", b"9" * 101 + b" 6-" + b"0" * 16]
 
 
 @pytest.mark.parametrize("value", MALFORMED)
 def test_malformed_shards_are_ignored(value: bytes | None) -> None:
-    assert decode_part(KEY, Entry(10, 1, value)) is None
+    assert decode_shard(KEY, Entry(10, 1, value)) is None
 
 
 def test_base_cannot_be_later_than_the_shard() -> None:
-    assert decode_part(KEY, Entry(5, 1, b"7 5-0000000000000001")) == CounterShard(7, (5, 1, b"+"), 0, (5, 1))
-    assert decode_part(KEY, Entry(5, 1, b"7 6-0000000000000001")) is None
+    assert decode_shard(KEY, Entry(5, 1, b"7 5-0000000000000001")) == CounterShard(7, (5, 1, b"+"), 0, (5, 1))
+    assert decode_shard(KEY, Entry(5, 1, b"7 6-0000000000000001")) is None
 
 
 def test_increments_sum_up() -> None:
@@ -55,7 +55,7 @@ def test_many_increments_are_one_write() -> None:
     assert [store.add(b"hits", 1) for _ in range(1000)] == [*range(1, 1001)]
     ((_, entry),) = store.items()
     assert entry.value == b"1000 0-0000000000000000"
-    assert store.recent_writes() == [part_key(COUNTER, store.node_id, b"hits")]
+    assert store.recent_writes() == [shard_key_of(COUNTER, store.node_id, b"hits")]
 
 
 def test_plain_write_replaces_increments_that_are_not_written_yet() -> None:
@@ -82,8 +82,8 @@ def test_stopping_node_writes_all_increments() -> None:
     store = make_store()
     store.add(b"hits", 1)
     store.add(b"hits", 1)
-    store.freeze()
-    stored = store.get_stored(part_key(COUNTER, store.node_id, b"hits"))
+    store.start_draining()
+    stored = store.get_stored(shard_key_of(COUNTER, store.node_id, b"hits"))
     assert stored
     assert stored.value == b"2 0-0000000000000000"
 
@@ -116,7 +116,7 @@ def test_increments_start_from_a_plain_number() -> None:
 def test_adding_to_text_is_refused(value: bytes) -> None:
     store = make_store()
     store.put(b"hits", value)
-    with pytest.raises(NotANumber):
+    with pytest.raises(NotAnInteger):
         store.add(b"hits", 1)
     assert total(store) == value
 
@@ -252,7 +252,7 @@ def test_increments_are_refused_when_full_or_stopping() -> None:
     store.add(b"hits", 5)
     with pytest.raises(StoreFull):
         store.add(b"more", 5)
-    store.freeze()
+    store.start_draining()
     with pytest.raises(StoreDraining):
         store.add(b"hits", 5)
     assert total(store) == b"5"
@@ -262,7 +262,7 @@ def test_renewal_that_a_stopping_node_refuses_changes_no_shard() -> None:
     store = make_store()
     store.write(b"hits", b"5", expiring(60))
     store.add(b"hits", 1)
-    store.freeze()
+    store.start_draining()
     before = store.fingerprint()
     with pytest.raises(StoreDraining):
         store.change_attributes(b"hits", lambda _: expiring(90))
@@ -273,7 +273,7 @@ def test_stamp_of_a_total_changes_with_each_shard() -> None:
     store = make_store()
     seen = set()
     for node_id, time in ((5, NOON + 9), (6, NOON + 3), (7, NOON + 9)):
-        store.merge([(part_key(COUNTER, node_id, b"hits"), Entry(time, node_id, b"1 0-" + b"0" * 16))])
+        store.merge([(shard_key_of(COUNTER, node_id, b"hits"), Entry(time, node_id, b"1 0-" + b"0" * 16))])
         entry = store.get(b"hits")
         assert entry
         seen.add(entry[:2])
@@ -395,7 +395,7 @@ def test_late_shard_gets_the_same_tombstone_everywhere() -> None:
 
 def test_many_superseded_shards_are_replaced_in_batches() -> None:
     store = make_store()
-    counts = [(part_key(COUNTER, node, b"hits"), Entry(NOON, node, b"1 0-" + b"0" * 16)) for node in range(1, 1800)]
+    counts = [(shard_key_of(COUNTER, node, b"hits"), Entry(NOON, node, b"1 0-" + b"0" * 16)) for node in range(1, 1800)]
     store.merge(counts)
     assert total(store) == b"1799"
     store.delete([b"hits"])
@@ -492,7 +492,7 @@ def test_another_type_needs_only_a_type_tag_and_a_function(monkeypatch: pytest.M
     assert there.add(b"most", 7, tag=b">") == 7
     exchange_between(here, there)
     assert (total(here, b"most"), total(there, b"most")) == (b"9", b"9")
-    with pytest.raises(NotANumber):
+    with pytest.raises(NotAnInteger):
         here.add(b"most", 1)
     here.put(b"most", b"1")
     assert here.add(b"most", 2) == 3

@@ -121,7 +121,7 @@ class Machine:
 
     def __init__(self, wall: int) -> None:
         self.wall, self.running = FakeWallClock(wall), 1000 * MICROS
-        self.store = make_store(wall, wall=self.wall, steady=lambda: self.running)
+        self.store = make_store(wall, wall=self.wall, monotonic=lambda: self.running)
 
     def wait(self, seconds: int) -> None:
         self.wall.now += seconds * MICROS
@@ -171,7 +171,7 @@ def test_many_hits_are_one_write() -> None:
 def test_stopping_node_writes_its_hits_and_counts_no_more() -> None:
     here, there = make_store(1, wall=FakeWallClock(START)), make_store(2, wall=FakeWallClock(START))
     assert allowed(here, 5) == 5
-    here.freeze()
+    here.start_draining()
     with pytest.raises(StoreDraining):
         here.count_request(KEY, 5, 60)
     there.merge([(key, entry) for key in here.recent_writes() if (entry := here.get_stored(key))])

@@ -13,8 +13,8 @@ from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.key_index import KeyIndex
 from gossip.store.merge import MergeResult
 from gossip.store.merkle import FIRST_LEAF, LEAVES, ROOT, leaf_of
-from gossip.store.pn_counter import COUNTER, part_key
-from gossip.store.table import SLICE, StoreLimits
+from gossip.store.pn_counter import COUNTER, shard_key_of
+from gossip.store.table import LOCK_BATCH_SIZE, StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
 from tests.support.nodes import wait_until
 
@@ -96,9 +96,9 @@ def test_full_store_accepts_writes_that_do_not_grow_it() -> None:
 
 def test_draining_store_still_merges() -> None:
     store = make_store()
-    assert not store.frozen
-    store.freeze()
-    assert store.frozen
+    assert not store.draining
+    store.start_draining()
+    assert store.draining
     with pytest.raises(StoreDraining):
         store.put(b"k", b"v")
     assert store.merge([(b"k", Entry(NOON, 2, b"v"))]).applied == 1
@@ -113,10 +113,10 @@ def test_recent_writes_are_those_of_clients_of_this_node() -> None:
     session = encode_attributes(NOON + 60 * MICROS)
     store.merge([(b"of a peer", Entry(NOON, 2, b"v")), (b"session", Entry(NOON, 2, b"v", session))])
     store.put(b"a", b"1")
-    store.renew(b"session", NOON + 90 * MICROS)
+    store.set_expiry(b"session", NOON + 90 * MICROS)
     store.add(b"hits", 1)
     store.delete([b"a"])
-    assert store.recent_writes() == [b"a", part_key(COUNTER, store.node_id, b"hits"), b"session", b"a"]
+    assert store.recent_writes() == [b"a", shard_key_of(COUNTER, store.node_id, b"hits"), b"session", b"a"]
     for _ in range(100):  # a hot counter must not crowd other keys out of the recent writes
         store.add(b"hits", 1)
         store.flush_counters()
@@ -124,7 +124,7 @@ def test_recent_writes_are_those_of_clients_of_this_node() -> None:
     wall.now += 10 * MICROS
     store.add(b"hits", 1)
     store.flush_counters()
-    assert store.recent_writes()[0] == part_key(COUNTER, store.node_id, b"hits")
+    assert store.recent_writes()[0] == shard_key_of(COUNTER, store.node_id, b"hits")
 
 
 def test_seeded_value_is_the_same_on_all_nodes_and_below_every_write() -> None:
@@ -260,7 +260,7 @@ def test_writes_get_through_during_a_long_merge() -> None:
     store = make_store()
 
     def batch() -> Iterator[tuple[bytes, Entry]]:
-        for number in range(3 * SLICE):
+        for number in range(3 * LOCK_BATCH_SIZE):
             store.put(b"local", b"%d" % number)  # this would deadlock if the iteration held the lock
             yield b"%d" % number, Entry(NOON, 2, b"")
 

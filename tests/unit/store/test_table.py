@@ -81,7 +81,7 @@ def test_large_value_is_hashed_once_for_many_renewals(hashed: list[bytes]) -> No
     store = make_store()
     store.write(b"a", b"x" * 1_000_000, encode_attributes(NOON + 60 * MICROS))
     for second in range(61, 161):
-        store.renew(b"a", NOON + second * MICROS)
+        store.set_expiry(b"a", NOON + second * MICROS)
     assert hashed == []
     store.fingerprint()
     assert hashed == [b"a"]

@@ -5,7 +5,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.store.entry import NO_EVICT, encode_attributes, replace_expiry, version_of, write_of
 from gossip.store.errors import OutOfRange
-from gossip.store.pn_counter import COUNTER, part_key
+from gossip.store.pn_counter import COUNTER, shard_key_of
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, make_store
 from tests.unit.store.ttl_cluster import (
@@ -117,7 +117,7 @@ def test_http_renewal_does_not_undo_a_delete(expiry: int) -> None:
     stores.run_in_turn(("PUT", 600))
     run(stores.a, DEL)
     stores.move_to(1)
-    assert stores.b.renew(KEY, at(expiry))
+    assert stores.b.set_expiry(KEY, at(expiry))
     stores.converge()
     assert stores.states() == {None}
 
@@ -153,7 +153,7 @@ def test_seed_gets_a_ttl_and_still_loses_to_any_write() -> None:
     run(stores.c, ("SET", 8))
     run(stores.b, INCR)
     stores.move_to(1)
-    renewed = stores.a.renew(KEY, at(60))
+    renewed = stores.a.set_expiry(KEY, at(60))
     assert seed
     assert renewed
     assert write_of(renewed) == write_of(seed)
@@ -225,7 +225,7 @@ def test_renewal_at_each_increment_does_not_send_the_shards_of_other_nodes() -> 
         stores.wall.now += 1000
         run(stores.a, INCR)
         expire_at(stores.a, stores.wall.now + 60 * MICROS)
-    assert {*stores.a.outbox.take()} == {KEY, part_key(COUNTER, stores.a.node_id, KEY)}
+    assert {*stores.a.outbox.take()} == {KEY, shard_key_of(COUNTER, stores.a.node_id, KEY)}
 
 
 def test_ttl_change_gives_shards_with_their_own_ttl_one_ttl() -> None:
@@ -285,12 +285,12 @@ def test_reader_sees_the_total_while_shards_are_rebased(monkeypatch: pytest.Monk
 @pytest.mark.parametrize("beginning", [("SET", 1), INCR])
 def test_first_ttl_from_a_clock_that_was_ahead_is_corrected(beginning: Command) -> None:
     wall, monotonic = FakeWallClock(), FakeWallClock()
-    store, peer = make_store(1, wall=wall, steady=monotonic), make_store(2, wall=wall)
+    store, peer = make_store(1, wall=wall, monotonic=monotonic), make_store(2, wall=wall)
     run(store, beginning)
     wall.now = at(3600)
     run(store, ("EXPIRE", 3660))
     wall.now = monotonic.now = at(10)
-    store.clock_repair.correct(wall.now)
+    store.clock_repair.repair(wall.now)
     peer.merge(store.items())
     assert (state(store), state(peer)) == ((b"1", 70), (b"1", 70))
     wall.now = at(71)

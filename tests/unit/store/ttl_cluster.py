@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from gossip.clock import MICROS
 from gossip.store.entry import NO_EVICT, encode_attributes, expiry_of, flags_of, replace_expiry
-from gossip.store.errors import NotANumber
+from gossip.store.errors import NotAnInteger
 from gossip.store.store import Store
 from tests.support.fakes import NOON, FakeWallClock, make_store
 
@@ -46,7 +46,7 @@ def run(store: Store, *commands: Command) -> None:
         elif name == "DEL":
             store.delete([KEY])
         elif name == "INCRBY":
-            with suppress(NotANumber):
+            with suppress(NotAnInteger):
                 store.add(KEY, number, NO_EVICT)
         else:
             expire_at(store, at(number) if name == "EXPIRE" else 0)

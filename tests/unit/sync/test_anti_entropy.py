@@ -8,7 +8,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.store.entry import Entry
 from gossip.store.merkle import ROOT, fingerprint
-from gossip.store.pn_counter import COUNTER, part_key
+from gossip.store.pn_counter import COUNTER, shard_key_of
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from gossip.sync.wire import codec
@@ -117,12 +117,12 @@ def test_other_cluster_is_refused_on_either_side() -> None:
 def test_message_describes_its_sender() -> None:
     store = make_store(7, StoreLimits(value_bytes=44), FakeWallClock(NOON))
     store.merge([(b"k", Entry(NOON + 5, 2, b"v"))])
-    store.freeze()
+    store.start_draining()
     message = make_anti_entropy(store, "here").opening_message()
     assert message.opening
     described = NodeMeta("here", 7, NOON, NOON + 5, store.fingerprint(), 44, leaving=True)
     assert message.sender == described._replace(
-        sync_window=SyncWindow(NOON, 0), forgotten=GcWatermark(0, 0), evicted=EvictionWatermark(0, 0)
+        sync_window=SyncWindow(NOON, 0), gc_watermark=GcWatermark(0, 0), eviction_watermark=EvictionWatermark(0, 0)
     )
 
 
@@ -207,7 +207,7 @@ def key_digest_of(keys: range, partial: bool) -> Message:
     names = [b"key%d" % number for number in keys]
     listed = {key: KeyVersion(entry.stamp, fingerprint(key, entry) & 0xFFFF_FFFF) for key in names}
     message = make_anti_entropy(make_store(1)).opening_message()
-    message.listings = [KeyDigest(ROOT, listed, partial)]
+    message.key_digests = [KeyDigest(ROOT, listed, partial)]
     return message
 
 
@@ -220,7 +220,7 @@ def test_only_a_whole_key_digest_shows_what_the_peer_lacks(partial: bool, sent: 
 
 def test_partial_key_digest_without_differences_is_answered_by_a_key_digest() -> None:
     answer, _ = make_anti_entropy(filled(2, 5)).answer(key_digest_of(range(0), partial=True))
-    assert [sorted(listing.keys) for listing in answer.listings] == [[b"key%d" % number for number in range(5)]]
+    assert [sorted(listing.keys) for listing in answer.key_digests] == [[b"key%d" % number for number in range(5)]]
 
 
 def test_peer_that_always_wants_more_gets_12_requests() -> None:
@@ -264,7 +264,7 @@ def test_repeated_key_digests_of_one_subtree_are_answered_once() -> None:
     store = CountingStore(1)
     store.put(b"k", b"value")
     hostile = make_anti_entropy(make_store(2, StoreLimits(value_bytes=0))).opening_message()
-    hostile.listings *= 1000
+    hostile.key_digests *= 1000
     make_anti_entropy(store).answer(codec.decode(codec.encode(hostile)))
     assert store.reads < 10
 
@@ -312,17 +312,17 @@ def test_next_push_says_that_the_cache_was_flushed_or_that_the_node_is_leaving()
     store = make_store(1, wall=wall)
     node = make_anti_entropy(store)
     wall.now += 3600 * MICROS  # by then, no node of an earlier release can be there
-    assert node.push_message(deque()).sender.evicted == EvictionWatermark(0, 0)
+    assert node.push_message(deque()).sender.eviction_watermark == EvictionWatermark(0, 0)
     store.flush_cache()
-    assert node.push_message(deque()).sender.evicted == EvictionWatermark(NOON + 3600 * MICROS, 0)
+    assert node.push_message(deque()).sender.eviction_watermark == EvictionWatermark(NOON + 3600 * MICROS, 0)
     assert not node.push_message(deque()).sender.leaving
-    store.freeze()
+    store.start_draining()
     assert node.push_message(deque()).sender.leaving
 
 
 def test_each_push_has_the_latest_additions_to_a_counter() -> None:
     store = make_store(1)
-    node, key = make_anti_entropy(store), part_key(COUNTER, store.node_id, b"hits")
+    node, key = make_anti_entropy(store), shard_key_of(COUNTER, store.node_id, b"hits")
     for total in (b"1", b"2", b"3"):
         store.add(b"hits", 1)
         ((_, entry),) = node.push_message(deque([key])).entries

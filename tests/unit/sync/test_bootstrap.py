@@ -11,9 +11,9 @@ from gossip.sync.membership import Membership
 from gossip.sync.wire.messages import (
     NodeMeta,
     OtherCluster,
+    PeerDead,
     PeerFault,
-    PeerNotRunning,
-    PeerSilent,
+    PeerNoResponse,
     PeerUnreachable,
     SyncResult,
 )
@@ -24,7 +24,7 @@ A, B, C = (Address(f"10.0.0.{number}", 1) for number in (1, 2, 3))
 ESTABLISHED = NodeMeta("test", 2, NOON, NOON, 5, 9, leaving=False)
 STARTING = ESTABLISHED._replace(starting=True)
 NO_ANSWER = PeerFault("no answer")
-REFUSED = PeerNotRunning("refused")
+REFUSED = PeerDead("refused")
 WAITS_FOR_AN_ANSWER = "this node needs a copy of the map, but its peers have not answered yet"
 WAITS_FOR_THE_MAP = "this node is still copying the map from its peers"
 JOINS = "this node has copied the map, and is joining its peers"
@@ -232,7 +232,7 @@ def test_search_for_peers_ends() -> None:
 def test_new_nodes_start_soon_without_unreachable_ones_unless_outnumbered(silent: int, patience: float) -> None:
     case = Case(A, *(Address(f"10.0.0.{number}", 1) for number in range(10, 10 + silent)))
     for address in case.found[1:]:
-        case.fail(address, PeerSilent("timed out"))
+        case.fail(address, PeerNoResponse("timed out"))
     case.exchange(A, SyncResult(STARTING, complete=True))
     assert (case.missing_after(patience - 0.1), case.sync.peers_to_join()) == (WAITS_FOR_SILENT_PEERS, [])
     assert (case.missing_after(patience), case.sync.peers_to_join()) == (JOINS, [A])

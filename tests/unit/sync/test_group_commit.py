@@ -86,7 +86,7 @@ def test_write_for_all_does_not_need_peers_that_are_dead():
 def test_last_node_needs_no_ack_after_its_peers_have_left(wanted):
     cluster = Cluster()
     for store in cluster.stores.values():
-        store.freeze()
+        store.start_draining()
     assert result_of(cluster, wanted) == (0, True)
 
 
@@ -119,7 +119,7 @@ def test_write_waits_for_a_peer_that_joins_meanwhile_but_not_for_a_false_one():
     new, false = Address("10.0.0.7", 1), Address("10.0.0.8", 1)
     cluster.stores[new], cluster.dead = make_store(7), {false}
     for address in (new, false):
-        cluster.peers.heard(make_anti_entropy(make_store(int(address.host[-1]))).greeting().sender, address.host)
+        cluster.peers.heard(make_anti_entropy(make_store(int(address.host[-1]))).ping_message().sender, address.host)
     cluster.hanging.clear()
     cluster.run()
     assert not write.is_finished
@@ -160,7 +160,7 @@ def test_peers_that_are_dead_refuse_or_leave_do_not_count():
     dead, refusing, leaving, *_ = cluster.addresses
     cluster.dead = {dead}
     cluster.stores[refusing] = make_store(2, StoreLimits(value_bytes=0))
-    cluster.stores[leaving].freeze()
+    cluster.stores[leaving].start_draining()
     assert result_of(cluster, "2") == (2, True)
     assert result_of(cluster, "3", 0.2) == (2, False)
     assert cluster.faults.counts["peer not reachable"] >= 1
@@ -172,7 +172,7 @@ def test_minority_gets_no_majority_while_dns_lacks_the_other_side():
     for number in (1, 2):
         address = Address(f"10.0.0.{number}", 1)
         cluster.stores[address] = make_store(number)
-        cluster.peers.heard(make_anti_entropy(cluster.stores[address]).greeting(joining=True).sender, address.host)
+        cluster.peers.heard(make_anti_entropy(cluster.stores[address]).ping_message(joining=True).sender, address.host)
     assert result_of(cluster, "all") == (2, True)
     cluster.dead = {*cluster.stores}
     assert result_of(cluster, "majority", 0.2) == (0, False)

@@ -81,7 +81,7 @@ def test_failing_peer_is_picked_less_often_but_never_given_up(failures: int, exp
     table = Table(A, B)
     for _ in range(failures):
         table.failed(A)
-    assert table.is_suspect(A) == (failures > 0)
+    assert table.failed_recently(A) == (failures > 0)
     assert table.picks()[A] == pytest.approx(expected, abs=80)
 
 
@@ -90,9 +90,9 @@ def test_backoff_ends_after_an_answer_or_30_seconds() -> None:
     table.failed(A)
     table.failed(B)
     table.succeeded(A, 1)
-    assert (table.is_suspect(A), table.is_suspect(B)) == (False, True)
+    assert (table.failed_recently(A), table.failed_recently(B)) == (False, True)
     table.clock.now += 30.0
-    assert not table.is_suspect(B)
+    assert not table.failed_recently(B)
 
 
 def test_best_peers_come_first_and_equal_ones_in_random_order() -> None:
@@ -110,9 +110,9 @@ def test_unreachable_peer_gets_one_probe_per_round_until_it_is_heard(state: Stat
     assert table.pick_probe_target() is None
     table.failed(A, state)
     table.clock.now += 3600
-    assert (table.healthy(), table.picks(), table.pick_probe_target()) == ([B], {B: 1700}, A)
+    assert (table.push_targets(), table.picks(), table.pick_probe_target()) == ([B], {B: 1700}, A)
     table.heard(sender(1), "10.0.0.1")
-    assert (table.healthy(), table.pick_probe_target()) == ([A, B], None)
+    assert (table.push_targets(), table.pick_probe_target()) == ([A, B], None)
 
 
 def test_unreachable_peer_is_picked_when_there_is_no_other() -> None:
@@ -130,38 +130,38 @@ def test_peer_that_fails_gets_no_pushes_for_a_second_then_for_2_4_up_to_30(state
     for pause in (1, 2, 4, 8, 16, 30, 30):
         table.failed(A, state)
         table.clock.now += pause - 0.01
-        assert table.healthy() == [B]
+        assert table.push_targets() == [B]
         table.clock.now += 0.01
-        assert table.healthy() == [A, B]
+        assert table.push_targets() == [A, B]
 
 
 def test_pushes_can_leave_out_one_node() -> None:
     table = Table(A, B, C)
     table.succeeded(A, 1)
     table.succeeded(B, 2)
-    assert table.healthy(except_node=1) == [B, C]
+    assert table.push_targets(except_node=1) == [B, C]
 
 
 def test_node_with_two_addresses_gets_one_push_at_the_one_that_works() -> None:
     table = Table(A6, A, B)
     table.succeeded(A6, 1)
     table.succeeded(A, 1)
-    assert table.healthy() == [A, B]
+    assert table.push_targets() == [A, B]
     table.failed(A)
-    assert table.healthy() == [A6, B]
+    assert table.push_targets() == [A6, B]
 
 
 def test_peers_that_never_answered_are_pinged_until_100_have() -> None:
     table = Table(*(Address("10.0.0.1", port) for port in range(1, 151)))
-    assert len(table.strangers()) == 100
+    assert len(table.unprobed_peers()) == 100
     for address in table.listed[:98]:
         table.succeeded(address, address.port)
     table.failed(table.listed[98])
-    assert {*table.strangers()} < {*table.listed[99:]}
-    assert len(table.strangers()) == 2
+    assert {*table.unprobed_peers()} < {*table.listed[99:]}
+    assert len(table.unprobed_peers()) == 2
     table.succeeded(table.listed[100], 100)
     table.succeeded(table.listed[101], 101)
-    assert table.strangers() == []
+    assert table.unprobed_peers() == []
 
 
 # Writes that wait
@@ -332,26 +332,26 @@ def test_node_is_alone_only_if_its_peers_have_left(state: State, is_alone: bool)
 def test_leaving_peer_gets_nothing_until_another_node_sends_from_its_address() -> None:
     table = Table(A, B)
     table.heard(sender(1, leaving=True), "10.0.0.1")
-    assert table.healthy() == [B]
+    assert table.push_targets() == [B]
     table.heard(sender(2), "10.0.0.1")
-    assert table.healthy() == [A, B]
+    assert table.push_targets() == [A, B]
 
 
 def test_node_id_tells_which_peer_of_a_shared_host_is_leaving() -> None:
     first, second = Address("10.0.0.1", 1), Address("10.0.0.1", 2)
     table = Table(first, second)
     table.heard(sender(7, leaving=True), "10.0.0.1")
-    assert table.healthy() == [first, second]
+    assert table.push_targets() == [first, second]
     table.succeeded(second, 7)
     table.heard(sender(7, leaving=True), "10.0.0.1")
-    assert table.healthy() == [first]
+    assert table.push_targets() == [first]
 
 
 def test_node_id_finds_a_peer_whose_messages_come_through_a_proxy() -> None:
     table = Table(A, B)
     table.succeeded(A, 7)
     table.heard(sender(7, leaving=True), "127.0.0.6")
-    assert table.healthy() == [B]
+    assert table.push_targets() == [B]
 
 
 def test_process_that_joins_at_a_known_address_is_another_node() -> None:
@@ -366,7 +366,7 @@ def test_process_that_joins_at_a_known_address_is_another_node() -> None:
 def test_sender_from_an_unknown_host_is_a_peer_for_five_minutes() -> None:
     table = Table(A)
     table.heard(sender(), "10.0.0.2")
-    assert table.known() == table.healthy() == table.awaits() == [A, B]
+    assert table.known() == table.push_targets() == table.awaits() == [A, B]
     table.clock.now += 299.9
     assert table.known() == [A, B]
     table.clock.now += 0.1
@@ -405,7 +405,7 @@ def test_named_node_is_a_peer_if_it_is_unknown() -> None:
     table.succeeded(A, 1)
     for node_id, host in ((2, "10.0.0.2"), (9, "10.0.0.1"), (1, "fd00::1"), (3, "127.0.0.1")):
         table.introduce(Newcomer(node_id, host))
-    assert (table.known(), table.is_uncertain(B)) == ([A, B], True)
+    assert (table.known(), table.needs_identity_check(B)) == ([A, B], True)
 
 
 @pytest.mark.parametrize(
@@ -452,7 +452,7 @@ def test_address_that_discovery_drops_before_any_answer_is_removed_at_once() -> 
     table.listed = (B,)
     assert table.known() == [B]
     table.listed = (A, B)
-    assert not table.is_suspect(A)
+    assert not table.failed_recently(A)
 
 
 def test_nodes_that_answer_stay_while_discovery_gives_nothing() -> None:
@@ -501,11 +501,11 @@ def test_address_that_discovery_does_not_list_belongs_to_one_process() -> None:
     table.succeeded(A, 1)
     table.succeeded(B, 2)
     table.listed = (B,)
-    assert (table.known(), table.is_uncertain(A), table.is_uncertain(B)) == ([B, A], False, False)
+    assert (table.known(), table.needs_identity_check(A), table.needs_identity_check(B)) == ([B, A], False, False)
     table.clock.now += 1.1
-    assert (table.is_uncertain(A), table.is_uncertain(B)) == (True, False)
+    assert (table.needs_identity_check(A), table.needs_identity_check(B)) == (True, False)
     table.succeeded(A, 1)
-    assert not table.is_uncertain(A)
+    assert not table.needs_identity_check(A)
     table.succeeded(A, 7)
     assert table.known() == [B]
 
@@ -513,7 +513,7 @@ def test_address_that_discovery_does_not_list_belongs_to_one_process() -> None:
 def test_introduced_node_must_answer_before_it_gets_anything() -> None:
     table = Table(A)
     table.heard(sender(2), "10.0.0.2")
-    assert table.is_uncertain(B)
+    assert table.needs_identity_check(B)
     table.succeeded(B, 77)
     assert table.known() == [A]
 
@@ -594,7 +594,7 @@ def test_peer_is_picked_while_others_fail_and_answer() -> None:
         for _ in range(2_000):
             assert table.pick()
             assert len(table.known()) == 50
-            table.healthy()
+            table.push_targets()
             table.awaits()
     finally:
         stopping.set()

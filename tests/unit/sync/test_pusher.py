@@ -88,7 +88,7 @@ def test_writes_share_one_push_while_sixteen_wait_for_acks():
 def test_peer_that_does_not_ack_is_replaced_and_then_skipped(problem):
     cluster = Cluster(2, fanout=1)
     bad, good = cluster.addresses
-    cluster.failing.add(bad) if problem == "failing" else cluster.stores[bad].freeze()
+    cluster.failing.add(bad) if problem == "failing" else cluster.stores[bad].start_draining()
     for number in range(20):
         cluster.store.put(b"%d" % number, b"1")
         cluster.run(0.025)

@@ -13,7 +13,7 @@ from gossip.client import Client, ConditionFailed, RequestRefused
 from gossip.commands.demo.nodes import free_ports
 from tests.support.cluster import peers_flag
 from tests.support.nodes import RunningNode
-from tests.support.timeouts import ENDLESS, FIRST_SYNC_TIMEOUTS, endless
+from tests.support.timeouts import BOOTSTRAP_TIMEOUTS, ENDLESS, endless
 
 
 @pytest.fixture
@@ -31,7 +31,7 @@ DISCOVERY_TIMEOUTS = ["gossip.sync.discovery.UNCONFIRMED_SECONDS", "gossip.sync.
 
 
 def new_node(peer: RunningNode, *endless_timeouts: str) -> RunningNode:
-    flags = endless(*FIRST_SYNC_TIMEOUTS, *endless_timeouts)
+    flags = endless(*BOOTSTRAP_TIMEOUTS, *endless_timeouts)
     return RunningNode(peers_flag([peer.peer_port]), "--gossip-interval=0.1", python_flags=flags)
 
 
@@ -124,14 +124,14 @@ def test_watchers_are_sent_to_the_map_once_it_is_complete(peer: RunningNode, nod
 
 
 def test_node_whose_peers_are_not_running_answers_soon() -> None:
-    interval = "gossip.sync.gossiper.FIRST_SYNC_INTERVAL"
-    flags = endless(*FIRST_SYNC_TIMEOUTS, READ_TIMEOUT, *DISCOVERY_TIMEOUTS, interval)
+    interval = "gossip.sync.gossiper.BOOTSTRAP_INTERVAL"
+    flags = endless(*BOOTSTRAP_TIMEOUTS, READ_TIMEOUT, *DISCOVERY_TIMEOUTS, interval)
     with RunningNode(peers_flag(free_ports(5)), f"--gossip-interval={ENDLESS}", python_flags=flags) as node:
         assert requests.get(f"{node.url}/map?k=key", timeout=30).status_code == 404
 
 
 def test_nodes_that_start_together_do_not_wait_for_each_other() -> None:
-    ports, flags = free_ports(3), endless(*FIRST_SYNC_TIMEOUTS, READ_TIMEOUT, *DISCOVERY_TIMEOUTS)
+    ports, flags = free_ports(3), endless(*BOOTSTRAP_TIMEOUTS, READ_TIMEOUT, *DISCOVERY_TIMEOUTS)
     with ThreadPoolExecutor() as pool:
         nodes = [*pool.map(lambda port: RunningNode(peers_flag(ports), peer_port=port, python_flags=flags), ports)]
     try:
