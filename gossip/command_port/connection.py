@@ -32,7 +32,7 @@ from gossip.command_port.memory import Account
 from gossip.command_port.output import Output
 from gossip.command_port.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Request
 from gossip.command_port.port import Port
-from gossip.command_port.replies import MAX_HELD_BYTES, Call, Replies
+from gossip.command_port.replies import Call, Replies
 from gossip.net.connection import COALESCE_BYTES, RECEIVE_BYTES, TURN_SECONDS, ClientConnection, Host
 from gossip.net.errors import ClientGone, NeedsThread, Overloaded
 from gossip.net.limits import SMALL_BODY_BYTES
@@ -230,6 +230,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         if not (is_waiting or self._is_closing or self._input_has_ended or self.waits_to_write or self.has_work):
             self._command_deadline = self._stall_deadline = 0.0
             self._is_idle = self._parser.is_idle and not (self._replies.held or self._is_shedding)
+            if self._is_idle and self._replies.impatient_until and not self._has_unread_input():
+                self._replies.impatient_until = 0.0
             return True  # no deadline and no change of socket events is needed
         is_over = self._is_closing or (self._input_has_ended and not self._has_input and not self._errors_owed)
         is_sent = not self._output.backlog_bytes
@@ -322,10 +324,19 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._input_has_ended = True
         return packet
 
+    def _has_unread_input(self) -> bool:
+        """Whether the socket holds bytes that were not read yet. Raises OSError."""
+        try:
+            return bool(self.socket.recv(1, socket.MSG_PEEK))
+        except BlockingIOError:
+            return False
+
     def _feed(self, packet: bytes) -> None:
         if packet:
             self._has_input = True
             self._parser.feed(packet)
+            if self._replies.held:
+                self._replies.input_bytes += len(packet)
 
     def _reserve_input(self, size: int) -> None:
         """Blocks until `size` bytes are reserved for a large command, so that clients with large values take turns."""
@@ -373,7 +384,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 return
             if output.new_bytes > COALESCE_BYTES:
                 self._send()
-            if replies.held_bytes > MAX_HELD_BYTES:
+            if replies.held and replies.is_full:
                 self._block(self._await_acks)
             now = time.monotonic()
             if now > started + TURN_SECONDS and self._may_block:

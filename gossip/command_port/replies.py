@@ -23,7 +23,8 @@ from gossip.service.write_record import WAIT_SECONDS
 from gossip.sync.acks import Acks, PendingWrite
 
 MAX_HELD_BYTES = 1024 * 1024
-"""A pipeline pauses for its acks once its held replies take this many bytes, which is about 5,000 small replies."""
+"""A pipeline pauses for its acks once its held replies, plus the commands received meanwhile, take this many bytes.
+That is about 4,000 small writes. Without the pause, a client could write faster than the peers ack."""
 _REPLY_OVERHEAD_BYTES = 200
 
 _MAX_LOGGED_BYTES = 200
@@ -84,9 +85,11 @@ class Replies:
         """Monotonic ack deadline of the oldest write that was not sent to the peers yet; infinite if there is none."""
         self._reachable_peers = 0
         """Number of peers that had acked when a long pipeline's wait last timed out."""
-        self._impatient_until = -math.inf
-        """Monotonic time until which writes wait for only `_reachable_peers` acks, so that a hung peer delays a long
-        pipeline only once."""
+        self.impatient_until = 0.0
+        """Monotonic time until which the rest of a long pipeline waits for only `_reachable_peers` acks, so that a hung
+        peer delays the pipeline only once. The connection sets it to 0 when the pipeline ends."""
+        self.input_bytes = 0
+        """Bytes that the client has sent since the oldest held reply was held."""
         self.held_bytes = 0
         self.private_bytes = 0
         """Bytes of `held_bytes` that only this client holds, as opposed to large values that clients may share."""
@@ -136,6 +139,11 @@ class Replies:
                 self._unsent_deadline = time.monotonic() + WAIT_SECONDS
 
     @property
+    def is_full(self) -> bool:
+        """Whether so much waits for acks that the client's next command must wait, too."""
+        return self.held_bytes + self.input_bytes > MAX_HELD_BYTES
+
+    @property
     def deadline(self) -> float:
         """When the oldest wait for acks times out, on the monotonic clock; infinite if there is none."""
         return self._waits[0][0].deadline if self._waits else math.inf
@@ -151,7 +159,7 @@ class Replies:
         `on_done` is called on another thread if their wait ends before `deadline`.
         """
         if self._unsent_deadline < math.inf:
-            is_impatient = self._impatient_until > time.monotonic()
+            is_impatient = self.impatient_until > time.monotonic()
             wanted = str(self._reachable_peers) if is_impatient else self._port.wait
             self._waits.append((self.record.start(wanted, self._unsent_deadline, on_done), self._unsent))
         elif self._unsent:  # no write is among the new replies, so they are released with the latest wait
@@ -174,14 +182,14 @@ class Replies:
         With `all` or a number of peers, a write keeps its reply, so that the application keeps working while a pod is
         down.
         """
-        is_full = self.held_bytes > MAX_HELD_BYTES
+        is_full = self.is_full
         if not self.record.is_large:
             self.send_writes()
         while self._waits:
             acks = self._finish_oldest(no_majority)
-            if is_full and not acks.is_enough and self._impatient_until < time.monotonic():
+            if is_full and not acks.is_enough and self.impatient_until < time.monotonic():
                 # The rest of the pipeline has been waiting in the socket, so a hung peer must not delay it again.
-                self._reachable_peers, self._impatient_until = acks.peers, time.monotonic() + WAIT_SECONDS
+                self._reachable_peers, self.impatient_until = acks.peers, time.monotonic() + WAIT_SECONDS
         if self.held:
             self._unsent, self._unsent_deadline = 0, math.inf
             self._release(len(self.held), self.record.replicate(self._port.wait, WAIT_SECONDS), no_majority)
@@ -218,6 +226,8 @@ class Replies:
             self._output.add(chunks)
             if call:
                 self.count_and_log(call, status, chunks)
+        if not self.held:
+            self.input_bytes = 0
         if unacked_writes:
             self._port.report_missing_acks(unacked_writes, acks.peers)
 

@@ -18,8 +18,17 @@ MAX_UNACKED_BYTES = 16 * 1024
 """Bytes of memory for the list of a client's keys that some peer has not acked. A longer list is dropped."""
 _KEY_OVERHEAD_BYTES = 64
 
+_POLL_SECONDS = 0.002
+
 Replicate = Callable[[PendingWrite], None]
 """Sends a write to the peers, and finishes it once enough of them have acked. Returns at once."""
+
+Peers = frozenset[int] | None
+"""A set of peers, by node ID. None stands for all peers."""
+
+
+def _common(first: Peers, second: frozenset[int]) -> frozenset[int]:
+    return second if first is None else first & second
 
 
 class WriteRecord:
@@ -38,8 +47,10 @@ class WriteRecord:
         self._unacked: set[bytes] = set()
         """Keys of earlier writes that some peer has not acked."""
         self._unacked_bytes = 0
-        self._acks_of_unlisted = math.inf
-        """How many peers are known to have the earlier writes that `_unacked` doesn't list; infinite if all do."""
+        self._have_unlisted: Peers = None
+        """The peers that are known to have the client's earlier writes other than those in `_unacked`."""
+        self._have_all: Peers = None
+        """The peers that are known to have all of the client's earlier writes."""
         self._acked_until = store.clock.latest
         """A timestamp up to which all peers have acked all writes of this client."""
 
@@ -72,7 +83,7 @@ class WriteRecord:
         """Returns the acks of a write that `start` has sent. Blocks until the write is done."""
         acks = write.wait()
         if acks.peers < self._count_peers():
-            self._note_unacked(write.keys)
+            self._note_unacked(write.keys, frozenset(write.acked_by))
         return acks
 
     def replicate(self, wanted: str, seconds: float) -> Acks:
@@ -81,11 +92,12 @@ class WriteRecord:
         Each batch of keys gets `seconds`, so that a large write fails only if the peers stop making progress.
         """
         keys = self._take_claimed()
-        acks = self._send(keys, wanted, seconds, math.inf)
-        if acks.peers < self._count_peers():
+        acks, is_enough = self._send(keys, wanted, seconds, math.inf)
+        acked_by = _peers_with_all(acks)
+        if len(acked_by) < self._count_peers():
             self._store.outbox.release(keys)  # the batches after a failed one were not sent
-            self._note_unacked(keys)
-        return acks
+            self._note_unacked(keys, acked_by)
+        return Acks(len(acked_by), is_enough)
 
     def _take_claimed(self) -> Collection[bytes]:
         if self._pending:
@@ -97,22 +109,24 @@ class WriteRecord:
         """Notes that the client gets its reply without a wait for acks. The outbox pushes its writes."""
         if self._claimed:
             self._store.outbox.release(self._claimed)
-            self._note_unacked(self._claimed)
+            self._note_unacked(self._claimed, acked_by=frozenset())
             self._claimed = {}
-        self._note_unacked(self._pending)
-        self._pending.clear()
+        if self._pending:
+            self._note_unacked(self._pending, acked_by=frozenset())
+            self._pending.clear()
 
     def mark_acked(self) -> None:
         """Notes that no peer lacks the writes since the last wait. Peers that join later copy them."""
         self._pending.clear()
 
-    def _note_unacked(self, keys: Iterable[bytes]) -> None:
+    def _note_unacked(self, keys: Iterable[bytes], acked_by: frozenset[int]) -> None:
+        self._have_all = _common(self._have_all, acked_by)
         for key in keys:
             if key not in self._unacked:
                 self._unacked.add(key)
                 self._unacked_bytes += len(key) + _KEY_OVERHEAD_BYTES
             if self._unacked_bytes > MAX_UNACKED_BYTES:
-                self._drop_list(acks=0)
+                self._drop_list()
                 return
 
     def replicate_all(self, peers: int, seconds: float) -> int:
@@ -125,16 +139,23 @@ class WriteRecord:
         cluster, began = self._count_peers(), self._store.clock.latest
         needed = min(peers, cluster)
         keys: Iterable[bytes] = (stored for key in self._unacked for stored in self._store.entry_keys(key))
-        known = self._acks_of_unlisted
-        if known < (needed or cluster):
-            keys, known = self._keys_changed_since(self._acked_until), math.inf
-        count, is_enough = self._send(keys, str(needed or "all"), seconds, seconds)
-        count = int(min(count, known))
+        have_unlisted = self._have_unlisted
+        if have_unlisted is not None and len(have_unlisted) < (needed or cluster):
+            keys, have_unlisted = self._keys_changed_since(self._acked_until), None
+        deadline = time.monotonic() + seconds
+        acks, is_enough = self._send(keys, str(needed or "all"), seconds, seconds)
+        while True:
+            have_all = _common(have_unlisted, _peers_with_all(acks)) | (self._have_all or frozenset())
+            if not is_enough or len(have_all) >= needed or time.monotonic() >= deadline:
+                break
+            time.sleep(_POLL_SECONDS)  # the first acks came from peers that lack an earlier write, so wait for others
+        if len(have_all) >= cluster:
+            self._have_all, self._acked_until = None, began
+        elif self._have_all is not None:
+            self._have_all = have_all
         if is_enough:
-            self._drop_list(acks=count if count < cluster else math.inf)
-            if count >= cluster:
-                self._acked_until = began
-        return count
+            self._drop_list()
+        return len(have_all)
 
     def _keys_changed_since(self, timestamp: int) -> Iterator[bytes]:
         # A TTL change keeps the timestamp of its entry, and a counter's shard may do so, too.
@@ -142,24 +163,33 @@ class WriteRecord:
             if entry.stamp > timestamp or has_revision(entry.attributes) or is_internal(key):
                 yield key
 
-    def _drop_list(self, acks: float) -> None:
-        self._unacked, self._unacked_bytes, self._acks_of_unlisted = set(), 0, acks
+    def _drop_list(self) -> None:
+        self._unacked, self._unacked_bytes, self._have_unlisted = set(), 0, self._have_all
 
-    def _send(self, keys: Iterable[bytes], wanted: str, seconds: float, total_seconds: float) -> Acks:
-        """Sends entries one batch after the other, with a time limit for each batch and one for all together."""
+    def _send(
+        self, keys: Iterable[bytes], wanted: str, seconds: float, total_seconds: float
+    ) -> tuple[list[Collection[int]], bool]:
+        """Sends entries one batch after the other, with a time limit for each batch and one for all together.
+
+        Returns each batch's `PendingWrite.acked_by`, which may still grow, and whether each batch had enough acks.
+        """
         deadline, source = time.monotonic() + total_seconds, iter(keys)
+        acks: list[Collection[int]] = []
+        is_enough = True
         # The first batch goes out even without keys: each message tells the peers about a flush of the cache.
-        count, is_enough = self._send_batch([*islice(source, BATCH_KEYS)], wanted, seconds)
-        while batch := [*islice(source, BATCH_KEYS)]:
+        while (batch := [*islice(source, BATCH_KEYS)]) or not acks:
+            if not is_enough:  # the healthy peers still get everything, but a hung one costs no further timeout
+                wanted = str(len(_peers_with_all(acks)))
             left = min(seconds, deadline - time.monotonic())
-            if left <= 0 or not (is_enough or count):
-                return Acks(0, False)  # no peer has acked this batch
-            # After a miss, the healthy peers still get everything, but a hung one costs no further timeout.
-            acks, has_enough = self._send_batch(batch, wanted if is_enough else str(count), left)
-            count, is_enough = min(count, acks), is_enough and has_enough
-        return Acks(count, is_enough)
+            if acks and (left <= 0 or (not is_enough and wanted == "0")):
+                return [()], False  # no peer has acked this batch
+            write = PendingWrite(batch, wanted, time.monotonic() + left)
+            self._replicate(write)
+            is_enough = write.wait().is_enough and is_enough
+            acks.append(write.acked_by)
+        return acks, is_enough
 
-    def _send_batch(self, keys: list[bytes], wanted: str, seconds: float) -> Acks:
-        write = PendingWrite(keys, wanted, time.monotonic() + seconds)
-        self._replicate(write)
-        return write.wait()
+
+def _peers_with_all(acks: list[Collection[int]]) -> frozenset[int]:
+    """Returns the node IDs of the peers that have acked each of several batches."""
+    return frozenset.intersection(*map(frozenset, acks))

@@ -39,11 +39,8 @@ LEGACY_SIGNED_RATE = 1_200
 TLS_LINK_SECONDS = 8.0
 """Age at which a TLS link is replaced. The peer closes it after 10 s, to check the certificate again."""
 
-MAX_QUEUED_PUSHES, MAX_QUEUED_BYTES = 256, 4 * 2**20
+MAX_QUEUED_PUSHES, MAX_QUEUED_BYTES = 4_096, 16 * 2**20
 """A link with this many unacked pushes, or bytes, takes no further push."""
-
-SECONDS_PER_ENTRY = 0.002
-"""Added to a push's timeout for each entry. Even a very busy peer merges 500 entries per second."""
 
 _CONNECT_SECONDS = 1.0
 """Time limit for opening a link, including the TLS handshake. An unreachable peer is given up on sooner."""
@@ -94,9 +91,10 @@ class Links:
             self._set_legacy(link, True)
         is_full = link.queued_bytes >= MAX_QUEUED_BYTES or len(link.unsent) + len(link.unacked) >= MAX_QUEUED_PUSHES
         for message in messages:
-            push = Push(message, timeout + SECONDS_PER_ENTRY * len(message.entries), on_ack)
+            push = Push(message, timeout, on_ack)
             if is_full:
                 self._client.metrics.own_pushes_dropped.add()
+                self._client.faults.report("peer too slow", f"{address} lags behind, so it gets some writes late")
                 self._failed.append(push)
             else:
                 link.add(push)

@@ -3,6 +3,7 @@
 Invariants:
 
 - FIFO: pushes are pipelined, and the peer merges and acks them in order.
+- Coalescing: pushes that queue up for a slow peer are joined into one message, so that the peer catches up.
 - No blocking: a link only does what its socket allows now. `gossip.sync.links` polls the sockets, and reconnects.
 - A push that was sent but not acked stays on the link, so that it can be sent again after a reconnect.
 """
@@ -15,13 +16,20 @@ from collections.abc import Callable, Iterator
 
 from gossip.address import Address
 from gossip.security.signing import Challenge, NonceSequence
+from gossip.sync.wire import codec
 from gossip.sync.wire.http_heads import body_length, parse_head
-from gossip.sync.wire.messages import Message
+from gossip.sync.wire.messages import MESSAGE_BUDGET, NO_RELAY, Message
 from gossip.sync.wire.pool import RECEIVE_BYTES
 from gossip.sync.wire.transport import Transport
 
 OnAck = Callable[[Message | None], None]
 """Is called with the peer's ack of a push, or with None if the push has failed."""
+
+MAX_UNACKED = 32
+"""Pushes that may wait for their acks on one link. Further ones queue up, and are coalesced."""
+
+SECONDS_PER_ENTRY = 0.002
+"""Added to a push's timeout for each entry. Even a very busy peer merges 500 entries per second."""
 
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
@@ -34,10 +42,25 @@ class Push:
     def __init__(self, message: Message, timeout: float, on_ack: OnAck) -> None:
         self.message = message
         self.timeout = timeout
-        """Seconds that the peer has for the ack, counted from the ack of the previous push."""
+        """Seconds that the peer has for the ack, from the ack of the previous push and besides `SECONDS_PER_ENTRY`."""
         self.on_ack = on_ack
         self.challenge: Challenge | None = None
         """The values that the ack must be signed with; None without a peer secret."""
+
+
+def _coalesce(pushes: list[Push]) -> Push:
+    """Returns one push with the entries of several, in their order. Its ack counts for each of them."""
+
+    def on_ack(ack: Message | None) -> None:
+        for callback in callbacks:
+            callback(ack)
+
+    callbacks = [push.on_ack for push in pushes]
+    latest = pushes[-1].message
+    entries = [entry for push in pushes for entry in push.message.entries]
+    message = Message(latest.sender, truncated=latest.truncated, entries=entries, relay_to=NO_RELAY)
+    message.encoded = codec.encode(message)
+    return Push(message, max(push.timeout for push in pushes), on_ack)
 
 
 class Link:
@@ -102,7 +125,7 @@ class Link:
     def write(self, now: float) -> None:
         """Sends as many pushes as the socket takes. Raises OSError."""
         assert self.socket
-        while self.output or (self.unsent and self.next_send <= now < self.expires_at):
+        while self.output or self._may_send_next(now):
             if not self.output:
                 self._encode_next(now)
             try:
@@ -111,13 +134,36 @@ class Link:
                 return
             self.output = memoryview(self.output)[sent:] if sent < len(self.output) else b""
 
+    def _may_send_next(self, now: float) -> bool:
+        return bool(self.unsent) and len(self.unacked) < MAX_UNACKED and self.next_send <= now < self.expires_at
+
+    def _take_next(self) -> Push:
+        """Removes the oldest unsent push, joined with those behind it as far as no relay range or size forbids that."""
+        pushes = [self.unsent.popleft()]
+        size = len(pushes[0].message.encoded)
+        while self.unsent and pushes[0].message.relay_to == self.unsent[0].message.relay_to == NO_RELAY:
+            if size + len(self.unsent[0].message.encoded) > MESSAGE_BUDGET:
+                break
+            pushes.append(self.unsent.popleft())
+            size += len(pushes[-1].message.encoded)
+        if len(pushes) == 1:
+            return pushes[0]
+        joined = _coalesce(pushes)
+        self.queued_bytes += len(joined.message.encoded) - size
+        return joined
+
+    def _start_ack_timer(self, now: float) -> None:
+        oldest = self.unacked[0]
+        seconds = oldest.timeout + SECONDS_PER_ENTRY * len(oldest.message.entries) + self._network_seconds
+        self.ack_deadline = now + seconds
+
     def _encode_next(self, now: float) -> None:
-        push = self.unsent.popleft()
+        push = self._take_next()
         self.unacked.append(push)
         if len(self.unacked) == 1:
-            self.ack_deadline = now + push.timeout + self._network_seconds
+            self._start_ack_timer(now)
         self.next_send = now + self.send_interval
-        self.output, push.challenge = self._transport.encode_push(self.address, push.message.encoded, self._nonces)
+        self.output, push.challenge = self._transport.encode_push(self.address, push.message, self._nonces)
 
     def read(self, now: float) -> Iterator[tuple[Push, bytes]]:
         """Yields each push whose ack has arrived, with the encoded ack.
@@ -144,6 +190,7 @@ class Link:
             ack = self._transport.decode_response(self.address, self.unacked[0].challenge, head, body)
             push = self.unacked.popleft()
             self.queued_bytes -= len(push.message.encoded)
-            self.last_ack = now
-            self.ack_deadline = now + self.unacked[0].timeout + self._network_seconds if self.unacked else math.inf
+            self.last_ack, self.ack_deadline = now, math.inf
+            if self.unacked:
+                self._start_ack_timer(now)
             yield push, ack

@@ -237,6 +237,8 @@ class Message:
     """In an answer to a joining node: the other nodes that joined recently, which DNS may not list yet."""
     encoded: bytes = field(default=b"", compare=False, repr=False)
     """The cached wire encoding, for a message that is sent more than once; otherwise empty."""
+    compressed: bytes | None = field(default=None, compare=False, repr=False)
+    """The compressed form of `encoded`, cached for further peers. Empty if compression doesn't pay; None if untried."""
 
     @property
     def is_empty(self) -> bool:

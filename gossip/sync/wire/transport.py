@@ -17,6 +17,7 @@ from gossip.sync.wire.dialer import MAX_CONNECT_SECONDS, ClientTls, Dialer, tls_
 from gossip.sync.wire.http_heads import EXCHANGE_PATH, ResponseHead, encode_head
 from gossip.sync.wire.messages import (
     SMALL_MESSAGE_BYTES,
+    Message,
     NotAuthenticated,
     OtherCluster,
     PeerFault,
@@ -87,7 +88,8 @@ class Transport(BaseHandler):
     def _request(self, connection: PeerConnection, request: PeerRequest, began: float) -> bytes:
         address = request.address
         deadline = began + request.timeout + self.dialer.round_trips.network_seconds(address)
-        request_head, request_body, challenge = self._encode(address, request.message, may_compress=True, nonces=None)
+        compressed = compress(request.message) if address in self._accept_compressed else None
+        request_head, request_body, challenge = self._encode(address, request.message, compressed, nonces=None)
         try:
             head, body = connection.request(request_head + request_body, deadline, self.max_message_bytes)
             self._metrics.bytes_sent.add(len(request_body))
@@ -100,23 +102,26 @@ class Transport(BaseHandler):
         finally:
             self._pool.give_back(connection)
 
-    def encode_push(self, address: Address, message: bytes, nonces: NonceSequence) -> tuple[bytes, Challenge | None]:
-        """Returns the HTTP request for a push on a link, and the challenge for `decode_response`.
+    def encode_push(self, address: Address, push: Message, nonces: NonceSequence) -> tuple[bytes, Challenge | None]:
+        """Returns the HTTP request for an encoded push on a link, and the challenge for `decode_response`.
 
         A small push stays uncompressed, so that the peer's event loop merges it without a worker thread.
         """
-        is_large = len(message) > SMALL_MESSAGE_BYTES
-        head, body, challenge = self._encode(address, message, may_compress=is_large, nonces=nonces)
+        compressed = None
+        if len(push.encoded) > SMALL_MESSAGE_BYTES and address in self._accept_compressed:
+            if push.compressed is None:
+                push.compressed = compress(push.encoded) or b""
+            compressed = push.compressed
+        head, body, challenge = self._encode(address, push.encoded, compressed, nonces)
         self._metrics.bytes_sent.add(len(body))
         return head + body, challenge
 
     def _encode(
-        self, address: Address, message: bytes, may_compress: bool, nonces: NonceSequence | None
+        self, address: Address, message: bytes, compressed: bytes | None, nonces: NonceSequence | None
     ) -> tuple[bytes, bytes, Challenge | None]:
         """Returns the head and the body of a request, and the challenge that its response must sign."""
-        body, coding, challenge, signature = message, "", None, ""
-        if may_compress and address in self._accept_compressed and (compressed := compress(message)):
-            body, coding = compressed, CONTENT_ENCODING
+        body, coding = (compressed, CONTENT_ENCODING) if compressed else (message, "")
+        challenge, signature = None, ""
         if self._signer:
             challenge, signature = self._signer.sign_request("POST", EXCHANGE_PATH, coding, body, nonces)
         return encode_head(address, len(body), coding, signature), body, challenge

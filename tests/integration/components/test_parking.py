@@ -117,7 +117,21 @@ def test_pipeline_with_megabytes_of_replies_waits_once_for_a_hung_peer(monkeypat
     with node, node.connect() as client:
         client.sendall(b"SET a 1\r\nGET big\r\nGET big\r\n" * 4)
         assert receive(client, 4 * (5 + 2 * 600_011)).count(b"+OK") == 4
-    assert wanted == ["all", "1", "1", "1"]
+        assert wanted == ["all", "1", "1", "1"]
+        wait_until(lambda: client.sendall(b"SET a 1\r\n") or (client.recv(100) and wanted[-1] == "all"), 10)
+
+
+def test_pipeline_of_large_values_pauses_until_the_peers_have_acked(patient):
+    node, writes = with_stuck_replicator(serving_redis)
+    command = b"*3\r\n$3\r\nSET\r\n$2\r\n%02d\r\n$400000\r\n" + bytes(400_000) + b"\r\n"
+    with node, node.connect() as client:
+        client.settimeout(0.5)
+        with pytest.raises(TimeoutError):
+            client.sendall(b"".join(command % number for number in range(80)))
+        assert node.store.key_count <= 4
+        node.api.services.replicate = ack
+        for write in writes:
+            ack(write)
 
 
 def test_majority_that_is_missing_after_a_second_is_an_error():

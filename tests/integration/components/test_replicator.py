@@ -4,7 +4,7 @@ import random
 import socket
 import threading
 import time
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
 
@@ -175,9 +175,36 @@ def test_queue_of_a_peer_that_reads_nothing_is_bounded(monkeypatch):
     monkeypatch.setattr("gossip.sync.group_commit.ACK_SECONDS", 60)
     hung = TinyServer(lambda _: hung.over.wait())
     with hung, peer_ports(1) as ([healthy], _), Writer([hung.address, healthy]) as node:
-        for _ in range(6):
+        for _ in range(18):
             assert node.write(value=bytes(2**20), wanted="1") == (1, True)
         assert node.metrics.own_pushes_dropped.total == 2
+
+
+def test_pushes_for_a_slow_peer_are_coalesced_instead_of_dropped(monkeypatch):
+    def forward_later(connection):
+        may_go_on.wait()
+        with socket.create_connection(behind) as upstream:
+            threading.Thread(target=copy, args=(upstream, connection), daemon=True).start()
+            copy(connection, upstream)
+
+    def copy(source, target):
+        with suppress(OSError):
+            while received := source.recv(65536):
+                requests.append(received.count(b"POST /exchange"))
+                target.sendall(received)
+
+    monkeypatch.setattr("gossip.sync.group_commit.ACK_SECONDS", 60)
+    may_go_on, requests = threading.Event(), []
+    with (
+        peer_ports(2) as ([fast, behind], [_, store]),
+        TinyServer(forward_later) as slow,
+        Writer([fast, slow.address]) as node,
+    ):
+        assert {node.write(b"%d" % number, wanted="1") for number in range(500)} == {(1, True)}
+        may_go_on.set()
+        assert node.write(b"last") == (2, True)
+        assert (store.key_count, node.metrics.own_pushes_dropped.total) == (501, 0)
+        assert sum(requests) <= 34
 
 
 def test_idle_link_is_closed(monkeypatch):

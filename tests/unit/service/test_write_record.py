@@ -81,3 +81,10 @@ def test_wait_does_not_count_a_peer_that_lacks_an_earlier_write() -> None:
     assert cluster.record.replicate_all(1, 1.0) == 1
     assert cluster.record.replicate_all(2, 1.0) == 2
     assert cluster.sent == [[b"first"], [b"second"], [b"first", b"second"]]
+
+
+def test_wait_counts_the_healthy_peer_although_a_hung_one_uses_up_its_time() -> None:
+    cluster = Cluster(acks=1)
+    cluster.write(*MANY)
+    cluster.record.replicate("all", 1.0)
+    assert cluster.record.replicate_all(2, 0.0) == 1
