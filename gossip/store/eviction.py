@@ -34,6 +34,7 @@ from gossip.store.entry import (
     NEVER,
     PROPAGATION_MICROS,
     Entry,
+    apply_expiry,
     encode_attributes,
     encode_deleted,
     eviction_tombstone,
@@ -179,6 +180,10 @@ class LruEvictor:
             return self.watermark
         return self.flushed_until if self.is_flushing else 0
 
+    def has_passed(self, used: int) -> bool:
+        """Returns whether cache entries with the last use `used` are evicted or flushed. False for 0 (no last use)."""
+        return 0 < used <= self._remove_until
+
     def is_due(self) -> bool:
         """Returns whether `remove_due` may have entries to remove or a flush to complete. Needs no lock."""
         return self.is_flushing or self._lru.by_use.has_until(self._remove_until)
@@ -201,9 +206,12 @@ class LruEvictor:
             for shard_key, shard in [*self._shards.shards_of(key).items()]:
                 if shard.is_cached and shard.base.write_id == entry.write_id and table.find(shard_key):
                     table.set(shard_key, None)
-        tombstone = eviction_tombstone(entry)
+        now = table.clock.wall()
+        # Peers may have turned an expired value into a tombstone already, which no flush or eviction removes.
+        expired = apply_expiry(entry, now)
+        tombstone = eviction_tombstone(entry) if expired is entry else expired
         # A tombstone that peers have already collected would supersede a counter that a peer has started since.
-        if tombstone and not self._expiry.tombstones.is_collectable(tombstone, table.clock.wall()):
+        if tombstone and not self._expiry.tombstones.is_collectable(tombstone, now):
             table.set(key, tombstone)
         else:
             table.drop(key, entry)

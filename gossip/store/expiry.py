@@ -123,17 +123,28 @@ class Expiry:
         for pool in self.tombstones.pools:
             if not pool.has_shed:
                 continue
-            watermark = table.find(pool.watermark_key)
-            # A peer that raised the watermark may never have seen this node's latest deletes, so these must survive.
-            keeps_unsynced = pool is self.tombstones.deletes and watermark and watermark.origin != table.node_id
             for key, old in table.find_all(pool.by_age.until(pool.watermark, LOCK_BATCH_SIZE)):
                 has_found = True
-                # Resetting the age gives a tombstone an expiry, so each tombstone is spared only once.
-                if keeps_unsynced and self._is_unsynced(old) and not expiry_of(old.attributes):
+                if self._is_spared(pool, old):
                     table.set_and_replicate(key, _reset_age(old, table.clock.wall()))
                 else:
                     table.drop(key, old)
         return has_found
+
+    def may_drop(self, key: bytes, tombstone: Entry, now: int) -> bool:
+        """Returns whether a sweep at the time `now` would drop the tombstone, by tombstone GC or by shedding."""
+        if self.tombstones.is_collectable(tombstone, now):
+            return True
+        pool = self.tombstones.pool_of(key, tombstone)
+        return absent_since(tombstone) <= pool.watermark and not self._is_spared(pool, tombstone)
+
+    def _is_spared(self, pool: Pool, tombstone: Entry) -> bool:
+        """Returns whether a shed tombstone must stay, because the peer that shed it may never have seen the delete."""
+        # Resetting the age gives a tombstone an expiry, so each tombstone is spared only once.
+        if pool is not self.tombstones.deletes or not self._is_unsynced(tombstone) or expiry_of(tombstone.attributes):
+            return False
+        watermark = self._table.find(pool.watermark_key)
+        return watermark is not None and watermark.origin != self._table.node_id
 
     def _is_unsynced(self, entry: Entry) -> bool:
         """Returns whether this node wrote the entry after its last complete sync with a peer."""

@@ -34,6 +34,7 @@ from gossip.store.entry import (
 from gossip.store.eviction import LruEvictor
 from gossip.store.expiry import Expiry
 from gossip.store.pn_counter import client_key
+from gossip.store.restart_guard import RestartGuard
 from gossip.store.table import Table
 
 PEER_ALLOWANCE = 2
@@ -92,6 +93,7 @@ class Merger:
         self._expiry = expiry
         self._evictor = evictor
         self._tombstones = expiry.tombstones
+        self._restart_guard = RestartGuard(table, counters.shards, expiry, evictor)
         self.replication_lag = ReplicationLag()
 
     def merge(self, items: Iterable[tuple[bytes, Entry]]) -> MergeResult:
@@ -103,14 +105,14 @@ class Merger:
         return result
 
     def _merge_order(self, item: tuple[bytes, Entry]) -> int:
-        """Returns a sort key that puts the watermark of leftover tombstones first, and other internal entries last.
+        """Returns a sort key that puts the watermarks of tombstone pools first, and other internal entries last.
 
-        The watermark decides which tombstones are shed, and a counter shard may need the plain entry that it adds to.
+        The watermarks decide which tombstones are shed, and a counter shard may need the plain entry that it adds to.
         """
         key, _ = item
         if key[0] != INTERNAL:
             return 0
-        return -1 if key == self._tombstones.leftovers.watermark_key else 1
+        return -1 if self._tombstones.is_watermark_key(key) else 1
 
     def _merge_batch(self, items: list[tuple[bytes, Entry]], result: MergeResult) -> None:
         table = self._table
@@ -121,7 +123,7 @@ class Merger:
                 table.catch_up([client_key(key)])
             is_internal = key[0] == INTERNAL
             if (is_internal or entry.stamp == REVISED_SEED_TIME) and entry.value is not None:
-                self._drop_shed_leftover(client_key(key))  # the entry may be the shard or the anchor of a counter
+                self._restart_guard.drop_leftover(key, entry, now)  # the entry may be a counter's shard or anchor
             if is_internal:
                 admitted = self._counters.admit(key, entry, now)
                 if admitted is None:
@@ -164,6 +166,9 @@ class Merger:
         """
         if entry.value is None and self._is_ignored_tombstone(key, entry, old, now):
             return None
+        is_counter = key in self._counters.shards.counter_keys
+        if is_counter and self._restart_guard.is_leftover(key, entry, old, now):
+            return None
         if old is None:
             return entry
         if newest(old, entry) is old:
@@ -173,7 +178,6 @@ class Merger:
                     self._table.set(key, old._replace(attributes=attributes))
                     result.changed.append(key)
             return None
-        is_counter = key in self._counters.shards.counter_keys
         if not entry.attributes or (not is_counter and inherits_nothing(entry.attributes, old.attributes)):
             return entry
         if _records_shadowed_expiry(key, entry):
@@ -191,13 +195,6 @@ class Merger:
         if old is None or old.value is None or old.stamp != REVISED_SEED_TIME:
             return False
         return self._tombstones.is_shed_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
-
-    def _drop_shed_leftover(self, name: bytes) -> None:
-        """Drops the key's tombstone now if it is shed, because it would supersede a counter that began without it."""
-        if self._tombstones.leftovers.has_shed:
-            plain = self._table.find(name)
-            if plain and plain.value is None and self._tombstones.is_shed_leftover(name, plain):
-                self._table.drop(name, plain)
 
     def _refusal(self, key: bytes, entry: Entry, lead: int) -> tuple[str, str] | None:
         """Returns (reason, log message) if a peer's entry must be refused; None if it is acceptable.

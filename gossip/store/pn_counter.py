@@ -13,7 +13,8 @@ Invariants:
   anything its node has seen, so it supersedes all shards.
 - Superseded shards become tombstones: a node that stores a plain entry above a shard's base replaces the shard by a
   tombstone. All nodes make the same tombstone, above the shard and below the next increment of the shard's node. So the
-  old shard can't return after tombstone GC has dropped the plain entry.
+  old shard can't return after tombstone GC has dropped the plain entry. The exception is a plain entry that the shard's
+  node had discarded before it counted (see `gossip.store.restart_guard`).
 - Write-back: a node changes its shards in memory, and writes their entries later (see `gossip.store.counter_buffer`).
 - Compact when cold: there may be a million counters, so only recently changed ones are kept decoded. A cold counter has
   only a list of its nodes, which all counters with the same nodes share.

@@ -20,8 +20,8 @@ Invariants:
   as the GC watermark, which releases up to 0.5.0 cap at five minutes ago and by which staleness is judged. The GC
   watermark follows five minutes later, and those releases then drop the same tombstones.
 - Shed tombstones still delete: a shed tombstone that a peer sends is merged, so it deletes an older value, and is then
-  dropped again. But a shed leftover doesn't delete a counter that has started since, although the counter's timestamp
-  is older.
+  dropped again. But a shed tombstone doesn't delete a counter that has started since (see
+  `gossip.store.restart_guard`).
 
 `gossip.sync.staleness` detects a node that has missed a delete whose tombstone the others have dropped.
 """
@@ -157,7 +157,7 @@ class Tombstones:
 
     def _count(self, key: bytes, tombstone: Entry, change: int) -> Pool:
         """Adds a tombstone to the totals if `change` is 1, or subtracts it if `change` is -1. Returns its pool."""
-        pool = self.deletes if _is_delete(key, tombstone) else self.leftovers
+        pool = self.pool_of(key, tombstone)
         growth = change * entry_size(key, tombstone)
         self.count += change
         self.size += growth
@@ -170,6 +170,14 @@ class Tombstones:
         if absent_since(tombstone) <= self._collect_until(now):
             return True
         return now >= self.legacy_until and 0 < needed_until(tombstone) <= now
+
+    def is_watermark_key(self, key: bytes) -> bool:
+        """Returns whether `key` is the internal key under which a pool's watermark is replicated."""
+        return key in self._by_watermark_key
+
+    def pool_of(self, key: bytes, tombstone: Entry) -> Pool:
+        """Returns the pool that a tombstone belongs to: the deletes, or the leftovers of expiry and eviction."""
+        return self.deletes if _is_delete(key, tombstone) else self.leftovers
 
     def is_shed_leftover(self, key: bytes, tombstone: Entry) -> bool:
         """Returns whether the tombstone stems from expiry or eviction, and is so old that peers may have shed it."""

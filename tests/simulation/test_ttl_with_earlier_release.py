@@ -132,3 +132,35 @@ def test_old_node_loses_only_the_increment_that_races_with_a_ttl_change(
     run(cluster.old, ("INCRBY", 3000))
     cluster.converge()
     assert cluster.states() == {(b"3521", 60)}
+
+
+def test_old_node_keeps_the_increment_after_an_expired_value_was_flushed(release_0_5: Path) -> None:
+    cluster = MixedCluster(release_0_5, 1)
+    run(cluster.new[0], ("SETEX", -5))
+    cluster.push()
+    cluster.new[0].flush_cache()
+    run(cluster.new[0], INCR)
+    cluster.converge()
+    assert cluster.states() == {(b"1", 0)}
+
+
+def test_nodes_converge_when_counters_restart_after_flushes(release_0_5: Path) -> None:
+    for seed in range(10):
+        cluster, now = MixedCluster(release_0_5, seed), 0
+        rng = cluster.rng
+        for _ in range(30):
+            for _ in range(4):
+                now += rng.choice([0, 0, 1, 3, 40])
+                cluster.wall.now = at(now)
+                store, expiry = rng.choice(cluster.stores), now + rng.choice([-1, 1, 2, 60])
+                if rng.random() < 0.3:
+                    store.flush_cache()
+                run(store, rng.choice([INCR, INCR, ("SETEX", expiry), ("EXPIRE", expiry)]))
+            rng.choice([cluster.push, cluster.converge])()
+            if rng.random() < 0.2:  # after two days without writes, the key starts again without any tombstone
+                cluster.converge()
+                for _ in range(4):
+                    now += 43_200
+                    cluster.move_to(now)
+                    cluster.converge()
+        cluster.converge()
