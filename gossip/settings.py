@@ -196,6 +196,17 @@ _LEVEL = _choice_type("level", "debug, info, warning, error or critical", {
 })  # fmt: skip
 _FORMAT = _choice_type("format", "logfmt or json", {"logfmt": "logfmt", "text": "logfmt", "json": "json"})
 
+
+def _mode_type(unit: str, *modes: str) -> ValueType:
+    """Returns the type of a setting that names one of `modes`, in any case, with `_` or a space in place of `-`."""
+    by_letters = {mode.replace("-", ""): mode for mode in modes}
+    return ValueType(unit, " or ".join(modes), lambda text: by_letters[re.sub("[-_ ]", "", text.lower())])
+
+
+_SECRET_MODE = _mode_type("mode", "required", "permissive")
+_ADMISSION = _mode_type("admission", "any", "discovered")
+_BOOTSTRAP_POLICY = _mode_type("policy", "best-effort", "strict")
+
 _ACCESS_LOG = _choice_type("on or off", "on, off or without-keys", {
     "on": True, "true": True, "yes": True, "enabled": True, "1": True,
     "off": False, "false": False, "no": False, "disabled": False, "0": False,
@@ -276,6 +287,10 @@ class Settings:
     peer_port: int = _setting(str(DEFAULT_PEER_PORT), _PORT, "Port for peers, health checks and metrics")
     peer_secret_file: str = _setting("", _FILE,
         "File of secrets that authenticate peers, one per line: the node signs with the first and accepts all")
+    peer_secret_mode: str = _setting("required", _SECRET_MODE,
+        "Whether peers must sign their messages: required, or permissive while a running cluster gets its first secret")
+    peer_admission: str = _setting("any", _ADMISSION,
+        "Which nodes may exchange entries without a secret or TLS: any, or only those that are discovered")
     peer_tls_cert: str = _setting("", _FILE, "This node's certificate in PEM, for mutual TLS between peers")
     peer_tls_key: str = _setting("", _FILE, "Private key of PEER_TLS_CERT in PEM")
     peer_tls_ca: str = _setting("", _FILE,
@@ -287,7 +302,9 @@ class Settings:
         "IP addresses or host names of peers, for use with or without SERVICE_DNS_NAME")
     service_dns_name: str = _setting("", _DNS_NAME, "Name whose A and AAAA records are the peers: a headless Service")
     my_pod_name: str = _setting("", _NAME, "Name of this node in its statistics")
-    my_pod_ip: str = _setting("", _IP, "This node's own IP address, so that it does not call itself")
+    my_pod_ip: str = _setting("", _IP, "This node's own IP address, which it advertises to peers and does not call")
+    bootstrap_policy: str = _setting("best-effort", _BOOTSTRAP_POLICY,
+        "What a new node does if DNS fails or peers refuse it: best-effort starts without the map, strict waits")
     cluster_name: str = _setting("", _VERBATIM_NAME,
         "Name of the cluster: nodes exchange entries only with nodes of the same cluster")
     gossip_interval: float = _setting("1.0", _duration_type(0.01, 3600), "Time between gossip rounds")
@@ -341,6 +358,21 @@ class Settings:
     def default_peer_port(self) -> int:
         """The port to assume for a peer whose address names no port."""
         return self.peer_port or DEFAULT_PEER_PORT
+
+    @property
+    def is_permissive(self) -> bool:
+        """Whether a node with a secret also accepts unsigned peers."""
+        return self.peer_secret_mode == "permissive"  # noqa: S105
+
+    @property
+    def authenticates_peers(self) -> bool:
+        """Whether each peer must prove that it has a secret or a certificate."""
+        return bool(self.peer_tls_cert or (self.peer_secret_file and not self.is_permissive))
+
+    @property
+    def checks_admission(self) -> bool:
+        """Whether unsigned requests are admitted only from the nodes that discovery lists."""
+        return self.peer_admission == "discovered" and not self.authenticates_peers
 
     @property
     def opens_health_port(self) -> bool:

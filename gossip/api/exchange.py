@@ -1,25 +1,29 @@
 """HTTP between nodes: `POST /exchange` (`docs/protocol.md`). `gossip.sync.receiver` answers the messages.
 
 With a PEER_SECRET_FILE each message must be signed. The headers are verified before the body is read, and the body
-before it is decompressed, so that unauthenticated clients use little memory.
+before it is decompressed, so that unauthenticated clients use little memory. With PEER_ADMISSION=discovered,
+an unsigned message must pass `gossip.sync.admission`. No refusal reveals the cluster's name.
 
 The event loop answers small pushes at once, and gossip from peers that are in sync, because a switch to a worker
 thread would take longer than the answer. All other messages are answered on a worker thread.
 """
 
 import threading
+from functools import partial
 
 from gossip.api.services import ApiServices
 from gossip.http.request import BodyLimit, Request
-from gossip.http.response import Headers, HttpError, Response
+from gossip.http.response import Headers, HttpError, Response, text_response
 from gossip.security.signing import SIGNATURE_HEADER, Challenge, SignatureError
 from gossip.sync.wire import codec
 from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compress, decompress
-from gossip.sync.wire.messages import SMALL_MESSAGE_BYTES, OtherCluster, PeerFault, message_limit
+from gossip.sync.wire.http_heads import CLAIM_HEADER
+from gossip.sync.wire.messages import NOT_ADMITTED, SMALL_MESSAGE_BYTES, OtherCluster, PeerFault, message_limit
 
 ACCEPTED_CODING: Headers = (("Accept-Encoding", CONTENT_ENCODING),)
 """Tells the peer that it may compress its messages (RFC 9110, section 12.5.3)."""
 _CHALLENGE: Headers = (("WWW-Authenticate", SIGNATURE_HEADER),)
+_SIGNATURE_FIELD, _CLAIM_FIELD = SIGNATURE_HEADER.lower().encode(), CLAIM_HEADER.lower().encode()
 _BROWSER_HEADERS = {b"origin", b"sec-fetch-site"}
 """Headers that identify a request from a browser. Peers never send them, and a web page can't suppress them on a
 POST."""
@@ -46,7 +50,7 @@ def needs_worker_thread(services: ApiServices, request: Request) -> bool:
     """Returns whether a peer's message needs a worker thread.
 
     The event loop answers only small, uncompressed messages that are pushes or whose fingerprint matches this store's,
-    and only while this node is bootstrapped and has synced recently.
+    and only while this node is bootstrapped and has synced recently. Admitting an unknown sender takes a thread, too.
     """
     length, last = request.head.framing.length, services.gossiper.last_exchange
     synced_recently = (
@@ -54,6 +58,9 @@ def needs_worker_thread(services: ApiServices, request: Request) -> bool:
     )
     is_small = length and length <= SMALL_MESSAGE_BYTES and not _coding(request)
     if not (synced_recently and is_small):
+        return True
+    admission = services.admission
+    if admission and not _is_signed(services, request) and not admission.known_host(request.client_ip, _claim(request)):
         return True
     body, store = request.body, services.store
     if codec.is_cheap_to_answer(body):
@@ -65,24 +72,67 @@ def answer_peer(services: ApiServices, request: Request) -> Response:
     """Handles `POST /exchange`: verifies a peer's message, and returns the HTTP response with this node's answer.
 
     The status is 400 for malformed messages, 401 for messages without a valid signature, 403 for other clusters and for
-    browsers, and 415 for unknown versions of the protocol.
+    browsers, 415 for unknown versions of the protocol, and 503 for senders that are not admitted.
     """
     if not _BROWSER_HEADERS.isdisjoint(request.head.headers):
         raise HttpError(403, "the request comes from a web page; this port is for peers only")
     coding = _coding(request)
+    host = _admit(services, request)
     try:
         challenge, body = _verify_body(services, request, coding)
         if not request.may_block:
-            return _answer(services, request, challenge, body, briefly=True)
+            return _answer(services, request, host, challenge, body, briefly=True)
         with _answering:
-            response = _answer(services, request, challenge, _decompress(services, coding, body))
+            response = _answer(services, request, host, challenge, _decompress(services, coding, body))
     except (PeerFault, SignatureError) as fault:
         services.faults.report(fault.kind, f"from {request.client_ip}: {fault}")
         headers = _CHALLENGE if isinstance(fault, SignatureError) else ()
-        raise HttpError(_status(fault), str(fault), headers) from None
+        text = "this node belongs to another cluster" if isinstance(fault, OtherCluster) else str(fault)
+        raise HttpError(_status(fault), text, headers) from None
     del body  # frees the request body before waiting for the response's memory budget
     request.reserve_memory(len(response.body[0]))
     return response
+
+
+def token_hash(services: ApiServices, request: Request) -> Response:
+    """Answers a peer's admission callback with the hash of this node's token, or with 404 if it makes no claims."""
+    if not (services.admission and services.admission.token_hash):
+        raise HttpError(404, "this node has no token")
+    return text_response(200, services.admission.token_hash)
+
+
+def _admit(services: ApiServices, request: Request) -> str:
+    """Returns the IP address of a request's sender. Raises HttpError if the sender is a stranger.
+
+    The status is 503, because a node that gets 403 takes this node for one of another cluster, and starts without its
+    map. A new pod is a stranger, too, until DNS lists it.
+    """
+    admission, source = services.admission, request.client_ip
+    if not admission or _is_signed(services, request):
+        return source
+    host = admission.known_host(source, _claim(request))
+    if not host and request.may_block:
+        host = admission.admit(source, _claim(request), partial(_node_id, request))
+    if not host:
+        services.faults.report("stranger refused", f"from {source}: {NOT_ADMITTED}")
+        raise HttpError(503, NOT_ADMITTED, (("Retry-After", "1"),))
+    return host
+
+
+def _node_id(request: Request) -> int | None:
+    """Returns the sender's node ID from a request's message, decompressing only its header; None if it has none."""
+    return codec.sent_node_id(codec.decompress_header(request.body) if _coding(request) else request.body)
+
+
+def _claim(request: Request) -> str:
+    return _decode(request.head.headers.get(_CLAIM_FIELD, b""))
+
+
+def _is_signed(services: ApiServices, request: Request) -> bool:
+    """Returns whether this node verifies a request's signature: always if its secret is required, and in permissive
+    mode if the request has a signature."""
+    signer = services.signer
+    return signer is not None and (not signer.permissive or _SIGNATURE_FIELD in request.head.headers)
 
 
 def _status(fault: PeerFault | SignatureError) -> int:
@@ -95,10 +145,11 @@ def _status(fault: PeerFault | SignatureError) -> int:
 
 def _verify_body(services: ApiServices, request: Request, coding: str) -> tuple[Challenge | None, bytes]:
     """Returns the body as it was sent, and the challenge to sign the answer with. Raises SignatureError."""
-    signer, challenge, body_hash = services.signer, None, ""
+    signer = services.signer if _is_signed(services, request) else None
+    challenge, body_hash = None, ""
     if signer:
         head = request.head
-        signature = _decode(head.headers.get(SIGNATURE_HEADER.lower().encode(), b""))
+        signature = _decode(head.headers.get(_SIGNATURE_FIELD, b""))
         challenge, body_hash = signer.verify_request(head.method, _decode(head.path), coding, signature)
     body = request.body
     services.metrics.bytes_received.add(len(body))
@@ -119,13 +170,18 @@ def _decompress(services: ApiServices, coding: str, body: bytes) -> bytes:
 
 
 def _answer(
-    services: ApiServices, request: Request, challenge: Challenge | None, message: bytes, briefly: bool = False
+    services: ApiServices,
+    request: Request,
+    host: str,
+    challenge: Challenge | None,
+    message: bytes,
+    briefly: bool = False,
 ) -> Response:
-    """Returns the answer to a message, compressed if the peer accepts that and it saves bytes, and signed.
+    """Returns the signed answer to a message from the IP address `host`, compressed if possible and worthwhile.
 
     Raises PeerFault.
     """
-    body = services.receiver.answer(message, request.client_ip, briefly)
+    body = services.receiver.answer(message, host, briefly)
     headers, coding = ACCEPTED_CODING, ""
     compressed = compress(body)
     if compressed and CONTENT_ENCODING.encode() in request.head.headers.get(b"accept-encoding", b"").lower():

@@ -9,7 +9,7 @@ from functools import partial
 from typing import NamedTuple
 
 from gossip.api.conditions import has_condition
-from gossip.api.exchange import answer_peer, exchange_limit, needs_worker_thread
+from gossip.api.exchange import answer_peer, exchange_limit, needs_worker_thread, token_hash
 from gossip.api.flags import (
     EVENTS_PATH,
     FLAGS_PATH,
@@ -36,6 +36,7 @@ from gossip.http.parser import RequestHead
 from gossip.http.request import NO_BODY, BodyLimit, Endpoint, Request
 from gossip.http.response import Headers, HttpError, Response
 from gossip.settings import DEFAULT_PEER_PORT
+from gossip.sync.admission import TOKEN_HASH_PATH
 
 _NO_ETAG = "this request has no ETag that If-Match could match; leave it out, or use /map/<key>"
 
@@ -130,6 +131,7 @@ HEALTH_ROUTES = (
 PEER_ROUTES = (
     *HEALTH_ROUTES,
     Route("POST", "/exchange", answer_peer, blocks_now=needs_worker_thread, body=exchange_limit, decodes=True),
+    Route("GET", TOKEN_HASH_PATH, token_hash),
 )
 
 _HEALTH_PORT = f"health checks and metrics: {DEFAULT_PEER_PORT} by default (PEER_PORT, or HEALTH_PORT with TLS)"

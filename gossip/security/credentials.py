@@ -231,7 +231,7 @@ class Credentials(NamedTuple):
 def load_credentials(settings: Settings) -> Credentials:
     """Loads the secrets, certificates and tokens that the settings name. Raises SettingError if a file is unusable."""
     secrets = _load_lines("PEER_SECRET_FILE", settings.peer_secret_file, read_secrets)
-    signer = Signer(secrets, settings.cluster_name) if secrets else None
+    signer = Signer(secrets, settings.cluster_name, permissive=settings.is_permissive) if secrets else None
     certificates = _load_certificates(settings)
     tokens = _load_lines("CLIENT_TOKEN_FILE", settings.client_token_file, read_tokens)
     return Credentials(signer, certificates, tokens or _no_tokens)

@@ -116,8 +116,11 @@ class Signer:
         secrets: Callable[[], Sequence[bytes]],
         cluster: str,
         wall: Callable[[], int] = wall_micros,
+        permissive: bool = False,
     ) -> None:
         """`secrets` returns the current peer secrets. The node signs with the first, and accepts any of them."""
+        self.permissive = permissive
+        """Whether messages without any signature are accepted, too. A wrong signature is refused in either mode."""
         self._secrets = secrets
         self._cluster = cluster
         self._wall = wall
@@ -163,6 +166,8 @@ class Signer:
 
     def verify_response(self, challenge: Challenge, signature: str, coding: str, body: bytes) -> None:
         """Raises SignatureError unless a node of this cluster has sent this response to this request."""
+        if self.permissive and not signature:
+            return
         if not _RESPONSE_SIGNATURE.fullmatch(signature):
             raise SignatureError("missing signature", f"its answer has no signature; {_ADVICE}")
         if not self._is_valid(signature, "answer", challenge, coding, _hash(body)):

@@ -11,6 +11,7 @@ from gossip.security.signing import Signer
 from gossip.service.keyspace import Keyspace
 from gossip.service.write_record import Replicate, WriteRecord
 from gossip.store.store import Store
+from gossip.sync.admission import Admission
 from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.gossiper import Gossiper
 from gossip.sync.membership import Membership
@@ -37,6 +38,8 @@ class Services:
     """Requests replication of a client's writes, so that the client can wait for the peers' acks."""
     signer: Signer | None
     """Signs messages between peers; None without a PEER_SECRET_FILE."""
+    admission: Admission | None = None
+    """Tells peers from strangers among unsigned requests; None if PEER_ADMISSION doesn't apply."""
     metrics: Metrics
     faults: FaultReporter
     connections: Callable[[], Mapping[str, int]]

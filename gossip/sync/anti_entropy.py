@@ -32,6 +32,7 @@ from gossip.sync.wire.codec import (
 )
 from gossip.sync.wire.messages import (
     MESSAGE_BUDGET,
+    OTHER_CLUSTER_ADVICE,
     EvictionWatermark,
     GcWatermark,
     Message,
@@ -85,13 +86,16 @@ class AntiEntropy:
         budget: int = MESSAGE_BUDGET,
         now: Callable[[], float] = time.monotonic,
         name: str = "",
+        host: str = "",
     ) -> None:
-        """`budget` limits the content of each message, in bytes. `name` is this node's name, which peers display."""
+        """`budget` limits the content of each message, in bytes. `name` is this node's name, which peers display.
+        `host` is the IP address that this node advertises in pings."""
         self.staleness = StalenessGuard(store, bootstrap, now)
         self._store = store
         self._bootstrap = bootstrap
         self._cluster = cluster
         self._name = name
+        self._host = host
         self._rng = rng
         self._budget = budget
         self._cached_ack = lru_cache(maxsize=16)(self._make_ack)
@@ -248,7 +252,7 @@ class AntiEntropy:
         """
         if sender.cluster != self._cluster:
             names = " and ".join(sorted((repr(sender.cluster), repr(self._cluster))))
-            raise OtherCluster(f"the nodes belong to different clusters, {names}; use the same CLUSTER_NAME")
+            raise OtherCluster(f"the nodes belong to different clusters, {names}; {OTHER_CLUSTER_ADVICE}")
         eviction = sender.eviction_watermark
         if eviction is None:
             # A node without an eviction watermark runs release 0.3.0 or earlier, which suspends eviction. Acks (no
@@ -298,7 +302,7 @@ class AntiEntropy:
 
         With `joining`, the ping asks the peer to include this node in its `wait=all` writes.
         """
-        return Message(self._node_meta()._replace(joining=joining))
+        return Message(self._node_meta()._replace(joining=joining, host=self._host))
 
     def _builder(self, max_value_bytes: int, sender: NodeMeta | None = None) -> MessageBuilder:
         message = Message(sender or self._node_meta())

@@ -14,6 +14,8 @@ the map as soon as one of these conditions holds:
 
 Invariants:
 
+- Strict policy: with BOOTSTRAP_POLICY=strict, conditions 2 and 3 don't apply while discovery is blind or a running peer
+  refuses this node. The map probably exists then, and a rollout that went on would destroy it.
 - No timeout during progress: while the map keeps growing, the bootstrap has no time limit.
 - Acked writes are readable: a write that `wait=all` has acked must be present once the node serves reads, but peers
   don't wait for a node that is still copying. So after the copy, the node *joins* its peers, whose writes wait for it
@@ -32,7 +34,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from gossip.address import Address
 from gossip.sync.discovery import AnyDiscovery
-from gossip.sync.membership import MAX_ANNOUNCED_PEERS, Membership
+from gossip.sync.membership import DNS_LAG_SECONDS, MAX_ANNOUNCED_PEERS, Membership
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NodeMeta, State, SyncResult
 
 STALL_TIMEOUT_SECONDS = 40.0
@@ -51,6 +53,11 @@ addresses.
 JOIN_SECONDS = 10.0
 """Time limit for joining the peers after the map is copied. Joining usually takes milliseconds, or five seconds if a
 peer hangs."""
+UNREACHABLE_JOIN_SECONDS = 2.0
+"""How long a node that has copied the map keeps trying to join unreachable addresses. A network policy may admit a new
+pod to some peers later than to others."""
+JOIN_RETRY_SECONDS = 0.25
+"""Delay between attempts to join peers that are unreachable or refuse this node."""
 PROGRESS_BYTES = MESSAGE_BUDGET
 """Growth of the map that counts as progress and restarts the bootstrap's timeout: one full message. A peer with more to
 send fills its messages, so a peer that sends only an occasional key can't keep this node waiting."""
@@ -88,8 +95,11 @@ class Bootstrap:
         discoveries: Sequence[AnyDiscovery] = (),
         now: Callable[[], float] = time.monotonic,
         on_copied: Callable[[], object] = lambda: None,
+        strict: bool = False,
     ) -> None:
-        """`on_copied` is called once the map is copied, before any client reads it. It may be called several times."""
+        """`on_copied` is called once the map is copied, before any client reads it. It may be called several times.
+        `strict` selects the strict policy."""
+        self._strict = strict
         self.serves_reads = False
         """Whether reads could be served at the last check. A plain attribute, because it is read for each request."""
         self.holds = 0
@@ -157,8 +167,10 @@ class Bootstrap:
         """Whether another node of the cluster has answered."""
         self._synced_with_ready_peer = False
         """Whether this node has all entries of a peer that has finished its own bootstrap."""
-        self._join_deadline = math.inf
-        """The monotonic time at which this node stops trying to join its peers; infinite until the map is copied."""
+        self._copied_at = math.inf
+        """The monotonic time at which the copy ended and joining began; infinite until then."""
+        self._join_deadline = -math.inf
+        """The monotonic time until which joining may continue beyond `JOIN_SECONDS`, because a peer has refused."""
         self._joined: set[Address] = set()
         """The peers that have answered this node's join request, so that their writes wait for this node."""
         self._needs_sync_after_join = False
@@ -203,8 +215,14 @@ class Bootstrap:
             if reason := self._copy_pending_reason():
                 return reason
             self._on_copied()
+            self._copied_at = self._now()
+        joining_seconds = self._now() - self._copied_at
+        if joining_seconds < DNS_LAG_SECONDS and (reason := self._refusal_reason()):
+            # A peer's DNS cache may list this node later than that of the peer which gave it the map.
             self._join_deadline = self._now() + JOIN_SECONDS
-        if self._now() < self._join_deadline and (self._needs_sync_after_join or self._unjoined_peers()):
+            return reason
+        is_in_time = joining_seconds < JOIN_SECONDS or self._now() < self._join_deadline
+        if is_in_time and (self._needs_sync_after_join or self._unjoined_peers()):
             return "this node has copied the map, and is joining its peers"
         with self._changed:
             self._is_ready = True
@@ -214,13 +232,17 @@ class Bootstrap:
     @property
     def has_copied(self) -> bool:
         """Whether this node has finished copying the map. It may still be joining its peers."""
-        return self._join_deadline < math.inf
+        return self._copied_at < math.inf
 
     def _copy_pending_reason(self) -> str | None:
         """Returns a human-readable reason why peers may have more entries to copy; None if the copy is complete or
         timed out."""
         if self._synced_with_ready_peer:
             return None
+        if reason := self._blind_reason() or self._refusal_reason():
+            # The timeouts start when the obstacle has gone, so that the peers are asked before the node gives up.
+            self._last_progress = self._now()
+            return reason
         idle_seconds = self._now() - self._last_progress
         timeout = self._search_seconds(self._any_node_answers())
         # The candidates are read after discovery's timeout. In the other order, a lookup that finishes in between could
@@ -252,6 +274,21 @@ class Bootstrap:
             return reason
         self._timeout_reason = reason if timeout else None
         return None
+
+    def _blind_reason(self) -> str | None:
+        """Returns why the strict policy waits for discovery; None if it doesn't, or the policy is best-effort."""
+        for source in self._discoveries if self._strict else ():
+            if reason := source.blind_reason(self._any_node_answers()):
+                return f"{reason} (BOOTSTRAP_POLICY=strict)"
+        return None
+
+    def _refusal_reason(self) -> str | None:
+        """Returns why the strict policy waits for a peer that refuses this node; None if there is no such peer, or the
+        policy is best-effort."""
+        if not (self._strict and (refusals := self._peers.refusals())):
+            return None
+        address = min(refusals)
+        return f"the peer at {address} refuses this node: {refusals[address]} (BOOTSTRAP_POLICY=strict)"
 
     def log_progress(self) -> None:
         """Logs why the node is not ready if the bootstrap takes long, and how such a bootstrap ended. Logs only
@@ -298,6 +335,9 @@ class Bootstrap:
         applies."""
         if self.not_ready_reason() is None:
             return None
+        unjoined = self.peers_to_join()
+        if unjoined and all(map(self._peers.failed_recently, unjoined)):
+            return JOIN_RETRY_SECONDS
         address = self.next_peer()
         is_first_try = not (self._peers.failed_recently(address) if address else self._peers.known())
         return FAST_RETRY_SECONDS if is_first_try else None
@@ -350,7 +390,12 @@ class Bootstrap:
         self._needs_sync_after_join |= bool(peers)
 
     def _unjoined_peers(self) -> list[Address]:
-        unjoined = [address for address in self._peers.awaited().values() if address not in self._joined]
+        peers = [*self._peers.awaited().values()]
+        if self._strict:
+            peers += self._peers.refusals()
+        if self._synced_with_ready_peer and self._now() - self._copied_at < UNREACHABLE_JOIN_SECONDS:
+            peers += self._peers.unreachable()
+        unjoined = [address for address in dict.fromkeys(peers) if address not in self._joined]
         return unjoined[: max(0, MAX_ANNOUNCED_PEERS - len(self._joined))]
 
     def _search_seconds(self, any_node_answers: bool) -> float:

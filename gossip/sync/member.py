@@ -47,6 +47,8 @@ class Member(NamedTuple):
     """When the node at the address last joined or was introduced; -inf if neither has happened."""
     unlisted_since: float | None = None
     """Since when discovery has not listed the address; None while discovery lists it."""
+    refusal: str = ""
+    """Why the node at the address refused the latest request (`PeerFault.refusal`); empty if it did not."""
 
     def answered(self, node_id: int, now: float) -> "Member":
         """Returns the record after the node with this ID has answered a request: alive, without failures."""
@@ -70,14 +72,19 @@ class Member(NamedTuple):
         joined_at = self.joined_at if node_id == self.node_id else -math.inf
         return Member(node_id=node_id, joined_at=joined_at, unlisted_since=self.unlisted_since)
 
-    def failed(self, state: State, now: float) -> "Member":
+    def failed(self, state: State, now: float, refusal: str = "") -> "Member":
         """Returns the record after a failed request. `state` is the state that the kind of failure implies."""
         if self.state is State.LEFT and state in (State.UNREACHABLE, State.DEAD):
             # A pod that has left first refuses connections and then becomes unreachable. It stays LEFT throughout.
             state = State.LEFT
         first = self.first_failure if self.failures else now
         return self._replace(
-            state=state, failures=self.failures + 1, first_failure=first, last_failure=now, failed_since_answer=True
+            state=state,
+            failures=self.failures + 1,
+            first_failure=first,
+            last_failure=now,
+            failed_since_answer=True,
+            refusal=refusal,
         )
 
     @property

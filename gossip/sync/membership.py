@@ -21,8 +21,9 @@ Invariants:
 - Removal: an unlisted address is removed when its node stops answering, or after `KEEP_UNLISTED_SECONDS`. An empty
   discovery result says nothing about the nodes. Then an address is removed only if it is dead or has left, or if no
   node has answered there within `KEEP_UNLISTED_SECONDS`.
-- Introduction: DNS may list a new node a minute late. So a message from an unknown host adds its sender, at the port
-  that all nodes use. Nodes that join at the same time may not find each other, so their peers name them to each other.
+- Introduction: DNS may list a new node a minute late. So a message from an unknown host adds its sender, at the
+  advertised or source address and the port that all nodes use.
+  Nodes that join at the same time may not find each other, so their peers name them to each other.
   Any client of the peer port can pose as a node, so introductions stop at `MAX_INTRODUCED` unlisted addresses, and each
   process is introduced only once, unless it joins again.
 - Address reuse: Kubernetes gives the IP address of a deleted pod to another pod, maybe of another cluster. So an
@@ -142,6 +143,23 @@ class Membership:
         """Returns the addresses of all peers, in any state, without the addresses of this node itself."""
         return [*self._current_view().peers]
 
+    def verified_hosts(self) -> dict[str, Address]:
+        """Returns, by IP address, the addresses that discovery lists or at which a node of this cluster has answered.
+        The result stays the same object until the table changes."""
+        return self._current_view().verified_hosts
+
+    def addresses_of(self, node_id: int | None) -> list[Address]:
+        """Returns the known addresses of the node with this ID; an empty list for None."""
+        return [] if node_id is None else self._current_view().by_node.get(node_id, [])
+
+    def refusals(self) -> dict[Address, str]:
+        """Returns the cause for each address at which a running node has refused this node's latest request."""
+        return {address: peer.refusal for address, peer in self._current_view().peers.items() if peer.refusal}
+
+    def unreachable(self) -> list[Address]:
+        """Returns the addresses at which connection attempts get no response."""
+        return [address for address, peer in self._current_view().peers.items() if peer.state is State.UNREACHABLE]
+
     def includes_self(self) -> bool:
         """Returns whether discovery lists an address of this node itself."""
         view = self._current_view()
@@ -259,9 +277,10 @@ class Membership:
             else:
                 self._update_member(address, lambda peer: peer.answered(node_id, now))
 
-    def failed(self, address: Address, state: State = State.SUSPECT) -> None:
-        """Records that a request to the address failed. `state` is the state that the kind of failure implies."""
-        self._update_member(address, lambda peer: peer.failed(state, self._now()))
+    def failed(self, address: Address, state: State = State.SUSPECT, refusal: str = "") -> None:
+        """Records that a request to the address failed. `state` is the state that the kind of failure implies, and
+        `refusal` is the cause if a running node refused the request."""
+        self._update_member(address, lambda peer: peer.failed(state, self._now(), refusal))
 
     def heard(self, sender: NodeMeta, host: str) -> None:
         """Records an incoming message from the IP address `host`: its sender is running, joining or leaving.
@@ -276,6 +295,9 @@ class Membership:
         if removed := view.removed_by_node.get(sender.node_id):
             self._heard_from_removed(sender, removed)
             view = self._current_view()
+        # The advertised address wins, unless only the source address is known to lead to a node.
+        if sender.host and (sender.host in view.verified_hosts or host not in view.verified_hosts):
+            host = sender.host
         at_host, of_node = view.by_host.get(host, []), view.by_node.get(sender.node_id, [])
         if not at_host and not of_node:
             has_map = sender.joining or not sender.starting

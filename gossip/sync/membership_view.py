@@ -99,6 +99,12 @@ class MembershipView:
         return _group((address.host, address) for address in self.peers)
 
     @cached_property
+    def verified_hosts(self) -> dict[str, Address]:
+        """By IP address, the addresses that discovery lists or at which a node of this cluster has answered."""
+        answered = (address for address, peer in self.peers.items() if peer.has_answered)
+        return {address.host: address for address in (*answered, *self.listed)}
+
+    @cached_property
     def by_node(self) -> Mapping[int | None, list[Address]]:
         return _group((peer.node_id, address) for address, peer in self.peers.items())
 

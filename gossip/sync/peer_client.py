@@ -148,5 +148,5 @@ class PeerClient:
     def failed(self, address: Address, fault: PeerFault) -> None:
         """Records a peer's failure in the membership and the fault log. Ignores PeerIsSelf, which is not a failure."""
         if not isinstance(fault, PeerIsSelf):
-            self.peers.failed(address, fault.state)
+            self.peers.failed(address, fault.state, fault.refusal)
             self.faults.report(fault.kind, str(fault))

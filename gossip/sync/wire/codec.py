@@ -51,6 +51,7 @@ _SECTION = struct.Struct(">BI")
 # answer lacks the tag.
 _TAG_CHILD_HASHES, _TAG_KEY_DIGESTS, _TAG_WANTS, _TAG_ENTRIES, _TAG_RELAY_TO = 1, 2, 3, 4, 5
 _TAG_SYNC_WINDOW, _TAG_GC_WATERMARK, _TAG_EVICTION_WATERMARK, _TAG_NEWCOMERS, _TAG_NAME = 7, 8, 9, 10, 11
+_TAG_HOST = 12
 
 # Values of the `kind` field in the record of an entry.
 _VALUE, _TOMBSTONE = 0, 1
@@ -65,6 +66,7 @@ _ENTRY = struct.Struct(">QQHIHB")  # timestamp, node ID, lengths of key, value a
 _RANGE = struct.Struct(">QQQ")  # the three fields of a BroadcastRange
 _TWO_TIMES = struct.Struct(">QQ")  # the two times of a sync window or a watermark
 _NEWCOMER = struct.Struct(">Q16s")  # node ID, IPv6 address
+_HOST = struct.Struct(">16s")  # IPv6 address
 
 _ITEM_BYTES = {_TAG_CHILD_HASHES: _CHILD_HASHES.size, _TAG_NEWCOMERS: _NEWCOMER.size}
 """Bytes per item by section tag, for sections of fixed-size items, whose item count follows from their length."""
@@ -161,6 +163,8 @@ def encode(message: Message) -> bytes:
         sections[_TAG_EVICTION_WATERMARK] = [_TWO_TIMES.pack(*sender.eviction_watermark)]
     if sender.name or sender.version:
         sections[_TAG_NAME] = [f"{sender.version}\n{sender.name}".encode()]
+    if sender.host:
+        sections[_TAG_HOST] = [_pack_ip(sender.host)]
     if message.newcomers:
         sections[_TAG_NEWCOMERS] = [_NEWCOMER.pack(node_id, _pack_ip(host)) for node_id, host in message.newcomers]
     if message.relay_to:
@@ -278,6 +282,11 @@ def sent_fingerprint(data: bytes) -> int | None:
     return _Header._make(_HEADER.unpack_from(data)).fingerprint if len(data) >= _HEADER.size else None
 
 
+def sent_node_id(data: bytes) -> int | None:
+    """Returns the sender's node ID from an encoded message; None if the header is incomplete."""
+    return _Header._make(_HEADER.unpack_from(data)).node_id if len(data) >= _HEADER.size else None
+
+
 def _decode(data: bytes) -> Message:
     """Decodes a message. May also raise struct.error or UnicodeDecodeError, which `decode` turns into
     MalformedMessage."""
@@ -297,7 +306,7 @@ def _decode(data: bytes) -> Message:
     )
     sync_window = _PLACEHOLDER_SENDER.sync_window
     gc_watermark = eviction_watermark = None
-    name = release = ""
+    name = release = host = ""
     items, end = 0, _HEADER.size + header.cluster_length
     if end > len(data):
         raise _size_error(data, end)
@@ -319,6 +328,8 @@ def _decode(data: bytes) -> Message:
             if length > _MAX_NAME_BYTES:
                 raise MalformedMessage("the name of a node is too long")
             release, _, name = data[start:end].decode().partition("\n")
+        elif tag == _TAG_HOST:
+            host = _unpack_ip(*_HOST.unpack(data[start:end]))
         elif tag == _TAG_RELAY_TO:
             message.relay_to = BroadcastRange(*_RANGE.unpack(data[start:end]))
         elif tag == _TAG_ENTRIES:
@@ -350,6 +361,7 @@ def _decode(data: bytes) -> Message:
         joining=bool(header.flags & _JOINING),
         name=name,
         version=release,
+        host=host,
     )
     return message
 
@@ -479,6 +491,14 @@ def compress(body: bytes) -> bytes | None:
     if len(zlib.compress(sample, _ZLIB_LEVEL)) > _MAX_SAMPLE_RATIO * len(sample):
         return None
     return zlib.compress(body, _ZLIB_LEVEL)
+
+
+def decompress_header(body: bytes) -> bytes:
+    """Returns the fixed-size header of a zlib-compressed message; fewer bytes if the body is invalid."""
+    try:
+        return zlib.decompressobj().decompress(body, _HEADER.size)
+    except zlib.error:
+        return b""
 
 
 def decompress(body: bytes, max_bytes: int) -> bytes:

@@ -10,6 +10,9 @@ from gossip.sync.wire.codec import CONTENT_ENCODING, CONTENT_TYPE
 
 EXCHANGE_PATH = "/exchange"
 
+CLAIM_HEADER = "Gossip-Sender"
+"""The header with the sender's IP address and token (see `gossip.sync.admission`)."""
+
 MAX_ERROR_BYTES = 300
 """How much of the text of an error response is read."""
 
@@ -36,12 +39,12 @@ class ResponseHead(NamedTuple):
     """The value of the signature header; empty if there is none."""
 
 
-def encode_head(address: Address, length: int, coding: str = "", signature: str = "") -> bytes:
+def encode_head(address: Address, length: int, coding: str = "", signature: str = "", claim: str = "") -> bytes:
     """Returns the head of a request whose body has `length` bytes.
 
     The order of the headers is fixed, because release 0.5 has a fast path for exactly this form.
     """
-    head = b"%bContent-Length: %d\r\n" % (_constant_lines(address), length)
+    head = b"%bContent-Length: %d\r\n" % (_constant_lines(address, claim), length)
     if coding:
         head += f"Content-Encoding: {coding}\r\n".encode()
     if signature:
@@ -50,8 +53,10 @@ def encode_head(address: Address, length: int, coding: str = "", signature: str 
 
 
 @lru_cache(maxsize=256)
-def _constant_lines(address: Address) -> bytes:
+def _constant_lines(address: Address, claim: str) -> bytes:
     lines = f"POST {EXCHANGE_PATH} HTTP/1.1\r\nHost: {address}\r\n"
+    if claim:
+        lines += f"{CLAIM_HEADER}: {claim}\r\n"
     return f"{lines}Content-Type: {CONTENT_TYPE}\r\nAccept-Encoding: {CONTENT_ENCODING}\r\n".encode()
 
 

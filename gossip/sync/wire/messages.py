@@ -41,6 +41,8 @@ class PeerFault(Exception):
     """The name under which the fault is counted and logged."""
     state = State.SUSPECT
     """The membership state that the peer's address gets after this fault."""
+    refusal = ""
+    """If the fault shows that a node runs at the address but won't work with this node: the cause, for the operator."""
 
 
 class PeerUnreachable(PeerFault):
@@ -67,6 +69,21 @@ class PeerRefused(PeerFault):
     kind = "peer refused"
 
 
+NOT_ADMITTED = "discovery does not list the sender (PEER_ADMISSION=discovered)"
+"""The text of the 503 response to a stranger. It tells that response from the 503 of a busy node or of a proxy."""
+
+
+class NotAdmitted(PeerRefused):
+    """The peer admits only the nodes that its discovery lists, and this node is not among them yet."""
+
+    refusal = "its discovery does not list this node yet (PEER_ADMISSION)"
+
+
+OTHER_CLUSTER_ADVICE = (
+    "to keep the maps apart, give each application its own Service or PEERS; to share one, use the same CLUSTER_NAME"
+)
+
+
 class OtherCluster(PeerFault):
     """The peer has a different `CLUSTER_NAME`, so the nodes must not exchange entries."""
 
@@ -77,6 +94,8 @@ class OtherCluster(PeerFault):
 class NotAuthenticated(PeerFault):
     """The peer's answer has no valid signature."""
 
+    refusal = "it lacks this node's secret; add a first secret with PEER_SECRET_MODE=permissive"
+
     def __init__(self, kind: str, message: str) -> None:
         super().__init__(message)
         self.kind = kind
@@ -85,11 +104,14 @@ class NotAuthenticated(PeerFault):
 class SignatureRejected(PeerRefused):
     """The peer doesn't accept this node's signature, or asks for one."""
 
+    refusal = "it does not accept this node's signature; compare PEER_SECRET_FILE, CLUSTER_NAME and the clocks"
+
 
 class TlsFailed(PeerFault):
     """The TLS handshake failed: a certificate isn't trusted, or one side doesn't speak TLS."""
 
     kind = "TLS failed"
+    refusal = "TLS fails; compare PEER_TLS_CERT and PEER_TLS_CA"
 
 
 class CertificateExpired(TlsFailed):
@@ -163,6 +185,9 @@ class NodeMeta(NamedTuple):
     name: str = ""
     """The node's name, for display. Like `version`, it is sent only in the opening message of a comparison."""
     version: str = ""
+    host: str = ""
+    """The IP address that the node advertises (MY_POD_IP), because a proxy or NAT may hide the source address. It is
+    sent only in pings."""
 
 
 class KeyVersion(NamedTuple):

@@ -16,8 +16,10 @@ from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compres
 from gossip.sync.wire.dialer import MAX_CONNECT_SECONDS, ClientTls, Dialer, tls_fault
 from gossip.sync.wire.http_heads import EXCHANGE_PATH, ResponseHead, encode_head
 from gossip.sync.wire.messages import (
+    NOT_ADMITTED,
     SMALL_MESSAGE_BYTES,
     Message,
+    NotAdmitted,
     NotAuthenticated,
     OtherCluster,
     PeerFault,
@@ -57,6 +59,8 @@ class Transport(BaseHandler):
         """
         self.max_message_bytes = limit
         self.signs = signer is not None
+        self.claim = ""
+        """The value of the claim header in each request (see `gossip.sync.admission`); empty for no such header."""
         self.dialer = Dialer(tls)
         self._metrics = metrics or Metrics()
         self._signer = signer
@@ -124,14 +128,15 @@ class Transport(BaseHandler):
         challenge, signature = None, ""
         if self._signer:
             challenge, signature = self._signer.sign_request("POST", EXCHANGE_PATH, coding, body, nonces)
-        return encode_head(address, len(body), coding, signature), body, challenge
+        return encode_head(address, len(body), coding, signature, self.claim), body, challenge
 
     def decode_response(self, address: Address, challenge: Challenge | None, head: ResponseHead, body: bytes) -> bytes:
         """Returns the message in a response, verified and decompressed. Raises PeerFault."""
         if head.status != 200:
             self._accept_compressed.pop(address, None)  # a node of an earlier release may have replaced the peer
             text = body.decode(errors="replace").strip()
-            raise _FAULTS.get(head.status, PeerRefused)(f"{address} answered {head.status}: {text}")
+            fault = NotAdmitted if NOT_ADMITTED in text else _FAULTS.get(head.status, PeerRefused)
+            raise fault(f"{address} answered {head.status}: {text}")
         self._metrics.bytes_received.add(len(body))
         try:
             if self._signer and challenge:

@@ -120,8 +120,12 @@ class HostNode(RunningNode):
 
     def is_ready(self) -> bool:
         """Returns whether the node passes its readiness probe, so that Kubernetes would send traffic to the pod."""
+        return self.readiness().ok
+
+    def readiness(self) -> requests.Response:
+        """Returns the response to the readiness probe. Its text says why the node is not ready."""
         with self.network.at(self.host):
-            return requests.get(f"{self.peer_url}/readyz", timeout=5).ok
+            return requests.get(f"{self.peer_url}/readyz", timeout=5)
 
     def last_level(self, host: int) -> str:
         """Returns the log level of this node's last log line that mentions `host`'s address, or "" if there is none."""
@@ -269,6 +273,10 @@ class Network:
         # Drop packets that still target the peer port: they belong to old connections, because redirected packets
         # already have the new port. The rule is in the table `mangle`, because `drop` overwrites the table `filter`.
         self._set_table(host, "mangle", "INPUT", [f"! -i lo -p tcp --dport {PEER_PORT} -j DROP"] if port else [])
+
+    def hide_source(self, host: int, address: str) -> None:
+        """Makes connections to a host's peer port seem to come from `address`, as source NAT or a proxy does."""
+        self._set_table(host, "nat", "INPUT", [f"-i eth0 -p tcp --dport {PEER_PORT} -j SNAT --to-source {address}"])
 
     def configure_dns(self, host: int, *first_lines: str, search: str = DOMAIN, ndots: int = 5) -> None:
         """Writes the host's /etc/resolv.conf, by default like a pod's. Only nodes that start afterwards read it."""

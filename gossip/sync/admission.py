@@ -1,0 +1,166 @@
+"""Admission control for PEER_ADMISSION=discovered: decides whether an unsigned request comes from a peer.
+
+A request is admitted on the first of these kinds of evidence:
+
+1. Source address: the connection comes from the IP address of a peer.
+2. Callback: a proxy or source NAT hides that address, so each request also carries a *claim*: the sender's IP address
+   and a random token. The receiver asks the node at the claimed address for the hash of its token.
+3. Node ID: releases up to 0.5, and nodes with PEER_ADMISSION=any, make no claim. Their requests are admitted if they
+   carry the ID of the node at a peer's address. Node IDs are not secret, so this evidence counts only for such nodes.
+
+Invariants:
+
+- Peers only: a peer's address is one that discovery lists, or a member's at which a node of this cluster has answered.
+  Callbacks go to no other address, and no refused request changes the membership.
+- Bounded work: strangers cause at most one DNS refresh, and one callback to each peer, per `RETRY_SECONDS`.
+- Fast path: `known_host` never blocks, and recognizes each sender that `admit` has admitted by address or by claim.
+"""
+
+import hashlib
+import math
+import secrets
+import threading
+import time
+from collections.abc import Callable, Sequence
+from http.client import HTTPConnection, HTTPException
+
+from gossip.address import Address
+from gossip.bounded import BoundedDict
+from gossip.sync.discovery import AnyDiscovery
+from gossip.sync.membership import Membership
+
+TOKEN_HASH_PATH = "/token-hash"  # noqa: S105
+
+GRACE_SECONDS = 60.0
+"""How long an address stays admitted after it has left the membership. A stopping pod leaves DNS and the membership
+before it has handed its entries off."""
+
+RETRY_SECONDS = 0.5
+"""Minimum time between two DNS refreshes, or two callbacks to one peer, that unknown senders cause."""
+
+_LOOKUP_SECONDS = 0.2
+"""How long a request from an unknown sender waits for a DNS refresh."""
+
+_CALLBACK_SECONDS = 1.0
+"""Timeout for connecting to a peer, and for its answer, in a callback."""
+
+_MAX_HOSTS = 10_000
+
+
+def fetch_token_hash(address: Address) -> str | None:
+    """Returns the token hash of the node at `address`: empty if that node makes no claims, None on a failure."""
+    connection = HTTPConnection(address.host, address.port, timeout=_CALLBACK_SECONDS)
+    try:
+        connection.request("GET", TOKEN_HASH_PATH)
+        with connection.getresponse() as response:
+            if response.status == 200:
+                return response.read(64).decode("latin-1") or None
+            return "" if response.status == 404 else None
+    except (OSError, HTTPException):
+        return None
+    finally:
+        connection.close()
+
+
+def _hash(token: str) -> str:
+    return hashlib.sha256(token.encode()).hexdigest()
+
+
+class Admission:
+    """Tells peers from strangers on a peer port without a required secret or TLS. Safe to use from any thread."""
+
+    def __init__(
+        self,
+        peers: Membership,
+        discoveries: Sequence[AnyDiscovery],
+        own_host: str,
+        now: Callable[[], float] = time.monotonic,
+        fetch: Callable[[Address], str | None] = fetch_token_hash,
+    ) -> None:
+        """`own_host` is MY_POD_IP. If it is empty, this node makes no claims."""
+        token = secrets.token_hex(16)
+        self.claim = f"{own_host} {token}" if own_host else ""
+        """The value of the claim header in this node's requests."""
+        self.token_hash = _hash(token) if own_host else ""
+        """This node's answer to callbacks."""
+        self._peers = peers
+        self._discoveries = discoveries
+        self._own_host = own_host
+        self._now = now
+        self._fetch = fetch
+        self._lock = threading.Lock()
+        self._hosts: dict[str, Address] = {}
+        """The peers' addresses by IP address, as the membership had them at `_checked_at`."""
+        self._checked_at = self._refreshed_at = -math.inf
+        self._former: BoundedDict[str, tuple[Address, float]] = BoundedDict(_MAX_HOSTS)
+        """By IP address: each former peer's address, and the monotonic time at which its grace period ends."""
+        self._proven: BoundedDict[str, str] = BoundedDict(_MAX_HOSTS)
+        """The IP address in each claim that a callback has confirmed, by claim."""
+        self._callbacks: BoundedDict[Address, tuple[str | None, float]] = BoundedDict(_MAX_HOSTS)
+        """The result and the monotonic time of the last callback to each peer."""
+        self._callback_locks: BoundedDict[Address, threading.Lock] = BoundedDict(_MAX_HOSTS)
+
+    def known_host(self, source: str, claim: str) -> str | None:
+        """Returns the IP address of the peer that has sent a request; None if that takes `admit` to find out.
+
+        `source` is the connection's IP address, and `claim` the value of the claim header, or empty.
+        """
+        # Some proxies connect from the pod's own address, so that source address doesn't identify the sender.
+        is_proxied = source == self._own_host and not source.startswith(("127.", "::1"))
+        if not is_proxied and self._address_of(source):
+            return source
+        host = self._proven.get(claim)
+        return host if host and self._address_of(host) else None
+
+    def admit(self, source: str, claim: str, read_node_id: Callable[[], int | None]) -> str | None:
+        """Returns the IP address of the peer that has sent a request; None for a stranger. May block for DNS and a
+        callback. `read_node_id` returns the node ID in the request's message, and is called only without a claim."""
+        if host := self._identify(source, claim, read_node_id):
+            return host
+        if self._now() - self._refreshed_at < RETRY_SECONDS:
+            return None
+        self._refreshed_at = self._now()
+        for discovery in self._discoveries:
+            discovery.refresh_now(_LOOKUP_SECONDS)
+        return self._identify(source, claim, read_node_id)
+
+    def _identify(self, source: str, claim: str, read_node_id: Callable[[], int | None]) -> str | None:
+        if host := self.known_host(source, claim):
+            return host
+        if claim:
+            host, _, token = claim.partition(" ")
+            address = self._address_of(host)
+            if not address or self._call_back(address) != _hash(token):
+                return None
+            self._proven[claim] = host
+            return host
+        for address in self._peers.addresses_of(read_node_id()):
+            if self._address_of(address.host) and self._call_back(address) == "":
+                return address.host
+        return None
+
+    def _address_of(self, host: str) -> Address | None:
+        """Returns the address of the peer at an IP address, also during its grace period; None if there is no peer."""
+        hosts, now = self._peers.verified_hosts(), self._now()
+        if hosts is not self._hosts:
+            with self._lock:
+                for gone in self._hosts.keys() - hosts.keys():
+                    self._former[gone] = self._hosts[gone], self._checked_at + GRACE_SECONDS
+                self._hosts = hosts
+        self._checked_at = now
+        if host in hosts:
+            return hosts[host]
+        address, until = self._former.get(host, (None, -math.inf))
+        return address if now < until else None
+
+    def _call_back(self, address: Address) -> str | None:
+        """Returns the result of `fetch_token_hash` for a peer, reusing a result that is under `RETRY_SECONDS` old."""
+        with self._lock:
+            if (lock := self._callback_locks.get(address)) is None:
+                lock = self._callback_locks[address] = threading.Lock()
+        with lock:
+            token_hash, fetched_at = self._callbacks.get(address, (None, -math.inf))
+            if self._now() - fetched_at >= RETRY_SECONDS:
+                token_hash = self._fetch(address)
+                self._callbacks[address] = token_hash, self._now()
+            return token_hash

@@ -1,0 +1,65 @@
+"""With PEER_ADMISSION=discovered, only the nodes that DNS lists share the map, also behind source NAT."""
+
+import pytest
+import requests
+
+from tests.support.netns.network import PEER_PORT, HostNode, Network, are_writes_acked, wait_for_entries
+from tests.support.nodes import wait_until
+
+GATEWAY = "10.77.0.200"
+
+
+def start(network: Network, host: int, **environ: str) -> HostNode:
+    settings = {"PEER_ADMISSION": "discovered", "BOOTSTRAP_POLICY": "strict", "MY_POD_IP": network.address(host)}
+    return network.node(host, settings | environ)
+
+
+@pytest.mark.parametrize("source", ["", GATEWAY], ids=["plain", "source NAT"])
+def test_stranger_reads_and_writes_nothing(network: Network, source: str) -> None:
+    network.dns.run(hosts=network.records(0, 1))
+    for host in (0, 1) if source else ():
+        network.hide_source(host, source)
+    nodes = [start(network, host) for host in (0, 1)]
+    wait_until(lambda: [node.put_everywhere("session", b"secret") for node in nodes] == [1, 1], 20, "acks")
+    assert are_writes_acked(nodes)
+
+    # The stranger knows the cluster's name, and advertises the address of a peer.
+    stranger = start(network, 2, MY_POD_IP=network.address(1))
+    stranger.put("planted", b"value")
+    wait_until(lambda: "does not list this node" in stranger.readiness().text, what="a refusal")
+    wait_until(lambda: 'msg="stranger refused"' in nodes[0].log, what="the refusal in the log")
+    with network.at(2):
+        response = requests.post(f"http://{network.address(0)}:{PEER_PORT}/exchange", b"GC", timeout=5)
+        metrics = requests.get(f"http://{network.address(0)}:{PEER_PORT}/metrics", timeout=5).text
+    assert response.status_code == 503
+    assert response.text == "discovery does not list the sender (PEER_ADMISSION=discovered)\n"
+    assert '="stranger refused"}' in metrics
+    assert stranger.stats()["entries"] == "1"
+    assert [node.get("planted") for node in nodes] == [None, None]
+    assert [node.peer_count() for node in nodes] == [1, 1]
+
+
+def test_new_pod_waits_until_dns_lists_it_and_hands_off_after_dns_has_dropped_it(network: Network) -> None:
+    network.dns.run(hosts=network.records(0))
+    old = start(network, 0)
+    old.put("key", b"value")
+    new = start(network, 1)
+    wait_until(lambda: "refuses this node" in new.readiness().text, what="a refusal")
+    network.dns.hosts(*network.records(0, 1))
+    wait_until(new.is_ready, what="a node that is ready")
+    assert new.get("key") == b"key=value\n"
+    assert old.put_everywhere("key", b"value") == 1
+
+    network.dns.hosts(*network.records(1))
+    old.put("last", b"words")
+    old.stop()
+    assert 'msg="handed over"' in old.log
+    wait_for_entries([new], {"last": b"words"})
+
+
+def test_node_without_admission_is_admitted_behind_source_nat(network: Network) -> None:
+    network.dns.run(hosts=network.records(0, 1))
+    network.hide_source(0, GATEWAY)
+    nodes = [start(network, 0), network.node(1)]
+    wait_until(lambda: all(node.is_ready() for node in nodes) and are_writes_acked(nodes), 20, "acks")
+    assert nodes[1].put_everywhere("large", b"compressible" * 10_000) == 1
