@@ -207,6 +207,27 @@ def test_pushes_for_a_slow_peer_are_coalesced_instead_of_dropped(monkeypatch):
         assert sum(requests) <= 34
 
 
+def test_push_that_was_recorded_on_a_link_is_refused_on_another_connection():
+    def forward_and_record(connection):
+        with socket.create_connection(peer) as upstream:
+            while request := connection.recv(65536):
+                recorded.append(request)
+                upstream.sendall(request)
+                connection.sendall(upstream.recv(65536))
+
+    recorded = []
+    with peer_ports(1, signed=True) as ([peer], _), TinyServer(forward_and_record) as tap:
+        for _ in range(2):  # the second writer stands for a restart of the first
+            with Writer([tap.address], make_signer()) as node:
+                assert [node.write() for _ in range(2)] == [(1, True)] * 2
+        assert len(recorded) == 4
+        for request in recorded:
+            with socket.create_connection(peer, 30) as replay:
+                replay.sendall(request)
+                response = replay.recv(65536)
+            assert (response[9:12], response.splitlines()[-1]) == (b"401", b"the message was sent before")
+
+
 def test_idle_link_is_closed(monkeypatch):
     def ack_and_wait_for_the_end(connection):
         receive_request(connection)
