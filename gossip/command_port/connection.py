@@ -47,7 +47,7 @@ _MAX_UNREAD_BYTES = 64 * 1024
 """A backed-up client with more bytes of unparsed input than this is assumed to be pipelining without reading."""
 
 STALL_SECONDS = 1.0
-"""Seconds that a client with a full reply queue may read nothing before its remaining commands are shed."""
+"""Seconds that a client with a full reply queue may read nothing before its commands get errors instead of running."""
 
 _ERRORS_PER_BATCH = 100
 
@@ -81,7 +81,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     no_majority_error: bytes
     """The protocol's encoded error reply for a write that a majority of the nodes has not acked."""
     backlog_error: bytes
-    """The protocol's encoded error reply for a command that is shed because the client does not read its replies."""
+    """The protocol's encoded error reply for a command that is not run because the client does not read its replies."""
 
     def __init__(
         self, port: Port, parser: Parser[Request], login: Login, client: socket.socket, address: Any, server: Host
@@ -115,20 +115,25 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._stall_deadline = 0.0
         """Monotonic time by which a client with a full reply queue must read some bytes; 0 if the queue is not full."""
         self._is_shedding = False
-        """Whether commands get `backlog_error` instead of running, until the client has caught up with its replies."""
+        """Whether commands get an error reply instead of running (load shedding), until the client reads its
+        replies."""
         self._errors_owed = 0
-        """Number of shed commands whose error reply is not in the output yet. Only a count is kept, to bound memory."""
+        """Number of error replies still to send for commands that load shedding refused. A mere count bounds memory."""
         self._work_started = 0.0
         self._is_idle = False
-        """Whether all input is processed, and no reply is held or backed up. Only then may the fast path run."""
+        """Whether all input is processed, and no reply waits for acks or for the socket.
+
+        Only then may a single GET or SET take the fast path, which skips the parser and flow control.
+        """
 
     # Hooks that the Redis and memcached subclasses implement
 
     @abstractmethod
     def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
-        """Runs a request, records its label and keys in `_call`, and returns its reply or a `Deferred`.
+        """Runs a request, and records its command name and keys in `_call`, for metrics and the access log.
 
-        Raises WriteRefused if the command fails without changing anything.
+        Returns the reply, or a `Deferred` if a worker thread must finish the command. Raises WriteRefused if the
+        command fails without changing anything.
         """
 
     @abstractmethod
@@ -145,16 +150,17 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     @abstractmethod
     def _shed(self, request: Request) -> bool:
-        """Prepares to answer a request with `backlog_error` instead of running it.
+        """Prepares to refuse a request, for load shedding, because the client does not read its replies.
 
         Returns False if the request must run anyway, because it has no reply that could carry the error.
         """
 
     @abstractmethod
     def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
-        """Returns the command in a packet that is exactly one plain read or write of a key; otherwise None.
+        """Returns the command in a packet that is exactly one GET or SET of a key; otherwise None.
 
-        The command must need none of the checks in `_dispatch` other than those that `_run_fast_path` makes.
+        The command then skips `_dispatch`, so it may need only the checks of `_run_fast_path`: the client is logged in,
+        the node has bootstrapped, and no transaction could block the command.
         """
 
     def _session_bytes(self) -> int:
@@ -162,7 +168,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         return 0
 
     def _send_messages(self) -> None:
-        """Adds undelivered pub/sub messages to the output, unless the connection is backed up."""
+        """Adds undelivered pub/sub messages to the send buffer, unless too many unsent bytes are waiting there."""
 
     def _before_reply(self) -> None:
         """Adds any output that must precede the current command's reply, such as undelivered pub/sub messages."""
@@ -218,7 +224,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         return True
 
     def flush(self) -> bool:
-        if self._is_idle:  # the fast path has run, so its reply is the only thing to handle
+        if self._is_idle:  # a single GET or SET has run on the fast path, so only its reply needs handling
             self._output.send()
             if not self._output.backlog_bytes:
                 return True
@@ -243,13 +249,13 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _park(self) -> None:
         """Sends the client's writes to the peers, and has the event loop resume the client on their acks or timeout."""
-        # In these rare states a worker thread waits instead. The event loop would spin, for example on a socket at EOF.
+        # In these rare states a worker thread waits for the acks. The event loop would spin, as on a socket at EOF.
         if self._is_closing or self._input_has_ended or self._is_shedding or self._replies.record.is_large:
             self._block(self._await_acks)
             return
         self._send_writes()
         self.deadline = self._replies.deadline
-        if not self._may_block:  # a worker thread hands the connection back with its deadline
+        if not self._may_block:  # after a worker thread, the event loop sets this timer when it takes over again
             self.server.wake_at(self.deadline)
 
     def prepare_for_thread(self) -> None:
@@ -364,7 +370,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         return self._parser.unread_bytes > _MAX_UNREAD_BYTES and self._login.is_valid()
 
     def _may_run(self) -> bool:
-        """Whether backpressure allows the next command to run, or to be shed."""
+        """Whether backpressure from unsent replies allows the next command to be processed (run, or refused)."""
         if not self._is_backed_up:
             return True
         if self._is_shedding:
@@ -388,7 +394,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 self._block(self._await_acks)
             now = time.monotonic()
             if now > started + TURN_SECONDS and self._may_block:
-                self._send_writes()  # the timeout for their acks runs while the pipeline continues
+                self._send_writes()  # so that the writes' ack timeout runs while the pipeline continues
                 started = now
             elif now > started + TURN_SECONDS:
                 if now > started + 2 * TURN_SECONDS and self._parser.unread_bytes:
@@ -417,7 +423,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         return True
 
     def _run_and_reply(self, run: Callable[..., Reply | Deferred[Reply]], *args: object) -> None:
-        """Calls `run(*args)`, the current command or its deferred rest, and queues the reply or the error reply."""
+        """Calls `run(*args)`, which runs or finishes the current command, and queues the reply or the error reply."""
         try:
             reply = run(*args)
         except WriteRefused as error:
@@ -448,12 +454,15 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         raise NeedsThread
 
     def _send_writes(self) -> None:
-        """Sends the held replies' writes to the peers, unless they are so large that `_await_acks` must batch them."""
+        """Sends the client's writes that need acks to the peers, without blocking.
+
+        Does nothing if they have too many keys for one message; `_await_acks` then sends them in batches.
+        """
         if self._replies.held and not self._replies.record.is_large:
             self._replies.send_writes(on_done=partial(self.server.notify, self))
 
     def _await_acks(self) -> None:
-        """Blocks until the peers have acked the client's writes or the wait times out, then sends the held replies."""
+        """Blocks until the peers have acked the client's writes or the wait times out, then sends their replies."""
         self._replies.await_acks((self.no_majority_error,))
         self.deadline = math.inf
         self._send()
@@ -469,7 +478,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Logs unparsable input, queues a final error reply, and marks the connection for closing."""
         self._is_closing, self._call = True, Call(time.monotonic())
         self._release_input()
-        if self._errors_owed:  # the client would take the final error for the reply to a shed command
+        if self._errors_owed:  # the client would mistake this error for the reply to an earlier, refused command
             raise ClientGone
         if isinstance(error, ForeignProtocol):
             log.warning(error.warning)
@@ -514,7 +523,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._send()
 
     def _count_memory(self) -> None:
-        """Updates the client's memory account, and enforces the limit. Raises ClientGone if this client is evicted."""
+        """Recounts the bytes held for this client, and enforces the memory limit that all clients share.
+
+        Raises ClientGone if this client is disconnected for holding too much.
+        """
         parser, account = self._parser, self._account
         private = self._replies.private_bytes + self._session_bytes()
         if self._has_input or parser.is_within_command:
@@ -531,7 +543,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     def _wait_for(self, read: bool, write: bool) -> None:
         if read != self.waits_to_read or write != self.waits_to_write:
             self.waits_to_read, self.waits_to_write = read, write
-            if not self._may_block:  # a worker thread hands the connection back with its events
+            if not self._may_block:  # after a worker thread, the event loop updates the socket events itself
                 self.server.update_events(self)
 
     def _set_deadlines(self) -> None:

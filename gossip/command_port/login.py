@@ -8,7 +8,7 @@ Tokens = Callable[[], tuple[bytes, ...]]
 
 
 def no_tokens() -> tuple[bytes, ...]:
-    """Returns no tokens, which turns authentication off. The `Tokens` of a port without CLIENT_TOKEN_FILE."""
+    """Returns no tokens, which turns authentication off. Used when the setting CLIENT_TOKEN_FILE is not set."""
     return ()
 
 

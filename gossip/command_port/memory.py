@@ -21,12 +21,12 @@ MAX_REPLY_BYTES = 64 * MIB
 """The most reply bytes that are queued for a client that is still sending its pipeline. Also the largest reply."""
 
 _QUEUE_SLACK_BYTES = 3 * MIB
-"""Bytes allowed beyond `MAX_REPLY_BYTES`, for the overhead of one full reply queue and for other, small clients."""
+"""Bytes that queued replies may take beyond the limit for one client, for overhead and for other, small clients."""
 _RESERVE_BYTES = 7 * MIB
 """Bytes of the memory limit that queued pipeline replies never take, so that clients that do read can be served."""
 
 _HOLD_OVERHEAD_BYTES = 80
-"""Bytes that a reference to a shared object takes in a client's queue."""
+"""Bytes of overhead for each reference, in a client's queue, to a value or message that clients may share."""
 
 log = logging.getLogger("gossipcar.serving")
 
@@ -45,13 +45,15 @@ class ClientMemory:
         self.lock = threading.Lock()
         self.accounts: set[Account] = set()
         self.holders: dict[int, int] = {}
-        """Reference count of each object that accounts share, by the object's `id`."""
+        """For each value or message that is queued for clients, the number of references to it, by the object's
+        `id`."""
         self._evictions = evictions
 
     def evict_larger(self, account: "Account", needed: int, limit: int) -> bool:
-        """Disconnects the largest clients until `account` can grow by `needed` bytes with the total within `limit`.
+        """Disconnects the clients that hold the most memory, to make room for the client of `account`.
 
-        Only clients larger than the grown `account` are disconnected. Returns False if that does not free enough.
+        Stops once `needed` more bytes keep the total of all clients within `limit` bytes. Only clients that hold more
+        than `account` would then hold are disconnected. Returns False if that does not free enough.
         """
         while self.total + needed > limit:
             with self.lock:
@@ -77,7 +79,10 @@ class Account:
     """The bytes of memory that the node holds on behalf of one client. Thread-safe."""
 
     def __init__(self, memory: ClientMemory, disconnect: Callable[[], None]) -> None:
-        """`disconnect` must end the client's connection and release its shared objects, and must be thread-safe."""
+        """Opens one client's memory account within `memory`, the total of all clients.
+
+        `disconnect` must end the client's connection and release its queued replies and messages, from any thread.
+        """
         self._memory = memory
         self.disconnect = disconnect
         self.size = 0
@@ -104,7 +109,7 @@ class Account:
         self._count(objects, 1)
 
     def release(self, objects: Iterable[tuple[object, int]]) -> None:
-        """Undoes `hold` for these (object, size in bytes) pairs. Also works after `close`."""
+        """Stops charging these (object, size in bytes) pairs to this client's memory. Also works after `close`."""
         self._count(objects, -1)
 
     def _count(self, objects: Iterable[tuple[object, int]], sign: int) -> None:
@@ -125,23 +130,26 @@ class Account:
         return max(self.size, self._memory.total) < self._memory.max_queued_bytes
 
     def evict_larger_to_queue(self) -> bool:
-        """Disconnects larger clients until more replies may be queued for this client. Returns whether they may."""
+        """Disconnects clients that hold more memory, to make room for this one's replies. Returns whether there is."""
         return self._memory.evict_larger(self, 1, self._memory.max_queued_bytes) and self.may_queue
 
     def reserve(self, size: int) -> bool:
-        """Charges `size` more private bytes, disconnecting larger clients if needed. Returns whether the bytes fit."""
+        """Charges `size` more bytes to this client alone, and returns whether they fit the limit for all clients.
+
+        If needed, disconnects clients that hold more memory.
+        """
         fits = self._memory.evict_larger(self, size, self._memory.max_bytes)
         if fits:
             self.set_private(self.private_bytes + size)
         return fits
 
     def enforce_limit(self) -> None:
-        """Disconnects the largest clients, which may include this one, until the total is within the limit."""
+        """Disconnects the clients that hold the most memory, possibly this one, until all together fit the limit."""
         if not self._memory.evict_larger(self, 0, self._memory.max_bytes):
             self._memory.evict(self)
 
     def close(self) -> bool:
-        """Closes the account, and removes its private bytes from the total. Returns False if it was closed already."""
+        """Stops counting the bytes that only this client holds. Returns False if the account was closed already."""
         with self._memory.lock:
             was_open, self.is_closed = not self.is_closed, True
             self.size -= self.private_bytes

@@ -35,7 +35,7 @@ def coalesce(chunks: Iterable[bytes]) -> list[bytes]:
 
 
 def with_sizes(chunks: Iterable[bytes]) -> list[tuple[bytes, int]]:
-    """Returns (chunk, length) pairs, the form that `Account.hold` and `Account.release` take."""
+    """Returns (chunk, length in bytes) pairs, the form in which chunks are charged to a client's memory account."""
     return [(chunk, len(chunk)) for chunk in chunks]
 
 
@@ -57,7 +57,8 @@ class Output:
         self.backlog_bytes = 0
         """Number of bytes that the socket has not accepted yet, because its buffer was full."""
         self._lock = threading.Lock()
-        """Guards the backlog, which another thread discards if it evicts the client."""
+        """Guards the queue of unsent bytes, which another thread discards if it disconnects the client to free
+        memory."""
 
     def add(self, chunks: Sequence[bytes]) -> None:
         """Buffers reply chunks for the next `send`."""
@@ -116,7 +117,7 @@ class Output:
             return 0
 
     def discard(self) -> None:
-        """Frees the backlog of a connection that has ended. Thread-safe."""
+        """Frees the unsent bytes of a connection that has ended. Thread-safe."""
         with self._lock:
             self._account.release(with_sizes(self._backlog))
             self._backlog.clear()

@@ -41,7 +41,10 @@ class Port(NamedTuple):
         log.warning("command refused", extra={"protocol": self.protocol, "command": command, "error": reason})
 
     def report_missing_acks(self, writes: int, acks: int) -> None:
-        """Logs and counts writes that fewer peers have acked than the port's setting asks for."""
+        """Logs and counts writes that fewer peers have acked than REDIS_WAIT or MEMCACHED_WAIT asks for.
+
+        `writes` is the number of these writes, and `acks` is the number of peers that did ack.
+        """
         self.services.metrics.unacked_writes.add(self.protocol, writes)
         detail = f"{self.protocol.upper()}_WAIT={self.wait}, but only {acks} peers have it"
         self.services.faults.report("write not confirmed in time", detail)

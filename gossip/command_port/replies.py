@@ -23,7 +23,7 @@ from gossip.service.write_record import WAIT_SECONDS
 from gossip.sync.acks import Acks, PendingWrite
 
 MAX_HELD_BYTES = 1024 * 1024
-"""A pipeline pauses for its acks once its held replies, plus the commands received meanwhile, take this many bytes.
+"""A pipeline pauses once the replies that wait for acks, plus the commands received meanwhile, take this many bytes.
 That is about 4,000 small writes. Without the pause, a client could write faster than the peers ack."""
 _REPLY_OVERHEAD_BYTES = 200
 
@@ -59,7 +59,8 @@ class _Held(NamedTuple):
     is_write: bool
     size: int
     shared: Sequence[tuple[bytes, int]]
-    """The (chunk, length) pairs of a large reply, which are charged to the client's account as shared objects."""
+    """The (chunk, length) pairs of a large reply. A chunk counts once toward the memory limit, however many clients it
+    is queued for."""
 
 
 class Replies:
@@ -78,21 +79,21 @@ class Replies:
         self.held: deque[_Held] = deque()
         """The reply of the oldest write that waits for acks, and all replies after it."""
         self._waits: deque[tuple[PendingWrite, int]] = deque()
-        """The writes that were sent to peers, oldest first, each with the number of held replies that it releases."""
+        """The writes that were sent to peers, oldest first, each with the number of replies that wait for its acks."""
         self._unsent = 0
-        """Number of replies at the end of `held` that no entry of `_waits` covers yet."""
+        """Number of the newest held-back replies that are not yet tied to a write that was sent to the peers."""
         self._unsent_deadline = math.inf
         """Monotonic ack deadline of the oldest write that was not sent to the peers yet; infinite if there is none."""
         self._reachable_peers = 0
-        """Number of peers that had acked when a long pipeline's wait last timed out."""
+        """Number of peers that had acked when a long pipeline last timed out waiting for acks."""
         self.impatient_until = 0.0
-        """Monotonic time until which the rest of a long pipeline waits for only `_reachable_peers` acks, so that a hung
-        peer delays the pipeline only once. The connection sets it to 0 when the pipeline ends."""
+        """Monotonic time, in seconds, until which a long pipeline waits for only as many acks as it got before its last
+        timeout, so that a hung peer delays it only once. The connection sets it to 0 when the pipeline ends."""
         self.input_bytes = 0
-        """Bytes that the client has sent since the oldest held reply was held."""
+        """Bytes that the client has sent since its replies began to be held back for acks."""
         self.held_bytes = 0
         self.private_bytes = 0
-        """Bytes of `held_bytes` that only this client holds, as opposed to large values that clients may share."""
+        """Bytes of the replies that wait for acks, without large values, which other clients may share."""
 
     def add(self, chunks: Sequence[bytes], call: Call | None = None, status: int = 200) -> None:
         """Passes a command's reply to the output, or holds the reply if it must wait for acks.
@@ -109,7 +110,10 @@ class Replies:
             self.count_and_log(call, status, chunks)
 
     def _needs_acks(self, call: Call) -> bool:
-        """Whether the reply to a command that has just written must wait for acks. If not, tells the write record."""
+        """Whether the reply to `call`, a command that has just written, must wait for acks from peers.
+
+        If not, notes that in the record of the client's writes, for a later Redis WAIT.
+        """
         self._writes_seen = self.record.count
         wait = self._port.wait
         if self.held and call.wants_acks:
@@ -140,7 +144,7 @@ class Replies:
 
     @property
     def is_full(self) -> bool:
-        """Whether so much waits for acks that the client's next command must wait, too."""
+        """Whether the replies that wait for acks, plus the input since, take so much memory that the client pauses."""
         return self.held_bytes + self.input_bytes > MAX_HELD_BYTES
 
     @property
@@ -154,23 +158,24 @@ class Replies:
         return bool(self._waits) and self._waits[0][0].is_done
 
     def send_writes(self, on_done: Callable[[], object] | None = None) -> None:
-        """Sends the writes of the held replies to the peers, unless they were sent before. Returns at once.
+        """Sends the writes whose replies wait for acks to the peers, unless they were sent before. Returns at once.
 
-        `on_done` is called on another thread if their wait ends before `deadline`.
+        `on_done` is called on another thread if the wait for their acks ends before its timeout.
         """
         if self._unsent_deadline < math.inf:
             is_impatient = self.impatient_until > time.monotonic()
             wanted = str(self._reachable_peers) if is_impatient else self._port.wait
             self._waits.append((self.record.start(wanted, self._unsent_deadline, on_done), self._unsent))
-        elif self._unsent:  # no write is among the new replies, so they are released with the latest wait
+        elif self._unsent:  # the new replies are not for writes, so they go out when the latest write is acked
             write, count = self._waits.pop()
             self._waits.append((write, count + self._unsent))
         self._unsent, self._unsent_deadline = 0, math.inf
 
     def release_acked(self, no_majority: Sequence[bytes]) -> None:
-        """Passes the held replies whose wait has ended to the output. Does not block.
+        """Passes the replies that no longer wait for acks to the send buffer. Does not block.
 
-        `no_majority` replaces the reply of each write that needed a majority of acks and missed it.
+        `no_majority` is the encoded error that replaces the reply of each write that needed a majority of acks and
+        missed it.
         """
         while self.can_release:
             self._finish_oldest(no_majority)
@@ -200,18 +205,24 @@ class Replies:
         if write.wanted != self._port.wait:
             acks = Acks(acks.peers, is_enough=False)
         if not self._waits and self._unsent_deadline == math.inf:
-            count, self._unsent = count + self._unsent, 0  # no write is among the replies that follow
+            count, self._unsent = count + self._unsent, 0  # the later replies are not for writes, so need no acks
         self._release(count, acks, no_majority)
         return acks
 
     def close(self) -> None:
-        """Counts the held replies of a client that has gone, and frees their memory. Its writes still replicate."""
+        """For a client that has gone, frees the replies that wait for acks, and counts their commands in the metrics.
+
+        The client's writes still replicate.
+        """
         self.record.mark_unacked()
         self._waits.clear()
         self._release(len(self.held), Acks(0, is_enough=True), ())
 
     def _release(self, count: int, acks: Acks, no_majority: Sequence[bytes]) -> None:
-        """Passes the oldest held replies to the output."""
+        """Passes the `count` oldest replies that waited for acks to the send buffer. `acks` is the wait's outcome.
+
+        If a required majority is missing, each write gets the encoded error `no_majority` instead of its reply.
+        """
         unacked_writes = 0
         for _ in range(count):
             chunks, call, status, is_write, size, shared = self.held.popleft()

@@ -49,7 +49,7 @@ class Command(NamedTuple):
     options: Mapping[bytes, bytes] = {}
     """The flags of a meta command, in the order sent, as letter -> token. `T60` becomes `T` -> `60`."""
     numeric_options: Mapping[bytes, int] = {}
-    """The parsed tokens of the meta flags that take a number, by the flag's letter."""
+    """For the flags of a meta command that take a number, such as `T60`, the number by the flag's letter."""
 
     @property
     def is_quiet(self) -> bool:
@@ -80,7 +80,7 @@ def _check_key(key: bytes) -> bytes:
 
 def _check_new_key(key: bytes) -> bytes:
     """Returns a key that may be written. Raises CommandError if it is too long, or not UTF-8 as HTTP clients need."""
-    if not is_valid(_check_key(key)):  # empty and internal keys were refused earlier, which leaves UTF-8
+    if not is_valid(_check_key(key)):  # the other key rules were checked earlier, so only bad UTF-8 fails here
         raise CommandError(NOT_UTF8)
     return key
 

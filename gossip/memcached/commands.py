@@ -23,7 +23,7 @@ CHUNKS_PER_VALUE = 3
 
 
 def values(found: Found, with_cas: bool) -> Reply:
-    """Returns the reply to `get` for these keys and entries; `with_cas` adds the CAS IDs, as for `gets`."""
+    """Returns the reply to `get` for the (key, entry) hits in `found`; `with_cas` adds the CAS IDs, as for `gets`."""
     chunks: list[bytes] = []
     for key, entry in found:
         value = entry.value or b""
@@ -77,7 +77,7 @@ def delete(items: Items, command: Command, _: bytes) -> Reply:
 
 
 def flush(items: Items, command: Command, _: bytes) -> Reply:
-    """Handles `flush_all`: deletes all cache entries. A delayed flush is refused."""
+    """Handles `flush_all`: deletes all cache entries, the values that LRU may evict. A delayed flush is refused."""
     if command.exptime > 0:
         raise CommandError(b"SERVER_ERROR flush_all can't be delayed here; send it without a time")
     items.flush()
@@ -153,7 +153,11 @@ def _counted(run: Handler) -> Handler:
 
 
 def _store(run: Handler, overwrites: Predicate = _never, needs_bootstrap: bool = True) -> CommandSpec:
-    """Returns the spec of a storage command, whose line is followed by a value."""
+    """Returns the command table's entry for a command such as `set`, whose line is followed by a value.
+
+    `run` is its handler. `overwrites` tells whether the command writes unconditionally. With `needs_bootstrap`, the
+    command waits until a new node has copied the map.
+    """
     return CommandSpec(
         arguments.write,
         run,
@@ -165,7 +169,10 @@ def _store(run: Handler, overwrites: Predicate = _never, needs_bootstrap: bool =
 
 
 def _change(parse: Callable[[list[bytes]], Command], run: Handler) -> CommandSpec:
-    """Returns the spec of a command that modifies an existing key, and whose line is not followed by a value."""
+    """Returns the command table's entry for a command such as `incr`, which modifies a key and sends no value.
+
+    `parse` validates the command line, and `run` is the handler.
+    """
     return CommandSpec(parse, _counted(run), accepts_noreply=True)
 
 

@@ -48,7 +48,8 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         super().__init__(port, parser, login, client, address, server)
         self._items = Items(port.services, self._keyspace, outcomes)
         self._noreply_call: Call | None = None
-        """The `Call` of the latest command with `noreply`, whose reply `_encode` drops."""
+        """The log and metrics record of the latest command with `noreply`, by which `_encode` knows to drop its
+        reply."""
 
     def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
         line, command, value = request
@@ -116,7 +117,10 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
             raise _NotBootstrapped(f"SERVER_ERROR {missing}; try again later".encode())
 
     def _read_many(self, batches: Callable[[], Iterator[Line]]) -> Reply:
-        """Runs a read of many keys in batches, and streams the values to the client. Blocks."""
+        """Runs a read of many keys, and streams the values to the client. Blocks.
+
+        `batches` yields the read as several command lines, each with some of the keys.
+        """
         for part in batches():  # validates all keys first: an error can't follow values that were sent
             keys = part.parse().keys
             self._call.keys = self._call.keys or keys
@@ -133,7 +137,8 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
     def _stream_reply(self, items: Iterator[Reply], seconds: float = math.inf) -> Reply:
         """Sends a long reply as the client reads it, so that the reply is never in memory as a whole. Blocks.
 
-        Returns the unsent tail, with END. Raises ClientGone if sending takes more than `seconds` in total.
+        `items` yields the reply's parts, each a value or a line. Returns the unsent tail, with END. Raises ClientGone
+        if sending takes more than `seconds` in total.
         """
         self._await_acks()
         part: list[bytes] = []

@@ -1,4 +1,4 @@
-"""memcached's operations on items, implemented on the keyspace.
+"""memcached's operations on keys and values, implemented on the keyspace, the node's interface to the replicated map.
 
 Invariants:
 
@@ -37,7 +37,7 @@ from gossip.store.errors import ConditionFailed, NotAnInteger, StoreDraining, Wr
 from gossip.store.store import Condition
 
 MAX_RELATIVE_SECONDS = 30 * 24 * 3600
-"""The greatest exptime that is a TTL in seconds. memcached takes a greater exptime for a Unix time."""
+"""The greatest expiration time (exptime) that memcached reads as a TTL in seconds; a greater one is a Unix time."""
 
 STORED, NOT_STORED, EXISTS, NOT_FOUND = b"STORED", b"NOT_STORED", b"EXISTS", b"NOT_FOUND"
 TOO_LARGE = b"SERVER_ERROR object too large for cache"
@@ -50,9 +50,9 @@ _REFUSALS = {
 """memcached's reply for each exception with which the store refuses a write. Others mean that the store is full."""
 
 CLAIMED, STALE = 1, 2
-"""The lease flags of a value. CLAIMED: one client holds the lease to recompute the value. STALE: the value is
-invalidated, but can still be read. Both flags together give the greatest number, so a claim on a stale value wins when
-nodes merge."""
+"""Flags on a value for memcached's leases, which let only one client recompute it. CLAIMED: a client holds the lease.
+STALE: the value is invalidated, but can still be read. Both flags together give the greatest number, so a claim on a
+stale value wins when nodes merge."""
 
 _NUMBER = re.compile(rb"-?[0-9]{1,100} *")
 _MAX_NUMBER = 2**64 - 1
@@ -115,7 +115,10 @@ class Items:
         return found
 
     def read_and_touch(self, keys: Sequence[bytes], exptime: int) -> Found:
-        """Returns (key, entry) for each key that has a value, and sets each key's TTL after reading it."""
+        """Returns (key, entry) for each key that has a value, and then sets the key's expiry to `exptime`.
+
+        `exptime` is 0 for no expiry, a TTL in seconds up to 30 days, or else a Unix time.
+        """
         found: Found = []
         for key in keys:
             found += self.read((key,))
@@ -124,7 +127,7 @@ class Items:
         return found
 
     def count_read(self, key: bytes, is_hit: bool) -> None:
-        """Counts a hit or miss for a key that `mg` has read, and touches the key for LRU."""
+        """Counts a hit or miss for a key that the meta command `mg` has read, and marks the key as used for LRU."""
         self._keyspace.touch(key)
         (self._count_hits if is_hit else self.count_miss)()
 
@@ -150,9 +153,10 @@ class Items:
         return (micros_left + MICROS - 1) // MICROS
 
     def write(self, key: bytes, value: bytes, flags: int, exptime: int, condition: Condition | None = None) -> Entry:
-        """Writes a value if the condition holds, and returns the new entry.
+        """Writes a value, with the client's opaque `flags`, if `condition` accepts the old entry. Returns the new one.
 
-        If an unconditional write is refused, for example by a full store, the outdated old value is deleted.
+        `exptime` is 0 for no expiry, a TTL in seconds up to 30 days, or else a Unix time. If an unconditional write is
+        refused, for example by a full store, the outdated old value is deleted.
         """
         attributes = encode_attributes(self._expires_at(exptime), flags=flags)
         try:
@@ -164,7 +168,10 @@ class Items:
         return entry
 
     def cas(self, key: bytes, value: bytes, flags: int, exptime: int, cas: int) -> Entry:
-        """Writes a value if the key's CAS ID is `cas`. Otherwise raises CommandError with EXISTS or NOT_FOUND."""
+        """Writes a value if the key's CAS ID is `cas`. Otherwise raises CommandError with EXISTS or NOT_FOUND.
+
+        `flags` and `exptime` are memcached's opaque client flags and its expiration time in seconds.
+        """
         try:
             return self.write(key, value, flags, exptime, lambda entry: entry is not None and cas_id(entry) == cas)
         except ConditionFailed:
@@ -212,7 +219,10 @@ class Items:
             return max(0, new)
 
     def touch(self, key: bytes, exptime: int) -> Entry:
-        """Sets a key's TTL, and returns the new entry, whose CAS ID is unchanged. Raises CommandError for a miss."""
+        """Sets a key's expiry, and returns the new entry, whose CAS ID is unchanged. Raises CommandError for a miss.
+
+        `exptime` is 0 for no expiry, a TTL in seconds up to 30 days, or else a Unix time.
+        """
         expires_at = self._expires_at(exptime)
         touched = self._keyspace.change_attributes(key, lambda entry: replace_expiry(entry.attributes, expires_at))
         if touched is None:
@@ -220,7 +230,7 @@ class Items:
         return touched
 
     def claim(self, key: bytes, seen: Entry) -> bool:
-        """Tries to take the lease to recompute a value, and returns whether this client has won it.
+        """Tries to take the lease, the sole right to recompute a value, and returns whether this client has won it.
 
         `seen` is the entry that the client has read. The claim fails if the entry has changed since.
         """
@@ -228,13 +238,14 @@ class Items:
         try:
             self._keyspace.change_attributes(key, lambda _: claimed, partial(eq, seen))
         except WriteRefused:
-            return self.find(key) is None  # if the value has expired meanwhile, no other client holds its lease
+            return self.find(key) is None  # if the value has expired meanwhile, this client may recompute it
         return True
 
     def add_claimed(self, key: bytes, exptime: int) -> Entry | None:
-        """Creates an empty placeholder for a missing key, with the lease to compute its value for this client.
+        """Creates an empty placeholder for a missing key, and gives this client the sole right to compute its value.
 
-        Returns the new entry; None if the key has a value or the write is refused.
+        `exptime` is the placeholder's memcached expiration time, in seconds. Returns the new entry; None if the key has
+        a value or the write is refused.
         """
         attributes = replace_lease_flags(encode_attributes(self._expires_at(exptime), flags=0), CLAIMED)
         try:
@@ -244,7 +255,11 @@ class Items:
         return entry
 
     def make_stale(self, key: bytes, exptime: int | None, cas: int | None) -> None:
-        """Marks a value as stale, so that the next client that reads it with `mg` wins the lease to recompute it."""
+        """Marks a value as stale, so that the next client that reads it with `mg` is told to recompute it.
+
+        `exptime`, if given, is its new memcached expiration time, in seconds. Raises CommandError if the key is
+        missing, or if `cas` is given and is not the value's CAS ID.
+        """
 
         def change(old: Entry | None) -> Item | None:
             if old is None:
@@ -256,7 +271,10 @@ class Items:
         self._update(key, change, NOT_FOUND)
 
     def set_stale(self, key: bytes, value: bytes, flags: int, exptime: int, cas: int) -> Entry:
-        """Replaces an existing value, and marks the new value as stale unless the old one has the CAS ID `cas`."""
+        """Replaces an existing value, and marks the new value as stale unless the old one has the CAS ID `cas`.
+
+        `flags` and `exptime` are memcached's opaque client flags and its expiration time in seconds.
+        """
         attributes = encode_attributes(self._expires_at(exptime), flags=flags)
 
         def change(old: Entry | None) -> Item | None:
@@ -279,11 +297,14 @@ class Items:
             self.delete(key)
 
     def flush(self) -> None:
-        """Deletes all cache entries."""
+        """Deletes all cache entries, the values that LRU may evict, as memcached's `flush_all` does."""
         self._keyspace.flush_cache()
 
     def _update(self, key: bytes, change: Callable[[Entry | None], Item | None], reply: bytes) -> Entry:
-        """Writes the item that `change` returns, and returns the new entry. For None, raises CommandError(reply)."""
+        """Writes the value and attributes that `change` computes from the key's old entry, and returns the new entry.
+
+        If `change` returns None, writes nothing and raises CommandError with the error line `reply`.
+        """
         new = self._keyspace.update(key, change).new
         if new is None:
             raise CommandError(reply)
@@ -301,7 +322,11 @@ class Items:
 
 
 def _with_value(old: Entry, value: bytes, expires_at: int, lease_flags: int = 0) -> Item:
-    """Returns an item with a new value and expiry that keeps the client flags and the content type of `old`."""
+    """Returns `value` with the attributes to store it with: the memcached flags and the content type of `old`.
+
+    `expires_at` is the new expiry in Unix microseconds; 0 for none. `lease_flags` mark the value as stale, or as being
+    recomputed by a client.
+    """
     attributes = encode_attributes(expires_at, content_type_of(old.attributes), flags_of(old.attributes))
     return Item(value, replace_lease_flags(attributes, lease_flags) if lease_flags else attributes)
 

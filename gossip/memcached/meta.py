@@ -30,20 +30,23 @@ _NUMBERS: dict[bytes, Callable[[Items, bytes, Entry], int]] = {
 size, and TTL."""
 
 _CONDITIONS: dict[bytes, Condition | None] = {b"S": None, b"E": is_absent, b"R": is_present}
-"""The write condition for each mode of `ms`: S is set, E is add, and R is replace."""
+"""The write condition for each mode of the meta set command `ms`: S is set, E is add, and R is replace."""
 _SIGNS = {b"I": 1, b"+": 1, b"D": -1, b"-": -1}
-"""The sign of the delta for each mode of `ma`: increment or decrement."""
+"""The sign of the delta for each mode of the meta arithmetic command `ma`: increment or decrement."""
 
 _CODES = {NOT_STORED: b"NS", EXISTS: b"EX", NOT_FOUND: b"NF"}
 
 
 def overwrites(command: Command) -> bool:
-    """Whether an `ms` command writes unconditionally: it is in set mode, and has no CAS ID."""
+    """Whether a meta set command (`ms`) writes unconditionally: it is in set mode, and has no CAS ID."""
     return command.options.get(b"M", b"S") == b"S" and b"C" not in command.options
 
 
 def get(items: Items, command: Command, _: bytes) -> Reply:
-    """Handles `mg`: reads a key, and depending on the flags creates it (N), sets its TTL (T) or takes its lease."""
+    """Handles meta get (`mg`): reads a key, and depending on the flags creates it (N) or sets its TTL (T).
+
+    If the value is new, stale or about to expire, the client may win the lease: the sole right to recompute it.
+    """
     options, key = command.options, command.key
     entry = items.find(key)
     is_new = entry is None and b"N" in options
@@ -63,9 +66,10 @@ def get(items: Items, command: Command, _: bytes) -> Reply:
 
 
 def _touch(items: Items, command: Command, entry: Entry, numbers: dict[bytes, int], is_new: bool = False) -> Entry:
-    """Sets the TTL if the command has the flag T, and returns the key's latest entry.
+    """Sets the TTL if the meta command has the flag T, and returns the key's latest entry.
 
-    Also corrects the TTL in `numbers`: flags apply in order, so `t` reports the effect of only the flags before it.
+    Also corrects the TTL in `numbers`, the values of the reply's flags by letter: flags apply in order, so `t` reports
+    the effect of only the flags before it. `is_new` means that this command has created the key.
     """
     letters = [*command.options]
     before = letters[: letters.index(b"t")] if b"t" in letters else []
@@ -82,9 +86,10 @@ def _touch(items: Items, command: Command, entry: Entry, numbers: dict[bytes, in
 
 
 def _claim(items: Items, command: Command, entry: Entry, seconds_left: int) -> bytes:
-    """Tries to take the lease on a value that is stale or about to expire.
+    """Tries to take the lease, the sole right to recompute a value, if the value is stale or about to expire.
 
-    Returns the reply flags: W if this client has won the lease, Z if another client holds it, X if the value is stale.
+    `seconds_left` is the value's remaining TTL; -1 for none. Returns the reply flags: W if this client has won the
+    lease, Z if another client holds it, X if the value is stale.
     """
     lease_flags = lease_flags_of(entry.attributes)
     is_stale = lease_flags & STALE > 0
@@ -144,7 +149,8 @@ def _respond(
 ) -> Reply:
     """Returns the success reply of a meta command: VA with the value if the client asked for it (`v`), or else HD.
 
-    `numbers` has the values of the numeric reply flags. `state` has the lease flags, which are sent unasked.
+    `numbers` has the values of the numeric reply flags, by letter. `state` has the flags that are sent unasked: W (this
+    client should recompute the value), Z (another client does) and X (the value is stale).
     """
     returned = _returned(command, numbers) + state
     if value is None or b"v" not in command.options:
@@ -159,7 +165,10 @@ def _numbers(items: Items, command: Command, entry: Entry) -> dict[bytes, int]:
 
 
 def _returned(command: Command, numbers: Mapping[bytes, int] = {}) -> bytes:
-    """Encodes the reply flags that the command asks for: the echoed opaque token and key, and those in `numbers`."""
+    """Encodes the flags that a meta command asks to get back in its reply.
+
+    These are the client's opaque token, the key, and the values in `numbers`, such as the TTL, by flag letter.
+    """
     returned = b""
     for letter, token in command.options.items():
         if letter not in _RETURNED[command.name]:
@@ -177,7 +186,10 @@ _CHANGES = {b"ms": _set, b"md": _delete, b"ma": _add}
 
 
 def change(items: Items, command: Command, value: bytes) -> Reply:
-    """Handles `ms`, `md` and `ma`. A failure raises CommandError with a meta code, such as NF for NOT_FOUND."""
+    """Handles the meta commands set (`ms`), delete (`md`) and arithmetic (`ma`).
+
+    A failure raises CommandError with a two-letter reply code, such as NF for NOT_FOUND.
+    """
     try:
         return _CHANGES[command.name](items, command, value)
     except WriteRefused as error:

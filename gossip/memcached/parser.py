@@ -87,10 +87,10 @@ class Line(NamedTuple):
 
 
 def _split_keys(line: bytes | bytearray, leading_args: list[bytes], at: int) -> Iterator[Line]:
-    """Splits a read of many keys into lines that each have `leading_args` and one batch of keys.
+    """Splits a read of many keys into command lines that each have one batch of keys.
 
-    `at` is the offset of the first key. The line is split lazily, because short keys take 25 times their length as
-    objects.
+    Each begins with `leading_args`, the command's name and any arguments before the keys. `at` is the byte offset of
+    the first key. The line is split lazily, because short keys take 25 times their length as objects.
     """
     while at < len(line):
         latest = at + _SPLIT_BYTES + MAX_KEY_BYTES + 1
@@ -158,9 +158,10 @@ _NOT_FOR_HTTP = "a client was disconnected, because MEMCACHED_PORT is not for HT
 
 
 def match_set(buffer: bytes, position: int, max_value_bytes: int) -> tuple[bytes, bytes, int, int, int] | None:
-    """Parses a valid, complete `set` of a small value at a position; returns None for any other input.
+    """Parses a valid, complete `set` of a small value at a byte offset; returns None for any other input.
 
-    Returns the key, the value, the flags, the exptime, and the position behind the command.
+    The value must be shorter than `max_value_bytes`. Returns the key, the value, the client's flags, the expiration
+    time in seconds, and the offset behind the command.
     """
     if line := _SET(buffer, position):
         key, flags, exptime, length = line.groups()
@@ -175,7 +176,7 @@ class MemcachedParser(Parser[Request]):
     """Turns the bytes of one memcached connection into requests."""
 
     def __init__(self, max_value_bytes: int, is_authenticated: Callable[[], bool]) -> None:
-        """Values must be shorter than `max_value_bytes`."""
+        """Values must be shorter than `max_value_bytes`. `is_authenticated` tells whether the client has logged in."""
         super().__init__()
         self._max_value_bytes = max_value_bytes
         self._is_authenticated = is_authenticated

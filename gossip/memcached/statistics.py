@@ -72,7 +72,11 @@ def _general(services: Services, counts: Mapping[str, int]) -> Mapping[str, obje
 
 
 def _items(services: Services, counts: Mapping[str, int]) -> Mapping[str, object]:
-    """Returns `stats items`. All keys are reported as one slab class, because tools add up the slab classes."""
+    """Returns the fields of memcached's `stats items`, given the node's statistics in `counts`.
+
+    All keys are reported as one slab class (memcached's group of values of similar size), because tools add up the slab
+    classes.
+    """
     number = services.store.key_count
     return {"items:1:number": number, "items:1:evicted": counts["evictions"]}
 

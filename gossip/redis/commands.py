@@ -19,7 +19,7 @@ Args = Sequence[bytes]
 """A command's arguments, without its name."""
 
 _ANY = MAX_ARGS
-"""The `max_args` of a variadic command."""
+"""The maximum number of arguments for a command that takes any number of them: the parser's own limit."""
 _NO_KEYS, _FIRST_ARG, _ALL_ARGS, _EVERY_OTHER_ARG = slice(0), slice(1), slice(None), slice(None, None, 2)
 """Slices that select the keys from a command's arguments."""
 
@@ -75,17 +75,23 @@ class CommandSpec(NamedTuple):
 
 
 def _read(run: Callable[..., Reply], min_args: int = 1, max_args: int = 1, keys: slice = _FIRST_ARG) -> CommandSpec:
-    """Returns the spec of a command that reads the keys that it names."""
+    """Returns the command table's entry for a command such as GET, which reads the keys that it names.
+
+    `run` is its handler, and `keys` selects the keys from its arguments.
+    """
     return _modify(run, min_args, max_args, keys)._replace(max_nonblocking_args=MAX_SHORT_READS)
 
 
 def _all_keys(run: Callable[..., Reply], min_args: int = 0, max_args: int = 0) -> CommandSpec:
-    """Returns the spec of a command that iterates over the whole database."""
+    """Returns the command table's entry for a command with the handler `run` that iterates over the whole database."""
     return _modify(run, min_args, max_args, _NO_KEYS)._replace(uses_all_keys=True, is_blocking=True)
 
 
 def _modify(run: Callable[..., Reply], min_args: int, max_args: int, keys: slice = _FIRST_ARG) -> CommandSpec:
-    """Returns the spec of a `Database` command that depends on existing values and stores no new one, such as DEL."""
+    """Returns the command table's entry for a command such as DEL, which depends on existing values but stores none.
+
+    `run` is its handler, and `keys` selects the keys from its arguments.
+    """
     return CommandSpec(run, min_args, max_args, is_on_database=True, keys=keys, needs_bootstrap=_always)
 
 
@@ -96,7 +102,11 @@ def _store(
     value_at: int = 1,
     needs_bootstrap: Callable[[Args], bool] = _always,
 ) -> CommandSpec:
-    """Returns the spec of a command that stores one value, about as long as the argument at index `value_at`."""
+    """Returns the command table's entry for a command with the handler `run` that stores one value, such as SET.
+
+    The value is about as long as the argument at index `value_at`. `needs_bootstrap` tells from the arguments whether
+    the command must wait until a new node has copied the map.
+    """
     return CommandSpec(
         run,
         min_args,
@@ -109,7 +119,11 @@ def _store(
 
 
 def _store_pairs(run: Callable[..., Reply], needs_bootstrap: Callable[[Args], bool]) -> CommandSpec:
-    """Returns the spec of a command whose arguments alternate between keys and values, such as MSET."""
+    """Returns the command table's entry for a command such as MSET, whose arguments are alternating keys and values.
+
+    `run` is its handler. `needs_bootstrap` tells from the arguments whether the command must wait until a new node has
+    copied the map.
+    """
     return _store(run, 2, _ANY, needs_bootstrap=needs_bootstrap)._replace(keys=_EVERY_OTHER_ARG, values=_pairs)
 
 
@@ -123,12 +137,12 @@ def _reads_old_value(args: Args) -> bool:
 
 
 def _subscription(run: Callable[..., Reply], min_args: int) -> CommandSpec:
-    """Returns the spec of a command that subscribes or unsubscribes."""
+    """Returns the command table's entry for a command with the handler `run` that subscribes or unsubscribes."""
     return CommandSpec(run, min_args, _ANY, needs_bootstrap=_always, in_transaction=InTransaction.REFUSED)
 
 
 def _control(max_args: int = 0) -> CommandSpec:
-    """Returns the spec of a command that begins or ends a transaction or the connection, and so is never queued."""
+    """Returns the command table's entry for a command such as EXEC or QUIT, which runs at once even after MULTI."""
     return CommandSpec(run=None, min_args=0, max_args=max_args, in_transaction=InTransaction.RUNS)
 
 

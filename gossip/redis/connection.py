@@ -170,7 +170,10 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return self._report(error, self._call.label)
 
     def _report(self, error: WriteRefused, label: str) -> CommandError:
-        """Returns a refused command's error reply. Logs and counts the refusal if real Redis would run the command."""
+        """Returns a refused command's error reply. Logs and counts the refusal if real Redis would run the command.
+
+        `label` is the command's name, for the log and the metric.
+        """
         refusal = error_for(error)
         if refusal.is_reported:
             self._port.report_refusal(label, str(refusal))
@@ -291,7 +294,8 @@ class RedisConnection(CommandConnection[Request, Reply]):
     def _encode_within_limits(self, reply: Reply, label: str, earlier_bytes: int = 0) -> list[bytes]:
         """Encodes a reply, or an error in its place if the reply exceeds the clients' memory limits.
 
-        `earlier_bytes` is the total size of the earlier replies in the same transaction.
+        `label` is the command's name, for logs and metrics. `earlier_bytes` is the total size of the earlier replies in
+        the same transaction.
         """
         if isinstance(reply, list) or (earlier_bytes > COALESCE_BYTES and type(reply) is bytes):
             size, limit = size_of(reply), self._port.memory.max_reply_bytes
@@ -359,7 +363,7 @@ _CONNECTION_COMMANDS: dict[str, Callable[..., Reply | Deferred[Reply]]] = {
     "quit": RedisConnection._quit,
     "wait": RedisConnection._wait,
 }
-"""The handlers of the commands that change the connection's own state, by label. Their specs have no `run`."""
+"""The handlers of the commands that change the connection's own state, such as MULTI, by lower-case command name."""
 
 
 def open_redis_port(

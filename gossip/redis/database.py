@@ -36,7 +36,7 @@ _MAX_SCANNED = 1_000
 
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _SHORT_TTL = re.compile(rb"[1-9][0-9]{0,7}")
-"""A positive TTL of at most 8 digits. Even in seconds it is below `MAX_TTL_SECONDS`, so it needs no range check."""
+"""A positive TTL of at most 8 digits. Even in seconds it is below the longest allowed TTL, so needs no range check."""
 _MAX_INT64 = 2**63 - 1
 _SYNTAX = "ERR syntax error"
 _NOT_INTEGER = "ERR value is not an integer or out of range"
@@ -381,9 +381,9 @@ class Database:
         return self._set_expiry(self.key(name), 0, lambda entry: _expiry(entry) > 0)
 
     def _set_expiry(self, key: bytes, expires_at: int, condition: Condition) -> int:
-        """Sets a key's expiry if the condition holds: 0 removes the TTL, and a past time deletes the key.
+        """Sets a key's expiry if `condition` accepts its entry. Returns 1 if the key was changed, or else 0.
 
-        Returns 1 if the key was changed, or else 0.
+        `expires_at` is in microseconds since the Unix epoch; 0 removes the TTL, and a past time deletes the key.
         """
         try:
             if 0 < expires_at <= self._keyspace.now():
@@ -414,7 +414,7 @@ class Database:
     def _parse_expiry(self, arg: bytes, option: bytes, command: str, is_positive: bool = True) -> int:
         """Parses a TTL or Unix time in the unit of `option` (EX, PX, EXAT or PXAT). Raises CommandError.
 
-        Returns the expiry in microseconds since the Unix epoch, at most `MAX_TTL_SECONDS` from now. With `is_positive`,
+        Returns the expiry in microseconds since the Unix epoch, capped at about 31 years from now. With `is_positive`,
         zero and negative numbers are errors. `command` is the name for error messages.
         """
         unit, is_absolute = _UNITS[option]
@@ -448,14 +448,17 @@ def _expiry(entry: Entry | None) -> int:
 
 
 def _attributes(expires_at: int) -> bytes:
-    """Returns a new value's attributes: those of an evictable cache entry, or NO_EVICT if `expires_at` is 0."""
+    """Returns the encoded metadata for a new value that expires at `expires_at`, in Unix microseconds.
+
+    LRU may evict a value with an expiry. With 0, the value never expires and is never evicted.
+    """
     return encode_attributes(expires_at, flags=0) if expires_at else NO_EVICT
 
 
 def _with_expiry(attributes: bytes, expires_at: int) -> bytes:
-    """Returns a value's attributes with another expiry; 0 removes the TTL.
+    """Returns a value's encoded metadata with the expiry `expires_at`, in Unix microseconds; 0 removes the TTL.
 
-    A value that a Redis client wrote becomes evictable when it gains a TTL, and NO_EVICT when it loses its TTL.
+    A value that a Redis client wrote becomes evictable when it gains a TTL, and is never evicted once it loses its TTL.
     """
     if attributes == NO_EVICT or (flags_of(attributes) == 0 and not expires_at):
         return _attributes(expires_at)

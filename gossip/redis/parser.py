@@ -169,9 +169,10 @@ class RedisParser(Parser[Request]):
 
 
 def _length(line: bytes, kind: bytes, limit: int) -> int:
-    """Returns the length in a RESP header such as `$5`, whose first byte must be `kind`. Raises ProtocolError.
+    """Returns the length in a RESP header such as `$5`, whose first byte must be `kind`.
 
-    A negative array length counts as 0, as in Redis.
+    Raises ProtocolError if the header is malformed or the length exceeds `limit`. A negative array length counts as 0,
+    as in Redis.
     """
     number = line[1:].removeprefix(b"-") if kind == b"*" else line[1:]
     if line[:1] != kind or not number.isdigit() or len(number) > 20:

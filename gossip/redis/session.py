@@ -43,7 +43,7 @@ class Session:
         """Whether a WATCH was refused. The next EXEC must then fail, because some clients ignore the error of WATCH."""
 
     def unwatch(self) -> Reply:
-        """UNWATCH: clears a refused WATCH, so that the next EXEC may run."""
+        """UNWATCH: forgets that this client's WATCH was refused as unsupported, so that the next EXEC may run."""
         self.has_failed_watch = False
         return OK
 
@@ -149,7 +149,7 @@ class Session:
         return arg
 
     def reset(self) -> Reply:
-        """Handles the session's share of RESET: logs out, clears the name, and returns to RESP2 and database 0."""
+        """Handles part of Redis' RESET: logs out, clears the client's name, and returns to RESP2 and database 0."""
         self._login.reset()
         self._name, self.is_resp3, self.has_failed_watch = b"", False, False
         self.database = self.database.select(b"0")

@@ -105,8 +105,8 @@ class Subscriber:
     def push(self, messages: tuple[Publication, ...], pattern: bytes | None) -> Wake | None:
         """Queues published messages for this client, or disconnects the client if its queue is full.
 
-        Returns a function that wakes the connection if the queue was empty. The broker calls this method from any
-        thread, one call at a time.
+        `pattern` is the subscribed pattern that matched; None for a channel subscription. Returns a function that wakes
+        the connection if the queue was empty. The broker calls this method from any thread, one call at a time.
         """
         account = self._account
         if account.is_closed:

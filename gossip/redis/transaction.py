@@ -17,7 +17,7 @@ MAX_COMMANDS, MAX_BYTES = 100_000, 48 * 2**20
 _MAX_SHORT_BYTES = 2**20
 """A transaction with more bytes of commands runs on a worker thread instead of the event loop."""
 _ATTRIBUTES_BYTES = 64
-"""Upper bound for the bytes that the store adds to a Redis value: its attributes, or a counter shard."""
+"""The most bytes that the store adds to a Redis value: metadata such as the expiry, or a node's share of a counter."""
 
 
 class Plan(NamedTuple):

@@ -19,8 +19,8 @@ Keys = Collection[bytes] | None
 """The keys of an operation; None stands for all keys."""
 
 _RESERVATION_DELAY_SECONDS = 0.0005
-"""Seconds between announcing a long transaction and reserving its keys. An event loop that checked for long
-transactions just before the announcement finishes its command in this time, instead of blocking on the keys."""
+"""Seconds that a long transaction waits between announcing itself and locking its keys. An event loop that checked for
+long transactions just before the announcement finishes its command in this time, instead of blocking on the keys."""
 
 
 class KeyLocks:
@@ -32,12 +32,15 @@ class KeyLocks:
         """IDs of the threads that run a long transaction, or are about to. While the set is not empty, any keyspace
         operation may block, so event loops pass their clients to worker threads."""
         self._reserved: dict[int, frozenset[bytes] | None] = {}
-        """The keys that each long transaction has reserved, by thread ID; None reserves all keys."""
+        """The keys that each long-running transaction has locked for itself, by thread ID; None stands for all keys."""
         self._released = threading.Condition(self.mutex)
         self._listing_lock = threading.Lock()
 
     def wait_for(self, keys: Keys, seconds: float | None = None) -> None:
-        """Blocks until no other thread has reserved any of the keys, or `seconds` pass. The caller holds the mutex."""
+        """Blocks until no other thread's transaction has reserved any of `keys` (None for all), or `seconds` pass.
+
+        The caller must hold `mutex`, the lock around each operation on the map.
+        """
         if threading.get_ident() not in self._reserved:
             self._released.wait_for(lambda: self._are_unreserved(keys), seconds)
 
@@ -56,7 +59,10 @@ class KeyLocks:
 
     @contextmanager
     def lock(self, keys: Keys) -> Iterator[None]:
-        """Isolates a short transaction: holds the mutex for the `with` block, once none of the keys is reserved."""
+        """Isolates a short transaction: blocks all other clients' operations on the map during the `with` block.
+
+        First waits until no long-running transaction has reserved any of `keys`; None stands for all keys.
+        """
         with self.mutex:
             self.wait_for(keys)
             yield

@@ -12,7 +12,7 @@ class KeyProblem(Enum):
     EMPTY = auto()
     TOO_LONG = auto()
     INTERNAL = auto()
-    """The key begins with a zero byte, which is reserved for internal entries such as counter shards."""
+    """The key begins with a zero byte, which is reserved for internal entries, such as a node's share of a counter."""
     NOT_UTF8 = auto()
     """The key is not valid UTF-8, so it could not be listed as JSON, and peers would refuse it."""
 
@@ -50,5 +50,5 @@ def is_valid(key: bytes) -> bool:
 
 
 def is_internal(key: bytes) -> bool:
-    """Whether a key names an internal entry, such as a counter shard, which clients must not see."""
+    """Whether a key names an entry that clients must not see, such as one node's share of a distributed counter."""
     return bool(key) and key[0] == INTERNAL

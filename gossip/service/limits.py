@@ -6,12 +6,12 @@ from gossip.net.limits import Limits
 from gossip.settings import Settings
 
 PEER_LIMITS = Limits(connections=128, idle_seconds=5.0, client_bytes=8 * 1024 * 1024)
-"""Limits of the peer port: enough connections for a link from each of 64 peers, gossip rounds and probes. An address
-that begins large messages but never finishes them can use up the memory of two messages, not the whole budget."""
+"""Limits of the peer port: enough for a persistent connection from each of 64 peers, gossip rounds and probes. An
+address that begins large messages but never finishes them can use up the memory of two messages, not of all."""
 
 _OTHER_FILES = 110
-"""File descriptors that a node needs besides the connections to its ports: about 20 always, up to 64 links to peers,
-16 pooled connections to peers, and some for gossip rounds and DNS lookups."""
+"""File descriptors that a node needs besides the connections to its ports: about 20 always, up to 64 persistent
+connections for pushes to peers, 16 pooled connections to peers, and some for gossip rounds and DNS lookups."""
 
 _IDLE_CONNECTIONS = 1024
 """Default connection limit of the Redis and memcached ports, as in memcached. Client pools keep idle

@@ -1,4 +1,4 @@
-"""Tracks one client's writes until peers have acked them, for the wait settings and for Redis' `WAIT`."""
+"""Tracks one client's writes until peers have acked them, so that a reply or Redis' `WAIT` can wait for the acks."""
 
 import math
 import time
@@ -41,18 +41,18 @@ class WriteRecord:
         self.count = 0
         """Number of writes so far. Comparing it before and after a command shows whether the command wrote."""
         self._pending: dict[bytes, None] = {}
-        """Keys that were written, and are neither claimed nor sent yet."""
+        """Keys that the client has written, until it is decided whether the client waits for their acks."""
         self._claimed: dict[bytes, None] = {}
-        """Keys of the entries that `claim` has taken out of the outbox, until they are sent."""
+        """Keys whose acks the client will wait for. They are out of the background push queue, and not sent yet."""
         self._unacked: set[bytes] = set()
         """Keys of earlier writes that some peer has not acked."""
         self._unacked_bytes = 0
         self._have_unlisted: Peers = None
-        """The peers that are known to have the client's earlier writes other than those in `_unacked`."""
+        """The peers known to have those earlier writes of the client that `_unacked`, a size-limited set, omits."""
         self._have_all: Peers = None
         """The peers that are known to have all of the client's earlier writes."""
         self._acked_until = store.clock.latest
-        """A timestamp up to which all peers have acked all writes of this client."""
+        """The hybrid logical clock's timestamp up to which all peers have acked all writes of this client."""
 
     def add(self, keys: Iterable[bytes]) -> None:
         """Records one write of these keys. A flush of the cache has no keys."""
@@ -61,7 +61,10 @@ class WriteRecord:
             self._pending[key] = None
 
     def claim(self) -> None:
-        """Announces that the client will wait for its writes so far, so that the outbox doesn't push them as well."""
+        """Takes the client's writes so far out of the outbox, the queue of background pushes to peers.
+
+        The client will send these writes itself and wait for their acks, so they must not be pushed twice.
+        """
         entry_keys = [stored for key in self._pending for stored in self._store.entry_keys(key)]
         self._pending.clear()
         self._store.outbox.claim(entry_keys)
@@ -70,11 +73,15 @@ class WriteRecord:
 
     @property
     def is_large(self) -> bool:
-        """Whether the claimed writes need several batches, so that `replicate` must be used instead of `start`."""
+        """Whether the writes to wait for have too many keys for one message, so that `replicate` must batch them."""
         return len(self._claimed) > BATCH_KEYS
 
     def start(self, wanted: str, deadline: float, on_done: Callable[[], object] | None = None) -> PendingWrite:
-        """Sends the writes since the last wait to the `wanted` peers. Returns at once; pass the result to `finish`."""
+        """Sends the client's new writes to the peers, and returns at once. Pass the result to `finish` for the acks.
+
+        `wanted` is how many peers must ack: a number, `majority` or `all`. `deadline` is the monotonic time, in
+        seconds, at which the wait ends. `on_done` is called on another thread if the wait ends earlier.
+        """
         write = PendingWrite(self._take_claimed(), wanted, deadline, on_done)
         self._replicate(write)
         return write
@@ -87,9 +94,10 @@ class WriteRecord:
         return acks
 
     def replicate(self, wanted: str, seconds: float) -> Acks:
-        """Waits until the `wanted` peers have the writes since the last wait.
+        """Sends the client's new writes, and blocks until `wanted` peers (a number, `majority` or `all`) ack them.
 
-        Each batch of keys gets `seconds`, so that a large write fails only if the peers stop making progress.
+        Each batch of keys has a timeout of `seconds`, so that a large write fails only if the peers stop making
+        progress. Returns how many peers have acked, and whether they are enough.
         """
         keys = self._take_claimed()
         acks, is_enough = self._send(keys, wanted, seconds, math.inf)
@@ -106,7 +114,7 @@ class WriteRecord:
         return keys
 
     def mark_unacked(self) -> None:
-        """Notes that the client gets its reply without a wait for acks. The outbox pushes its writes."""
+        """Notes that the client gets its reply without a wait for acks. Its writes are pushed in the background."""
         if self._claimed:
             self._store.outbox.release(self._claimed)
             self._note_unacked(self._claimed, acked_by=frozenset())
@@ -116,7 +124,7 @@ class WriteRecord:
             self._pending.clear()
 
     def mark_acked(self) -> None:
-        """Notes that no peer lacks the writes since the last wait. Peers that join later copy them."""
+        """Notes that the client's new writes need no acks, as the node has no peers. Later peers will copy them."""
         self._pending.clear()
 
     def _note_unacked(self, keys: Iterable[bytes], acked_by: frozenset[int]) -> None:
@@ -130,10 +138,10 @@ class WriteRecord:
                 return
 
     def replicate_all(self, peers: int, seconds: float) -> int:
-        """Waits until `peers` peers, or all for 0, have all writes of this client. Returns how many have them.
+        """Waits up to `seconds` until `peers` peers (0 for all) have all writes of this client. Returns how many do.
 
-        If the record no longer lists writes that too few peers have acked, this sends all entries that have changed
-        since all peers last had everything.
+        Only a limited number of unacked keys is remembered. If too few peers have acked the forgotten ones, this sends
+        all entries that have changed since all peers last had all of the client's writes.
         """
         self.mark_unacked()
         cluster, began = self._count_peers(), self._store.clock.latest
@@ -158,7 +166,7 @@ class WriteRecord:
         return len(have_all)
 
     def _keys_changed_since(self, timestamp: int) -> Iterator[bytes]:
-        # A TTL change keeps the timestamp of its entry, and a counter's shard may do so, too.
+        # Timestamps miss some changes: a new TTL keeps the entry's timestamp, and so may a node's share of a counter.
         for key, entry in self._store.items():
             if entry.stamp > timestamp or has_revision(entry.attributes) or is_internal(key):
                 yield key
@@ -169,14 +177,15 @@ class WriteRecord:
     def _send(
         self, keys: Iterable[bytes], wanted: str, seconds: float, total_seconds: float
     ) -> tuple[list[Collection[int]], bool]:
-        """Sends entries one batch after the other, with a time limit for each batch and one for all together.
+        """Sends the entries of `keys` in batches, and waits for acks from `wanted` peers: a number, `majority`, `all`.
 
-        Returns each batch's `PendingWrite.acked_by`, which may still grow, and whether each batch had enough acks.
+        The timeout is `seconds` for each batch, and `total_seconds` for all together. Returns for each batch the IDs of
+        the peers that have acked it, which may still grow, and whether every batch had enough acks.
         """
         deadline, source = time.monotonic() + total_seconds, iter(keys)
         acks: list[Collection[int]] = []
         is_enough = True
-        # The first batch goes out even without keys: each message tells the peers about a flush of the cache.
+        # The first batch goes out even without keys, because any message tells peers of the latest cache flush.
         while (batch := [*islice(source, BATCH_KEYS)]) or not acks:
             if not is_enough:  # the healthy peers still get everything, but a hung one costs no further timeout
                 wanted = str(len(_peers_with_all(acks)))
