@@ -205,7 +205,7 @@ def _announce(node: Node, settings: Settings) -> None:
         write("settings", extra={"from": source, **values})
     if settings.ignored:
         log.info("environment variables ignored, because Kubernetes made them from Services", extra=settings.ignored)
-    warn_about_open_ports(settings, node.credentials)
+    warn_about_open_ports(settings)
 
 
 def _print(lines: str) -> bool:

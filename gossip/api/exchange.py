@@ -15,6 +15,7 @@ from gossip.api.services import ApiServices
 from gossip.http.request import BodyLimit, Request
 from gossip.http.response import Headers, HttpError, Response, text_response
 from gossip.security.signing import SIGNATURE_HEADER, Challenge, SignatureError
+from gossip.sync.admission import STRANGER_REFUSED
 from gossip.sync.wire import codec
 from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compress, decompress
 from gossip.sync.wire.http_heads import CLAIM_HEADER
@@ -114,7 +115,7 @@ def _admit(services: ApiServices, request: Request) -> str:
     if not host and request.may_block:
         host = admission.admit(source, _claim(request), partial(_node_id, request))
     if not host:
-        services.faults.report("stranger refused", f"from {source}: {NOT_ADMITTED}")
+        services.faults.report(STRANGER_REFUSED, f"from {source}: {NOT_ADMITTED}")
         raise HttpError(503, NOT_ADMITTED, (("Retry-After", "1"),))
     return host
 

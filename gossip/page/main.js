@@ -34,6 +34,8 @@ function showNode(stats, peers) {
   recordTraffic(stats, now);
   showTraffic(now);
   showFacts(stats);
+  showNotice('not-ready', 'Not ready', stats.get('notReadyBecause'));
+  showNotice('open-port', 'Warning', stats.get('peerPortWarning'));
 }
 
 function showVerdict(kind, message) {
@@ -91,3 +93,9 @@ byId('more').addEventListener('click', loadMoreKeys);
 byId('pause').addEventListener('click', onPause);
 document.addEventListener('visibilitychange', onVisibility);
 refresh();
+
+/** Shows `text` after a label in the notice with this ID, or hides the notice if there is no text. */
+function showNotice(id, label, text) {
+  byId(id).hidden = !text;
+  setText(byId(id), text ? `${label}: ${text}.` : '');
+}

@@ -241,12 +241,23 @@ def _no_tokens() -> tuple[bytes, ...]:
     return ()
 
 
-def warn_about_open_ports(settings: Settings, credentials: Credentials) -> None:
+def open_peer_port_warning(settings: Settings) -> str:
+    """Returns a warning that says who can use the peer port without a secret or certificate; empty if the port requires
+    one, or listens only on loopback."""
+    if settings.authenticates_peers or not _is_reachable(settings.peer_host):
+        return ""
+    advice = "set PEER_SECRET_FILE on all nodes"
+    if settings.peer_secret_file:
+        advice = "set PEER_SECRET_MODE=required once all nodes have the secret"
+    if settings.checks_admission:
+        return f"the peer port is open, limited only to the addresses that discovery lists (PEER_ADMISSION); {advice}"
+    return f"anyone who can connect to the peer port can read and write the map (PEER_ADMISSION=any); {advice}"
+
+
+def warn_about_open_ports(settings: Settings) -> None:
     """Logs a warning for each port that other machines can reach and that requires no credentials."""
-    if _is_reachable(settings.peer_host) and not (credentials.signer or credentials.certificates):
-        log.warning(
-            "anyone who can connect to the peer port can read and write the map; set PEER_SECRET_FILE on all nodes"
-        )
+    if warning := open_peer_port_warning(settings):
+        log.warning(warning)
     if _is_reachable(settings.client_host) and not settings.client_token_file:
         log.warning("anyone who can connect to the client port can read and write the map; set CLIENT_TOKEN_FILE")
 

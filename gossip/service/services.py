@@ -40,6 +40,8 @@ class Services:
     """Signs messages between peers; None without a PEER_SECRET_FILE."""
     admission: Admission | None = None
     """Tells peers from strangers among unsigned requests; None if PEER_ADMISSION doesn't apply."""
+    peer_port_warning: str = ""
+    """Says who can use the peer port without a secret or certificate; empty if the port is closed."""
     metrics: Metrics
     faults: FaultReporter
     connections: Callable[[], Mapping[str, int]]

@@ -31,6 +31,9 @@ from gossip.sync.membership import Membership
 
 TOKEN_HASH_PATH = "/token-hash"  # noqa: S105
 
+STRANGER_REFUSED = "stranger refused"
+"""The kind of fault under which refused requests are logged and counted."""
+
 GRACE_SECONDS = 60.0
 """How long an address stays admitted after it has left the membership. A stopping pod leaves DNS and the membership
 before it has handed its entries off."""

@@ -313,3 +313,30 @@ def test_sessions_and_counters_of_redis_clients_survive_a_rollback_and_an_update
                 expected = [b"ann", b"%d" % hits, None], [expiry, expiry]
                 wait_until(lambda: all(state(node) == expected for node in nodes), what="the same state")  # noqa: B023
         assert hits == 18
+
+
+def test_open_cluster_of_0_5_0_gets_a_secret_and_gives_it_up_without_loss(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    (tmp_path / "secret").write_text("the secret of this cluster\n")
+    secret = [f"--peer-secret-file={tmp_path}/secret", "--peer-admission=discovered", "--bootstrap-policy=strict"]
+    released = (check_out("0.5.0", tmp_path_factory),)
+    permissive, required = (ROOT, *secret, "--peer-secret-mode=permissive"), (ROOT, *secret)
+    ports, written = free_ports(2), []
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(start(port, ports, *released)) for port in ports]
+        for stage in (permissive, required, permissive, released):
+            for turn, port in enumerate(ports):
+                written.append(f"last{len(written)}")
+                assert nodes[turn].put(written[-1], b"on") == 201
+                nodes[turn].process.terminate()
+                assert nodes[turn].process.wait(timeout=30) == 0
+                nodes[turn] = stack.enter_context(start(port, ports, *stage))
+                ready = partial(requests.get, f"{nodes[turn].peer_url}/readyz", timeout=5)
+                wait_until(lambda: ready().ok, what="a node that is ready")  # noqa: B023
+                for node in nodes:
+                    written.append(f"acked{len(written)}")
+                    put = requests.put(f"{node.url}/map?k={written[-1]}&wait=1&timeout=5", b"on", timeout=10)
+                    assert put.status_code == 201
+                assert all(has_flags(node, written) for node in nodes)
+                assert authentication_failures(nodes) == []

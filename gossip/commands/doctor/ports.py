@@ -4,6 +4,7 @@ If a node serves the client port, the doctor also fetches the node's reports, an
 """
 
 import errno
+import socket
 from collections.abc import Iterator
 from functools import partial
 from typing import Any
@@ -12,19 +13,33 @@ from gossip.address import ALL_INTERFACES, Address
 from gossip.client import Client, GossipcarError, RequestRefused
 from gossip.commands.doctor import OK, Finding, ok, warning, wrong
 from gossip.commands.doctor.peers import PeerCheck, connection_problem
-from gossip.commands.doctor.reports import check_agreement, check_memory, check_refusals
+from gossip.commands.doctor.reports import check_agreement, check_memory, check_readiness, check_refusals
 from gossip.http.request import Endpoint
 from gossip.http.response import text_response
 from gossip.http.server import HttpServer
 from gossip.net.listen import PortUnavailable, open_servers
 from gossip.service.limits import PEER_LIMITS
 from gossip.settings import FALLBACK_CLIENT_PORT, Settings
-from gossip.sync.wire.messages import NotAuthenticated, OtherCluster, PeerFault, SignatureRejected, TlsFailed
+from gossip.sync.wire.messages import (
+    NotAdmitted,
+    NotAuthenticated,
+    OtherCluster,
+    PeerFault,
+    SignatureRejected,
+    TlsFailed,
+)
 
 _CLIENT_PORTS = ("CLIENT_PORT", "MEMCACHED_PORT", "REDIS_PORT")
 """The settings of the ports that listen at CLIENT_HOST. The other ports listen at PEER_HOST."""
 
 _TIMEOUT_SECONDS = 2.0
+
+_COMMAND_PORTS = {
+    "REDIS_PORT": ("Redis", 6379, b"PING\r\n", (b"+PONG", b"-NOAUTH")),
+    "MEMCACHED_PORT": ("memcached", 11211, b"version\r\n", (b"VERSION", b"CLIENT_ERROR")),
+}
+"""For each optional client port: its protocol, its usual number, a harmless request, and how a node's reply begins
+without and with CLIENT_TOKEN_FILE."""
 
 _REACHABLE_AT = {ALL_INTERFACES: "127.0.0.1", "0.0.0.0": "127.0.0.1"}  # noqa: S104
 """For each wildcard listen address, the loopback address at which the doctor connects to the local node."""
@@ -38,17 +53,42 @@ class PortCheck:
         self._peers = peers
         self.node_id: int | None = None
         """The ID of the node that listens on the peer port, if one does."""
+        self._stats: dict[str, str] = {}
+        """The statistics of the node that listens on the client port; empty if the doctor got none."""
         self._serves_clients = False
         """Whether a node listens on the client port."""
 
     def check(self) -> Iterator[Finding]:
-        """Yields findings about the client port and the peer port, and about the other ports if no node is running."""
+        """Yields findings about the client ports and the peer port, and about HEALTH_PORT if no node is running."""
         yield from self._check_client_port()
         yield self._check_peer_port()
-        if self.node_id is None and not self._serves_clients:
-            for name in self._settings.ports:
-                if name not in ("CLIENT_PORT", "PEER_PORT"):
-                    yield self._try_port(name)
+        node_runs = self.node_id is not None or self._serves_clients
+        if "HEALTH_PORT" in self._settings.ports and not node_runs:
+            yield self._try_port("HEALTH_PORT")
+        for name in _COMMAND_PORTS:
+            yield self._check_command_port(name, node_runs)
+
+    def _check_command_port(self, name: str, node_runs: bool) -> Finding:
+        """Checks REDIS_PORT or MEMCACHED_PORT: that the running node answers there, or else that the port is free."""
+        protocol, usual_port, request, replies = _COMMAND_PORTS[name]
+        if name not in self._settings.ports:
+            advice = f"set {name}={usual_port}, or add the component `{protocol.lower()}`"
+            return ok(name, f"off, so {protocol} clients cannot connect; if you have any, {advice}")
+        hosts, port = self._settings.ports[name]
+        if not (node_runs and port):
+            return self._try_port(name)
+        subject, address = f"{name} {port}", Address(_REACHABLE_AT.get(hosts[0], hosts[0]), port)
+        try:
+            with socket.create_connection(address, _TIMEOUT_SECONDS) as connection:
+                connection.sendall(request)
+                reply = connection.recv(200)
+        except OSError as error:
+            advice = f"restart the node with this {name}, or run the doctor with that node's settings"
+            return wrong(subject, f"{protocol} clients get no answer ({error.strerror or error}): {advice}")
+        if not reply.startswith(replies):
+            advice = f"check MAX_CONNECTIONS, and that no other program uses {name}"
+            return wrong(subject, f"{protocol} clients get the answer {reply.decode('latin-1').strip()!r}: {advice}")
+        return ok(subject, f"answers {protocol} clients at {address}")
 
     def _check_client_port(self) -> Iterator[Finding]:
         settings = self._settings
@@ -66,6 +106,8 @@ class PortCheck:
                 self._serves_clients = True
                 yield ok(subject, f"a node runs here, at {url}")
                 sizes, stats, peers = reports
+                self._stats = stats
+                yield from check_readiness(stats)
                 yield from check_memory(sizes, settings.max_store_bytes)
                 yield check_agreement(peers)
                 yield from check_refusals(stats)
@@ -77,9 +119,14 @@ class PortCheck:
         subject = f"PEER_PORT {port}"
         for host in self._settings.peer_host if port else ():
             address = Address(_REACHABLE_AT.get(host, host), port)
+            if self._would_be_stranger() and not connection_problem(address):
+                self.node_id = int(self._stats["origin"], 16)
+                return ok(subject, "a node of this cluster runs here")
             try:
                 self.node_id = self._peers.contact(address).message.sender.node_id
                 return ok(subject, "a node of this cluster runs here")
+            except NotAdmitted:
+                return ok(subject, "a node runs here, and admits only the addresses that discovery lists")
             except OtherCluster as fault:
                 return wrong(
                     subject,
@@ -95,6 +142,11 @@ class PortCheck:
                 subject, "no node uses this port, but a node runs here: run the doctor with that node's settings"
             )
         return finding
+
+    def _would_be_stranger(self) -> bool:
+        """Returns whether a node of this cluster runs here that would refuse a message from loopback, and log the
+        doctor as a stranger."""
+        return self._settings.checks_admission and self._stats.get("cluster") == self._settings.cluster_name
 
     def _may_be_node(self, address: Address, fault: PeerFault) -> bool:
         """Returns whether the program at `address`, which gave no valid reply, may be a node with other settings."""

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from gossip.commands.doctor import Finding, ok, warning
+from gossip.commands.doctor import Finding, ok, warning, wrong
 from gossip.store.table import StoreLimits
 
 _DIFFERS_SECONDS = 10.0
@@ -22,10 +22,17 @@ def check_memory(stats: Mapping[str, int], max_store_bytes: int) -> Iterator[Fin
             yield warning("store", f"the node here has reached {used:.0%} of its limit for {name}: {advice}")
 
 
-def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
-    """Yields warnings if the running node's statistics show rejected commands, or writes with too few acks.
+def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:
+    """Yields a finding if the running node is not ready: WRONG if the strict policy holds it back, else a warning."""
+    if reason := stats.get("notReadyBecause"):
+        finding = wrong if "BOOTSTRAP_POLICY" in reason else warning
+        yield finding("readiness", f"the node here is not ready: {reason}")
 
-    Applications may not notice either failure. Nodes before 0.6.0 don't report these statistics.
+
+def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
+    """Yields warnings if the running node's statistics show rejected commands, writes with too few acks, or strangers.
+
+    Applications may not notice these failures. Nodes before 0.6.0 don't report these statistics.
     """
     if refused := stats.get("refusedCommands"):
         counts = (item.rpartition(":") for item in refused.split(","))
@@ -41,6 +48,12 @@ def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
             "acks",
             f"the node here has answered {writes} with too few acks since it started, so other pods may have returned "
             "old values: if the number grows while no pod starts or stops, check the peers and the network",
+        )
+    if (strangers := stats.get("nStrangerReqs", "0")) != "0":
+        yield warning(
+            "strangers",
+            f"the node here has refused requests from addresses that discovery didn't list ({strangers}): that is "
+            "normal while a pod starts; otherwise, look for `stranger refused` in the log",
         )
 
 

@@ -11,7 +11,7 @@ import platform
 import socket
 import threading
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from gossip.address import Address
 from gossip.api.seeds import read_seeds
@@ -20,6 +20,7 @@ from gossip.commands.doctor import WARNING, WRONG, Finding, ok, warning, wrong
 from gossip.commands.doctor.peers import NameLookup, PeerCheck
 from gossip.commands.doctor.ports import PortCheck
 from gossip.net.limits import raise_open_files_limit
+from gossip.security.credentials import open_peer_port_warning
 from gossip.service.limits import files_needed, max_client_connections
 from gossip.settings import (
     SETTINGS,
@@ -30,6 +31,7 @@ from gossip.settings import (
     find_misspelled,
     load_settings,
 )
+from gossip.sync.links import MAX_LINKS
 
 
 def run_doctor(flags: Mapping[str, str | None]) -> int:
@@ -71,8 +73,11 @@ def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
         return
     ports = PortCheck(settings, peers)
     yield from ports.check()
+    if open_port := open_peer_port_warning(settings):
+        yield warning("security", f"{open_port}: see docs/security.md#lock-it-down")
     names = NameLookup(settings)
     yield from names.check()
+    yield from check_waits(settings, names.addresses)
     others = [address for address in names.addresses if not _is_own(address, settings)]
     yield from peers.check_all(others, ports.node_id)
     if names.addresses and not others:
@@ -93,6 +98,21 @@ def check_settings(settings: Settings) -> Finding:
     names = [setting.name for setting in SETTINGS if setting.field in settings.explicit]
     given = f"{', '.join(names)} set, the others have defaults" if names else "all have defaults"
     return ok("settings", f"{given}; the cluster is {settings.cluster_name!r}")
+
+
+def check_waits(settings: Settings, addresses: Sequence[Address]) -> Iterator[Finding]:
+    """Yields a warning for each open port whose writes wait for all peers, in a cluster of more than `MAX_LINKS` pods.
+
+    `addresses` are those that discovery lists. A pod may have one in each IP family.
+    """
+    pods = max(Counter(":" in address.host for address in addresses).values(), default=0)
+    for protocol, wait in (("REDIS", settings.redis_wait), ("MEMCACHED", settings.memcached_wait)):
+        if pods > MAX_LINKS and wait == "all" and f"{protocol}_PORT" in settings.ports:
+            yield warning(
+                f"{protocol}_WAIT",
+                f"each write waits for all {pods} pods, which is slow with more than {MAX_LINKS}: set a number such as "
+                "2, if other pods may return an old value for a moment",
+            )
 
 
 def check_python(settings: Settings) -> Finding:

@@ -62,6 +62,13 @@ def test_refused_commands_and_unacked_writes_are_shown(browser: Browser, node: F
     assert (facts["Refused commands"], facts["Writes with too few acks"]) == ("9 (hset, eval, watch, …)", "4")
 
 
+def test_open_peer_port_and_missing_readiness_are_shown(browser: Browser, node: FakeNode) -> None:
+    node.stats |= {"peerPortWarning": "the port is open (PEER_ADMISSION=any)", "notReadyBecause": "DNS fails"}
+    browser.open(node.url)
+    browser.wait_for_text("#open-port", "Warning: the port is open (PEER_ADMISSION=any).")
+    browser.wait_for_text("#not-ready", "Not ready: DNS fails.")
+
+
 def test_peer_out_of_sync_is_marked_until_it_agrees(browser: Browser, node: FakeNode) -> None:
     fill(node, peers=3)
     browser.open(node.url)

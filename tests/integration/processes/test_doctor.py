@@ -41,13 +41,17 @@ def flags_of(node: RunningNode) -> list[str]:
 
 def test_healthy_cluster_has_only_ok_findings(pair: list[RunningNode]) -> None:
     node, other = pair
-    report = doctor(*flags_of(node), f"--peers=127.0.0.1:{node.peer_port},127.0.0.1:{other.peer_port}")
+    peers = f"--peers=127.0.0.1:{node.peer_port},127.0.0.1:{other.peer_port}"
+    report = doctor(*flags_of(node), peers, "--peer-host=127.0.0.1")
     assert (report.status, report.errors, report.lines[-1]) == (0, "", "nothing is wrong")
     assert {line.split()[0] for line in report.lines[:-1]} == {"ok"}
     for subject, text in {
-        "settings": "CLIENT_PORT, PEER_PORT, PEERS set, the others have defaults; the cluster is 'gossipcar'",
+        "settings": "CLIENT_PORT, PEER_HOST, PEER_PORT, PEERS set, the others have defaults; "
+        "the cluster is 'gossipcar'",
         f"CLIENT_PORT {node.client_port}": f"a node runs here, at {node.url}",
         f"PEER_PORT {node.peer_port}": "a node of this cluster runs here",
+        "REDIS_PORT": "off, so Redis clients cannot connect; if you have any, set REDIS_PORT=6379, or add the "
+        "component `redis`",
         "sync": "the node here is in sync with 1 of 1 peers",
     }.items():
         assert report.about(subject) == [f"ok {subject}: {text}"]
@@ -155,7 +159,8 @@ def test_doctor_sends_the_token_of_its_settings(tmp_path: Path) -> None:
 def test_free_ports_are_tried_and_released() -> None:
     client, peer = free_ports(2)
     report = doctor(f"--client-port={client}", f"--peer-port={peer}")
-    assert (report.status, report.lines[-1]) == (0, "nothing is wrong; 1 warning")
+    assert (report.status, report.lines[-1]) == (0, "nothing is wrong; 2 warnings")
+    assert "anyone who can connect to the peer port" in report.about("security")[0]
     assert report.about(f"CLIENT_PORT {client}")[0].startswith(f"ok CLIENT_PORT {client}: free at 127.0.0.1")
     assert report.about(f"PEER_PORT {peer}") == [f"ok PEER_PORT {peer}: free at ::; no node runs here"]
     assert report.about("HEALTH_PORT 46748") == []
@@ -240,7 +245,7 @@ def test_too_few_open_files() -> None:
     report = doctor_process(["sh", "-c", script], {})
     assert report.status == 0
     assert report.about("open files") == [
-        "warning open files: limit 300 (ulimit -n), for 1024 clients, peers and other files: raise it to 1174 or more, "
+        "warning open files: limit 300 (ulimit -n), for 1024 clients, peers and other files: raise it to 1262 or more, "
         "or lower MAX_CONNECTIONS"
     ]
 
@@ -275,7 +280,7 @@ def test_wrong_usage_is_status_2() -> None:
 def test_peer_that_is_down() -> None:
     (port,) = free_ports(1)
     report = doctor(f"--peers=localhost:{port}")
-    assert (report.status, report.lines[-1]) == (1, "1 thing is wrong")
+    assert (report.status, report.lines[-1]) == (1, "1 thing is wrong; 1 warning")
     assert report.about("name localhost")[0].startswith("ok name localhost: 127.0.0.1, in ")
     assert report.about(f"peer 127.0.0.1:{port}") == [
         f"wrong peer 127.0.0.1:{port}: nothing listens there: check that the node runs, and that this is its PEER_PORT"
@@ -287,8 +292,36 @@ def test_peer_of_another_cluster(pair: list[RunningNode]) -> None:
     report = doctor(f"--peers={peer}", "--cluster-name=mine")
     assert report.status == 1
     assert report.about(f"peer {peer}") == [
-        f"wrong peer {peer}: refuses nodes of the cluster 'mine': set the same CLUSTER_NAME on all nodes ({peer} "
-        "answered 403: the nodes belong to different clusters, 'gossipcar' and 'mine'; use the same CLUSTER_NAME)"
+        f"wrong peer {peer}: belongs to another cluster than 'mine' (its log names it): to keep the maps apart, give "
+        "each application its own Service or PEERS; to share one, use the same CLUSTER_NAME"
+    ]
+    wait_until(lambda: "different clusters, 'gossipcar' and 'mine'" in pair[0].log)
+
+
+@pytest.mark.parametrize("token", [False, True])
+def test_redis_and_memcached_ports_are_tried(token: bool, tmp_path: Path) -> None:
+    redis, memcached, closed = free_ports(3)
+    (tmp_path / "tokens").write_text("sesame\n")
+    flags = [f"--redis-port={redis}", f"--memcached-port={memcached}", "--peer-admission=discovered"]
+    flags += [f"--client-token-file={tmp_path}/tokens"] * token
+    with RunningNode(*flags) as node:
+        report = doctor(*flags_of(node), *flags)
+        mistaken = doctor(*flags_of(node), *flags, f"--redis-port={closed}")
+    assert report.status == 0
+    assert report.about(f"REDIS_PORT {redis}") == [f"ok REDIS_PORT {redis}: answers Redis clients at 127.0.0.1:{redis}"]
+    assert "answers memcached clients" in report.about(f"MEMCACHED_PORT {memcached}")[0]
+    assert mistaken.about(f"REDIS_PORT {closed}")[0].startswith(f"wrong REDIS_PORT {closed}: Redis clients get no")
+    assert mistaken.about("commands") == mistaken.about("strangers") == [], "the doctor leaves no trace"
+
+
+def test_node_that_the_strict_policy_holds_back(pair: list[RunningNode], tmp_path: Path) -> None:
+    flags = [f"--peers=127.0.0.1:{pair[0].peer_port}", "--bootstrap-policy=strict", *secret(tmp_path)]
+    with RunningNode(*flags) as node:
+        wait_until(lambda: "refuses" in node.stats()["notReadyBecause"])
+        report = doctor(*flags_of(node), *flags)
+    assert report.about("readiness") == [
+        f"wrong readiness: the node here is not ready: the peer at 127.0.0.1:{pair[0].peer_port} refuses this node: it "
+        "lacks this node's secret; add a first secret with PEER_SECRET_MODE=permissive (BOOTSTRAP_POLICY=strict)"
     ]
 
 
@@ -301,7 +334,7 @@ def test_peers_that_are_other_programs(pair: list[RunningNode]) -> None:
     with TinyServer(serve_page) as web, TinyServer(hang_up) as silent:
         client_port = f"127.0.0.1:{pair[0].client_port}"
         report = doctor(f"--peers={web.address},{silent.address},{client_port}")
-    assert (report.status, report.lines[-1]) == (1, "3 things are wrong")
+    assert (report.status, report.lines[-1]) == (1, "3 things are wrong; 1 warning")
     for address in (str(web.address), client_port):
         (line,) = report.about(f"peer {address}")
         assert (
@@ -328,4 +361,4 @@ def test_peer_with_a_wrong_clock(tmp_path: Path) -> None:
 def test_sample_of_many_peers_is_checked() -> None:
     report = doctor(f"--peers={','.join(f'127.0.0.1:{port}' for port in free_ports(250))}")
     assert report.about("peers") == ["ok peers: checking 200 of 250, chosen at random"]
-    assert report.lines[-1] == "200 things are wrong"
+    assert report.lines[-1] == "200 things are wrong; 1 warning"

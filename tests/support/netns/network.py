@@ -17,7 +17,7 @@ import pytest
 import requests
 
 from tests.support.dns_server import Dnsmasq, dnsmasq_or_skip
-from tests.support.nodes import RunningNode, wait_until
+from tests.support.nodes import ROOT, RunningNode, wait_until
 
 DOMAIN = "cluster.test"
 NAME = f"gossip.{DOMAIN}"
@@ -84,10 +84,12 @@ class HostNode(RunningNode):
     Requests to it use that host's loopback.
     """
 
-    def __init__(self, network: "Network", host: int, environ: dict[str, str]) -> None:
+    def __init__(self, network: "Network", host: int, environ: dict[str, str], root: Path) -> None:
         self.network = network
         self.host = host
-        super().__init__(environ=environ, prefix=network.command_prefix(host), client_port=80, peer_port=PEER_PORT)
+        super().__init__(
+            environ=environ, prefix=network.command_prefix(host), client_port=80, peer_port=PEER_PORT, root=root
+        )
 
     def put(self, key: str, value: bytes) -> int:
         with self.network.at(self.host):
@@ -197,10 +199,10 @@ class Network:
         """Returns the lines for the DNS server's hosts file that make the Service name resolve to `hosts`."""
         return [f"{self.address(host)} {NAME}" for host in hosts]
 
-    def node(self, host: int, environ: dict[str, str] | None = None) -> HostNode:
-        """Starts a node on a host. The node is killed when the network is torn down."""
+    def node(self, host: int, environ: dict[str, str] | None = None, root: Path = ROOT) -> HostNode:
+        """Starts a node on a host, with the code in `root`. The node is killed when the network is torn down."""
         settings = {"SERVICE_DNS_NAME": "gossip", "GOSSIP_INTERVAL": "0.2", **(environ or {})}
-        node = HostNode(self, host, settings)
+        node = HostNode(self, host, settings, root)
         self._cleanup.callback(node.kill)
         return node
 

@@ -13,6 +13,7 @@ from gossip.http.response import Response
 from gossip.security.signing import Signer
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.table import StoreLimits
+from gossip.sync.admission import Admission
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message, message_limit
 from tests.support.fakes import NOON, make_anti_entropy, make_store, request_of, text_of
@@ -78,6 +79,25 @@ def test_invalid_message_is_refused_and_counted(api: PeerApi, body: bytes, statu
     assert len(text_of(response).splitlines()) == 1
     assert api.services.faults.counts == {kind: 1}
     assert api.services.metrics.exchanges_answered.total == 0
+
+
+def test_refusal_names_the_cluster_only_in_the_log(api: PeerApi, caplog: pytest.LogCaptureFixture) -> None:
+    assert outcome(api.send(opening(cluster="other"))) == (403, "this node belongs to another cluster")
+    assert "different clusters, 'other' and 'test'" in caplog.records[-1].error
+
+
+def test_permissive_node_accepts_no_signature_but_refuses_a_wrong_one() -> None:
+    api, body = PeerApi(Signer(lambda: [b"ours"], "test", permissive=True)), codec.encode(opening())
+
+    def status(secret: bytes) -> int:
+        _, signature = Signer(lambda: [secret], "test").sign_request("POST", "/exchange", "", body)
+        return api.send(body, Gossip_Proof=signature).status
+
+    assert (api.send(body).status, status(b"ours"), status(b"theirs")) == (200, 200, 401)
+    api.services.admission = Admission(api.services.peers, (), "10.0.0.1")
+    assert (api.send(body).status, status(b"ours"), status(b"theirs")) == (503, 200, 401)
+    assert api.send(body, Gossip_Proof="").status == 401
+    assert api.services.faults.counts["stranger refused"] == 1
 
 
 def test_message_over_the_limit_is_refused(api: PeerApi) -> None:

@@ -3,9 +3,11 @@ from typing import Any
 
 import pytest
 
+from gossip.address import Address
 from gossip.commands.doctor import warning, wrong
 from gossip.commands.doctor.peers import check_reply
 from gossip.commands.doctor.reports import check_agreement, check_memory, check_refusals
+from gossip.commands.doctor.run import check_waits
 from gossip.settings import load_settings
 from gossip.sync.peer_client import Reply
 from gossip.sync.wire.messages import Message, NodeMeta
@@ -22,7 +24,9 @@ def reply(cluster: str = "mine", offset: float = 0.0, max_value_bytes: int = 2**
     [
         (reply(offset=-0.0003), "ok: a node of this cluster; it answers in 4.2 ms, and its clock differs by 0.3 ms"),
         (reply(leaving=True), "ok: a node that is stopping; it answers in 4.2 ms, and its clock differs by 0.0 ms"),
-        (reply(cluster="theirs"), "wrong: belongs to the cluster 'theirs': set the same CLUSTER_NAME on all nodes"),
+        (reply(cluster="theirs"), "wrong: belongs to the cluster 'theirs': to keep the maps apart, "
+            "give each application its own Service or "
+ "PEERS; to share one, use the same CLUSTER_NAME"),
         (reply(offset=1), "ok: a node of this cluster; it answers in 4.2 ms, and its clock differs by 1000.0 ms"),
         (reply(offset=-60), "warning: its clock is 60.0 s behind this machine's, so values expire at different "
          "times: sync both clocks, for example with NTP"),
@@ -133,3 +137,17 @@ def test_refused_commands_and_unacked_writes_of_a_running_node_are_warnings() ->
 
 def test_node_of_an_earlier_release_reports_no_refusals() -> None:
     assert [*check_refusals({"bytes": "0", "entries": "0"})] == []
+
+
+@pytest.mark.parametrize(
+    ("environ", "pods", "subjects"),
+    [
+        ({"REDIS_PORT": "6379"}, 64, []),
+        ({"REDIS_PORT": "6379", "MEMCACHED_PORT": "11211"}, 65, ["REDIS_WAIT"]),
+        ({"REDIS_PORT": "6379", "REDIS_WAIT": "2"}, 65, []),
+        ({"MEMCACHED_PORT": "11211", "MEMCACHED_WAIT": "all"}, 65, ["MEMCACHED_WAIT"]),
+    ],
+)
+def test_waiting_for_all_of_many_pods_is_a_warning(environ: dict[str, str], pods: int, subjects: list[str]) -> None:
+    addresses = [Address(f"{prefix}{pod + 1}", 46747) for pod in range(pods) for prefix in ("10.0.0.", "fd00::")]
+    assert [finding.subject for finding in check_waits(load_settings({}, environ), addresses)] == subjects

@@ -56,7 +56,7 @@ def warnings(caplog: pytest.LogCaptureFixture, environ: dict[str, str]) -> list[
     settings = load_settings({}, environ)
     caplog.clear()
     with caplog.at_level(logging.WARNING):
-        warn_about_open_ports(settings, load_credentials(settings))
+        warn_about_open_ports(settings)
     return caplog.messages
 
 
@@ -67,10 +67,22 @@ def warnings(caplog: pytest.LogCaptureFixture, environ: dict[str, str]) -> list[
 def test_open_peer_port_without_secret_is_warned_about(
     host: str, is_open: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    warning = "anyone who can connect to the peer port can read and write the map; set PEER_SECRET_FILE on all nodes"
+    warning = (
+        "anyone who can connect to the peer port can read and write the map (PEER_ADMISSION=any); "
+        "set PEER_SECRET_FILE on all nodes"
+    )
     assert warnings(caplog, {"PEER_HOST": host}) == [warning] * is_open
     (tmp_path / "secrets").write_bytes(SECRET)
     assert warnings(caplog, {"PEER_HOST": host, "PEER_SECRET_FILE": str(tmp_path / "secrets")}) == []
+
+
+def test_permissive_port_is_open_and_the_warning_names_admission(caplog: pytest.LogCaptureFixture) -> None:
+    environ = {"PEER_SECRET_FILE": "secret", "PEER_SECRET_MODE": "Permissive", "PEER_ADMISSION": "discovered"}
+    assert warnings(caplog, environ) == [
+        "the peer port is open, limited only to the addresses that discovery lists (PEER_ADMISSION); "
+        "set PEER_SECRET_MODE=required once all nodes have the secret"
+    ]
+    assert warnings(caplog, environ | {"PEER_TLS_CERT": "tls.crt"}) == []
 
 
 def test_open_client_port_without_tokens_is_warned_about(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

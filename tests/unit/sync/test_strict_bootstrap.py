@@ -1,0 +1,100 @@
+"""BOOTSTRAP_POLICY=strict waits while the map probably exists, and only then."""
+
+import random
+
+import pytest
+
+from gossip.address import Address
+from gossip.sync.bootstrap import Bootstrap
+from gossip.sync.discovery import DnsDiscovery
+from gossip.sync.membership import Membership
+from gossip.sync.wire.messages import (
+    NodeMeta,
+    NotAdmitted,
+    OtherCluster,
+    PeerDead,
+    PeerFault,
+    PeerNoResponse,
+    SignatureRejected,
+    SyncResult,
+    TlsFailed,
+)
+from tests.support.fakes import FakeMonotonicClock
+
+OWN, A, B = (Address(f"10.0.0.{number}", 46747) for number in (1, 2, 3))
+IN_SYNC = SyncResult(NodeMeta("test", 2, 0, 0, 0, 1, leaving=False), in_sync=True)
+
+
+class Case:
+    """A strict bootstrap whose DNS has not answered yet."""
+
+    def __init__(self) -> None:
+        self.clock = FakeMonotonicClock()
+        self.dns = DnsDiscovery("peers", 46747, 1.0, resolver=lambda: None)
+        self.peers = Membership(lambda: self.dns.addresses, {OWN}, random.Random(1), self.clock)
+        self.bootstrap = Bootstrap(self.peers, [self.dns], self.clock, strict=True)
+
+    def dns_lists(self, *addresses: Address) -> None:
+        self.dns._look_up = lambda record_type: addresses
+        self.dns.refresh()
+
+    def fail(self, address: Address, fault: type[PeerFault]) -> None:
+        self.peers.failed(address, fault.state, fault.refusal)
+
+    def reason_after(self, seconds: float) -> str | None:
+        self.clock.now += seconds
+        return self.bootstrap.not_ready_reason()
+
+
+def test_single_replica_waits_until_dns_lists_it() -> None:
+    case = Case()
+    assert case.reason_after(3600).startswith("DNS does not answer")
+    case.dns_lists()
+    assert case.reason_after(3600).startswith("peers has no addresses")
+    case.dns_lists(OWN)
+    assert case.reason_after(0) is None
+
+
+def test_addresses_that_drop_packets_get_40_seconds_from_the_return_of_dns() -> None:
+    case = Case()
+    assert case.reason_after(3600)
+    case.dns_lists(OWN, A, B)
+    case.fail(A, PeerNoResponse)
+    case.fail(B, PeerNoResponse)
+    assert case.reason_after(39)
+    assert case.reason_after(2) is None
+
+
+@pytest.mark.parametrize("fault", [NotAdmitted, SignatureRejected, TlsFailed])
+def test_node_waits_for_a_refusing_peer_until_that_has_stopped(fault: type[PeerFault]) -> None:
+    case = Case()
+    case.dns_lists(OWN, A)
+    case.fail(A, fault)
+    assert case.reason_after(3600).startswith("the peer at 10.0.0.2:46747 refuses this node")
+    case.fail(A, PeerDead)
+    assert case.reason_after(11) is None
+
+
+def test_node_does_not_wait_for_another_cluster() -> None:
+    case = Case()
+    case.dns_lists(OWN, A)
+    case.fail(A, OtherCluster)
+    assert case.reason_after(0) is None
+
+
+@pytest.mark.parametrize("is_admitted_later", [True, False])
+def test_node_with_the_map_tries_to_join_a_refusing_peer_for_a_minute(is_admitted_later: bool) -> None:
+    case = Case()
+    case.dns_lists(OWN, A, B)
+    case.bootstrap.on_exchange(A, IN_SYNC)
+    case.bootstrap.on_joined([A])
+    case.fail(B, NotAdmitted)
+    assert "refuses" in case.reason_after(0)
+    assert "refuses" in case.reason_after(30)
+    assert case.bootstrap.peers_to_join() == [B]
+    if is_admitted_later:
+        case.peers.succeeded(B, 3)
+        case.bootstrap.on_joined([B])
+        assert "joining" in case.reason_after(0)
+        case.bootstrap.on_exchange(A, IN_SYNC)
+    assert case.reason_after(0 if is_admitted_later else 31) is None
