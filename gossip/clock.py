@@ -4,8 +4,8 @@ Invariants:
 - Strictly increasing: a timestamp is issued once, and is above every timestamp issued or observed before.
 - Close to real time: timestamps follow the wall clock, unless an observed timestamp is ahead of the wall clock.
 - One reader of the wall clock: no other module of the package reads the wall clock.
-- Only clock repair goes back: timestamps decrease only after a wall clock that was far ahead has been corrected (see
-  `gossip.store.clock_repair`).
+- One exception: timestamps decrease only in a clock repair, after a wall clock that was far ahead has been corrected
+  (see `gossip.store.clock_repair`).
 
 `HybridClock` has no lock of its own. The store calls it with the store's lock held.
 """
@@ -17,8 +17,9 @@ MICROS = 1_000_000
 """Microseconds in a second. Timestamps are whole microseconds since the Unix epoch."""
 
 STEP_SETTLE_MICROS = 5 * MICROS
-"""Microseconds for which a backward step of the wall clock must last before clock repair trusts the new time. Until
-then, the wall clock may still be stepped forward again."""
+"""Microseconds for which a backward step of the wall clock must last before the node trusts the new time, and corrects
+the timestamps that it wrote while the clock was ahead. Until then, the wall clock may still be stepped forward
+again."""
 
 _ROUNDING_MICROS = MICROS // 10
 """The measured size of a backward step of the wall clock is rounded down to a multiple of this (0.1 s)."""
@@ -71,9 +72,9 @@ class HybridClock:
     def backward_step_micros(self) -> int:
         """Returns the microseconds by which the wall clock was stepped back since `check` last saved its readings.
 
-        Returns 0 until those readings are SETTLED_MICROS old, because the wall clock may be stepped forward again. The
-        result is rounded to 0.1 s, so that all nodes on one machine get the same result. It is rounded down, so that a
-        corrected timestamp is not below the timestamp of an earlier write.
+        Returns 0 until those readings are 5 s old (STEP_SETTLE_MICROS), because the wall clock may be stepped forward
+        again. The result is rounded to 0.1 s, so that all nodes on one machine get the same result. It is rounded down,
+        so that a corrected timestamp is not below the timestamp of an earlier write.
         """
         monotonic_then, wall_then = self._checkpoint
         elapsed = self.monotonic() - monotonic_then

@@ -34,7 +34,8 @@ MAX_CHARACTERS = 4096
 split lines of more than 16 KiB."""
 
 _MAX_KINDS = 100
-"""Once the log handler tracks this many kinds of events, it no longer tells rejected commands apart by error text."""
+"""Limit on the kinds of log events that are tracked to suppress repeats. Beyond it, warnings about a rejected Redis or
+memcached command count as repeats even if their error texts differ."""
 _STANDARD_FIELDS = {*vars(logging.makeLogRecord({})), "message", "asctime", "taskName"}
 """Attributes that every `LogRecord` has. Any other attribute came from `extra`, and is logged as a field."""
 _PLAIN_WORD = re.compile(r"[!#-<>-\[\]-~]+")
@@ -174,7 +175,7 @@ class LogHandler(logging.Handler):
     def _rejection_key(self, record: logging.LogRecord) -> tuple[object, ...]:
         """Returns (protocol, command, reason) for an event about a rejected command, and () for any other event.
 
-        Events with different results are not treated as repeats of each other.
+        Log events for which this tuple differs are not suppressed as repeats of each other.
         """
         fields = vars(record)
         if "command" not in fields:

@@ -98,8 +98,8 @@ class Tally:
 
     def __init__(self) -> None:
         self._own_starts: list[float] = []
-        """Monotonic start times, in seconds, of counted requests that began before the current batch and are not timed
-        yet."""
+        """Monotonic start times, in seconds, of counted requests that began before the other requests that the next
+        call of `time` measures together."""
         self.counts: dict[str, dict[int, int]] = {}
         """Number of requests by method label and status."""
         self.durations = [0] * (len(DURATION_BOUNDS) + 1)
@@ -107,7 +107,7 @@ class Tally:
         self.seconds = 0.0
         """Sum of the durations of all timed requests, in seconds."""
         self.untimed = 0
-        """Number of requests in the current batch: counted by `count`, but not yet given a duration by `time`."""
+        """Number of requests that `count` has counted, but whose duration `time` has not recorded yet."""
 
     def count(self, method: str, status: int) -> None:
         """Counts one answered request by method label and status. The next call of `time` records its duration."""
@@ -118,7 +118,8 @@ class Tally:
             self.counts.setdefault(method, {})[status] = 1
 
     def set_own_start(self, start: float) -> None:
-        """Records the monotonic start time of the last counted request, which began before the current batch."""
+        """Gives the last counted request its own `start`, in monotonic seconds, because it began before the other
+        requests that the next call of `time` measures together."""
         self.untimed -= 1
         self._own_starts.append(start)
 

@@ -63,11 +63,12 @@ class Backlog:
         self._queues: set[SendQueue] = set()
         self._size = 0
         self._source: object = None
-        """The source object of the latest `add` call. Queues that are given the same object share its encoded event."""
+        """The object, such as a publication, that the latest `add` call encoded as an event. Send queues that are given
+        the same object share the encoded event."""
         self._number = 0
-        """The sequence number of the newest event. It grows whenever `add` is given another source object."""
+        """The sequence number of the newest event. It grows whenever `add` is given a different object to encode."""
         self._newest: dict[Hashable, _Event] = {}
-        """The unread encodings of the newest source object, by the function that encoded them."""
+        """The unread events that encode the object last given to `add`, by the function that encoded them."""
 
     def open(self, queue: SendQueue) -> None:
         """Registers a send queue, so that `add` accepts events for it."""

@@ -45,7 +45,7 @@ class HttpHost(Host, Protocol):
 
 
 class _Parked(NamedTuple):
-    """A request whose response waits for a pending event."""
+    """A request whose response is held back until an event, such as the acks of a write, has happened."""
 
     routed: RoutedHead
     response: Response
@@ -67,11 +67,14 @@ class Connection(PipelinedConnection):
 
     @property
     def is_busy(self) -> bool:
-        """Whether a request has arrived in part or is parked, so that the connection does not count as idle."""
+        """Whether a request has arrived in part or its response waits for acks, so that the connection is not idle."""
         return self._parked is not None or super().is_busy
 
     def serve_ready(self) -> None:
-        """Receives requests, or ends the wait of a parked one, on the event loop. Raises NeedsThread or OSError."""
+        """Receives requests on the event loop, or sends a response whose wait for acks has ended.
+
+        Raises NeedsThread or OSError.
+        """
         if self._parked is None:
             super().serve_ready()
         elif self._parked.pending.is_done:
@@ -80,10 +83,13 @@ class Connection(PipelinedConnection):
             raise NeedsThread  # the client has sent another request, or has closed its side
 
     def serve_blocking(self) -> bool:
-        """Serves the parked and buffered requests on a worker thread. Returns whether the connection stays open."""
+        """Serves the request that waits for acks, if any, and then the buffered requests, on a worker thread.
+
+        Returns whether the connection stays open.
+        """
         if self._parked:
             self.reader.may_block = True
-            self.flush()  # the responses before the parked one
+            self.flush()  # sends the responses that precede the one that waits for acks
             self._send_parked(self._parked)
         return super().serve_blocking()
 
@@ -93,7 +99,7 @@ class Connection(PipelinedConnection):
         self.server.wake_at(self.deadline)
 
     def _send_parked(self, parked: _Parked) -> None:
-        """Queues the final response to a parked request. Blocks until the request's pending event is done."""
+        """Blocks until a request's wait, for example for acks, has ended, and then queues its final response."""
         self._parked, self.deadline = None, math.inf
         response = parked.pending.complete(parked.response)
         tally = self.server.requests.of_this_thread
@@ -105,9 +111,10 @@ class Connection(PipelinedConnection):
         self._send(response, parked.routed.head, "close" if self.lingering else "")
 
     def _serve_fast_path(self, received: bytes) -> bytes:
-        """Answers the simple requests at the start of `received`, and returns the bytes that are left for the reader.
+        """Answers the small, non-blocking requests at the start of `received`, and returns the bytes that are left for
+        the reader.
 
-        This is the fast path, which runs on the event loop. If only the body of a simple request is incomplete, the
+        This is the fast path, which runs on the event loop. If only the body of such a request is incomplete, the
         request is kept until more bytes arrive.
         """
         start, turn_ends = 0, 0.0
@@ -169,7 +176,8 @@ class Connection(PipelinedConnection):
     def _parse_and_route(self, raw: bytes, bytes_after_head: int) -> RoutedHead:
         """Parses and routes a request head that missed the request cache. Raises HttpError if the head is invalid.
 
-        The result is cached if the head repeats. `bytes_after_head` says how many further bytes have arrived.
+        The parsed head and its endpoint are cached if the same bytes, `raw`, arrive repeatedly. `bytes_after_head` says
+        how many further bytes have arrived.
         """
         cache = self.server.request_cache
         version = cache.version
@@ -240,10 +248,9 @@ class Connection(PipelinedConnection):
             self.reader.restart_in_thread()
 
     def _begin_stream(self, stream: StreamResponse, request: Request, method_label: str) -> None:
-        """Encodes the head of a streamed response and raises `stream`, so that the streaming thread gets the
-        connection.
+        """Encodes the head of a streamed response and raises `stream`, so that the streaming thread takes over.
 
-        For a HEAD request, the method only sends the response head, and returns.
+        For a HEAD request, only sends the response head, and returns. `method_label` names the method in the metrics.
         """
         head = request.head
         stream.chunked = head.minor >= 1
@@ -262,7 +269,8 @@ class Connection(PipelinedConnection):
         """Queues a response, and sends it at once on a worker thread.
 
         `head` is the request's head for the access log, or None if it is unknown. `connection` is the value of the
-        response's Connection header, or empty for no such header.
+        response's Connection header, or empty for no such header. `without_body` sends only the response head, as for a
+        HEAD request.
         """
         body = response.body
         length = len(body[0]) if len(body) == 1 else sum(map(len, body))

@@ -106,7 +106,8 @@ def _refuse(message: str) -> NoReturn:
 def _parse_headers(block: bytes, minor: int, max_lines: int) -> tuple[Mapping[bytes, bytes], Framing]:
     """Returns the headers by lower-case name, and the framing that they declare. Raises HttpError.
 
-    `block` is the part of a head after the request line: header lines, each with its CRLF, and the empty line.
+    `block` is the part of a head after the request line: header lines, each with its CRLF, and the empty line. `minor`
+    is the minor HTTP version, and `max_lines` is the limit on header lines.
     """
     lines = block[:-4].split(b"\r\n") if len(block) > 2 else []
     if len(lines) > max_lines:

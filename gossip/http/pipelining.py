@@ -155,7 +155,7 @@ class PipelinedConnection(TlsConnection):
             self.socket.setblocking(False)
 
     def serve_decrypted(self, received: bytes, ends_at: float) -> None:
-        """Serves bytes from a TLS connection on a worker thread. No read goes past the monotonic time `ends_at`."""
+        """Serves the decrypted bytes `received` on a worker thread. Reads end by `ends_at`, in monotonic seconds."""
         self.reader.ends_at = ends_at
         self.reader.feed(received)
         self.serve_blocking()
@@ -180,7 +180,7 @@ class PipelinedConnection(TlsConnection):
         if partial.add(chunk):
             received = bytes(partial.received)
             rest = self._serve_fast_path(received)
-            if len(rest) < len(received) and self.partial:  # a parked request has reset it, and is timed later
+            if len(rest) < len(received) and self.partial:  # None if the request now waits for acks; timed later
                 self.server.requests.of_this_thread.set_own_start(partial.started)
                 self.partial = None
             if rest:

@@ -97,12 +97,11 @@ class Reader:
         self._request_start = 0
         """The offset in the buffer at which the current request begins."""
         self._deadline = 0.0
-        """The monotonic time by which the current head or body must be complete; 0 until the reader first waits for it.
-        """
+        """When the current head or body must be complete, in monotonic seconds; 0 until the reader first waits."""
         self.may_block = True
         """Whether the reader runs on a worker thread, where it may wait for bytes, and not on the event loop."""
         self.ends_at = math.inf
-        """The monotonic time at which the connection is closed, even if a request is still arriving."""
+        """When the connection is closed, even if a request is still arriving, in seconds on the monotonic clock."""
 
     @cached_property
     def client_ip(self) -> str:

@@ -96,8 +96,8 @@ class Request:
     def read_within_budget(self, read: Callable[[], T], size: Callable[[T], int]) -> T:
         """Returns the result of `read`, after reserving memory for a response that contains it. Raises HttpError 503.
 
-        `size` returns an upper bound in bytes for the response to a result. A large result is dropped while the request
-        waits for memory, and `read` is then called again.
+        `size` returns an upper bound in bytes for the response that contains a given value. A large value is dropped
+        while the request waits for memory, and `read` is then called again.
         """
         content = read()
         length = size(content)
@@ -152,8 +152,8 @@ class Endpoint(NamedTuple):
     """An optional check of whether one particular request needs a worker thread, given its body or the current data."""
     limit: BodyLimit = NO_BODY
     waits: bool = False
-    """Whether the handler may return a response with a `pending` event. Only the fast path can park such a request; on
-    the general path it needs a worker thread."""
+    """Whether the handler may return a response that is held back until an event, such as the acks of a write. Small
+    requests wait for the event on the event loop; others need a worker thread."""
 
     def map_responses(self, change: Callable[[Response], Response]) -> "Endpoint":
         """Returns a copy of the endpoint that passes each response through `change`, including errors and

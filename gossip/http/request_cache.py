@@ -45,13 +45,14 @@ class RequestCache(BoundedDict[bytes, RoutedHead]):
     """Maps the raw bytes of a request head to the parsed head and its endpoint."""
 
     def __init__(self, get_version: Callable[[], object] = lambda: None) -> None:
-        """`get_version` returns the state that routing depends on besides the request head."""
+        """`get_version` returns the state that routing depends on besides the request head, such as the valid
+        tokens."""
         super().__init__(_MAX_CACHED_HEADS)
         self._get_version = get_version
         self._seen_hashes: set[int] = set()
         """The hashes of recent request heads that missed the cache, to recognize a head that repeats."""
         self.version: object = None
-        """The result of `get_version` for which the cached endpoints are valid."""
+        """The routing state, such as the valid tokens, for which the cached endpoints are valid."""
 
     def refresh(self) -> None:
         """Clears the cache if the state that routing depends on has changed. Only the event loop calls this method."""
@@ -72,9 +73,9 @@ class RequestCache(BoundedDict[bytes, RoutedHead]):
         return False
 
     def add(self, raw: bytes, routed: RoutedHead, version: object) -> None:
-        """Caches a request head, unless it is too long, or its endpoint is outdated.
+        """Caches a parsed request head under its bytes, `raw`, unless it is too long or its endpoint is outdated.
 
-        `version` is the value that `self.version` had before the head was routed.
+        `version` is the routing state (`self.version`), such as the valid tokens, from before the head was routed.
         """
         if len(raw) <= _MAX_CACHED_HEAD_BYTES:
             self[raw] = routed

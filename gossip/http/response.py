@@ -25,14 +25,14 @@ class Pending(Protocol):
     """An event that a response waits for, such as the acks of a write. The connection needs no thread meanwhile."""
 
     def start(self, on_done: Callable[[], object] | None = None) -> float:
-        """Begins the wait, and returns its deadline on the monotonic clock.
+        """Begins the wait, and returns its deadline in seconds on the monotonic clock.
 
         `on_done` is called, on any thread, if the wait ends before the deadline.
         """
 
     @property
     def is_done(self) -> bool:
-        """Whether `complete` would return at once."""
+        """Whether the wait, for example for acks, has ended, so that `complete` would not block."""
 
     def complete(self, response: "Response") -> "Response":
         """Returns the final form of the waiting response. Blocks until the wait has ended."""
@@ -51,7 +51,10 @@ class Response(NamedTuple):
     """The event to wait for before the response is sent; None for a response that is final."""
 
     def completed(self) -> "Response":
-        """Returns the final response. Blocks if the response has a `pending` event, which must not have started."""
+        """Returns the final response, after blocking for its `pending` event, such as the acks of a write, if any.
+
+        The wait for that event must not have been started yet.
+        """
         if self.pending is None:
             return self
         self.pending.start()
@@ -84,21 +87,20 @@ class Feed(Protocol):
 
     @property
     def deadline(self) -> float:
-        """The monotonic time at which the streaming thread should call `next_chunk`, even without updates."""
+        """When the streaming thread should call `next_chunk` even without updates, in monotonic seconds."""
 
     def next_chunk(self, now: float) -> bytes:
-        """Returns the next bytes to send, or empty bytes if there are none yet. Called once the previous chunk
-        is sent.
+        """Returns the next bytes of the streamed body, or empty bytes if there are none yet.
+
+        Called once the previous chunk is sent. `now` is the time in seconds on the monotonic clock.
         """
 
     def close(self) -> None:
-        """Releases the feed's resources after the stream has ended."""
+        """Releases the resources of this source of a streamed body, after the stream has ended."""
 
 
 class StreamResponse(Takeover):
-    """A response whose body is streamed chunk by chunk from a feed. `Streamer.open` creates it, and endpoints
-    raise it.
-    """
+    """A response whose body is streamed chunk by chunk. `Streamer.open` creates it, and endpoints raise it."""
 
     def __init__(
         self, response: Response, feed: Feed, start: Callable[[ClientConnection, "StreamResponse"], None]

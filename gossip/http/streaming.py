@@ -1,4 +1,4 @@
-"""Streamed responses: one thread, started with the first stream, sends each client the chunks from the client's feed.
+"""Streamed responses: one thread sends each client the chunks from its *feed*, such as a key watch or a subscription.
 
 - Non-blocking sends: the thread never waits for a client. Bytes that a socket does not accept stay with the stream, and
   the feed is not asked for more until they are sent. A slow client thus costs the memory of one chunk, however far
@@ -31,7 +31,8 @@ MAX_BACKLOG_BYTES = 32 * 2**20
 """Memory limit in bytes for the partly sent chunks of all streams together."""
 
 _FEED_BYTES, _MIN_FEEDS_BYTES = 32 * 1024, 8 * 2**20
-"""The memory limit for the keys and channels of all feeds: bytes for each allowed stream, and the minimum total."""
+"""The memory limit for the watched keys and subscribed channels of all streams: bytes for each allowed stream, and the
+minimum total in bytes."""
 
 _BATCH_SECONDS = 0.02
 """Seconds for which an update is held back, so that later updates are sent in the same batch."""
@@ -56,7 +57,8 @@ class Stream:
     ) -> None:
         """Creates a stream that begins with the response head.
 
-        `feed_bytes` is the memory for the feed's keys or channels. `queue` is the feed's send queue, if it has one.
+        `now` is in monotonic seconds. `feed_bytes` is the memory for the keys or channels that the client watches.
+        `queue` holds the client's unsent events, if the stream uses a send queue.
         """
         self.feed_bytes = feed_bytes
         self.queue = queue
@@ -69,9 +71,9 @@ class Stream:
         self.unsent: list[bytes | memoryview] = [self.chunk]
         """The buffers that remain to be sent of the current chunk, including the framing of the chunked encoding."""
         self.chunk_since = now
-        """The monotonic time at which the stream began to send its current chunk."""
+        """When the stream began to send its current chunk, in seconds on the monotonic clock."""
         self.last_progress = now
-        """The monotonic time at which the socket last accepted bytes, or the stream got a new chunk."""
+        """When the socket last accepted bytes, or the stream got a new chunk, in seconds on the monotonic clock."""
         self.counted = True
         """Whether the stream still counts towards the limit on the number of streams."""
         self.has_input = False
@@ -132,8 +134,8 @@ class StreamMessages(NamedTuple):
     failed: str
     """The log message for a stream that ended because of an unexpected exception."""
     too_large: str = "the streams take too much memory (limit {} bytes)"
-    """The error message for a client whose feed would exceed the memory limit of all feeds; `{}` stands for the limit.
-    """
+    """The error message for a client whose watched keys or channels would exceed the memory limit of all streams; `{}`
+    stands for the limit."""
     evicted: str = "client disconnected, because the send queues are full"
     """The warning that a client was disconnected, because its send queue was evicted."""
 
@@ -145,7 +147,8 @@ class Streamer:
         """Creates a streamer for at most `limit` streams. Clients that read nothing for `timeout` seconds are
         disconnected.
 
-        The streaming thread calls `collect` before it asks the feeds for chunks, to make new updates available to them.
+        The streaming thread calls `collect` to fetch new updates before it asks the streams for their next chunks.
+        `messages` has the texts for errors and log lines.
         """
         self._collect = collect
         self._limit = limit
@@ -156,7 +159,7 @@ class Streamer:
         self._feed_bytes = 0
         self._max_feed_bytes = max(_MIN_FEEDS_BYTES, limit * _FEED_BYTES)
         self.backlog = Backlog(self.reschedule)
-        """The send queues of the feeds that use one, such as pub/sub subscriptions, under a common memory limit."""
+        """The send queues of the streams that use one, such as pub/sub subscriptions, under a common memory limit."""
         self._new: deque[Stream] = deque()
         self._lock = threading.Lock()
         self._thread: threading.Thread | None = None
@@ -177,10 +180,11 @@ class Streamer:
     def open(
         self, head: RequestHead, response: Response, feed: Feed, feed_bytes: int = 0, queue: SendQueue | None = None
     ) -> StreamResponse:
-        """Returns the StreamResponse that an endpoint raises, on a worker thread, to stream a feed to its client.
+        """Returns the StreamResponse that an endpoint raises, on a worker thread, to stream a body to its client.
 
-        `feed_bytes` is the memory for the feed's keys or channels. The client is disconnected if its send queue `queue`
-        is evicted. Raises HttpError 503 if there are too many streams, or if their feeds take too much memory.
+        `feed` produces the body's chunks, and `feed_bytes` is the memory for the keys or channels that it watches. The
+        client is disconnected if its send queue `queue` is evicted. Raises HttpError 503 if there are too many streams,
+        or if their feeds take too much memory.
         """
         if head.method != "HEAD":
             with self._lock:
@@ -195,14 +199,13 @@ class Streamer:
         return StreamResponse(response, feed, partial(self._add, feed_bytes, queue))
 
     def wake(self) -> None:
-        """Tells the streaming thread to collect new updates for the feeds after the batching delay. Does not block."""
+        """Tells the streaming thread to collect new updates for its clients after the batching delay. Does not
+        block."""
         self._collect_at = min(self._collect_at, time.monotonic() + _BATCH_SECONDS)
         self._waker.wake()
 
     def reschedule(self) -> None:
-        """Wakes the streaming thread, so that it notices a feed's earlier deadline or an evicted queue. Does
-        not block.
-        """
+        """Wakes the streaming thread to notice a stream's earlier deadline or evicted send queue. Does not block."""
         self._waker.wake()
 
     def stop(self) -> None:
@@ -286,7 +289,7 @@ class Streamer:
             self._send(stream, now)
 
     def _send(self, stream: Stream, now: float) -> None:
-        """Sends chunks from a stream's feed, until the feed has no more or the socket is full."""
+        """Sends a stream's chunks until it has no more or the socket is full. `now` is in monotonic seconds."""
         if stream not in self._streams:
             # The stream was disconnected after the selector had reported its event.
             return

@@ -57,8 +57,8 @@ class ClientConnection(ABC):
     waits_to_write = False
     """Whether the event loop serves the connection when its socket is writable; set while output is unsent."""
     deadline = math.inf
-    """Monotonic time at which the event loop serves the connection even without socket activity. Finite while a
-    request waits with a timeout, for example for acks."""
+    """Monotonic time, in seconds, at which the event loop serves the connection even without socket activity. Finite
+    while a request waits with a timeout, for example for acks."""
 
     def __init__(self, client: socket.socket, address: Any, server: Host) -> None:
         client.setblocking(False)
@@ -67,8 +67,8 @@ class ClientConnection(ABC):
         self.address = address
         self.server = server
         self.idle_since: float | None = time.monotonic()
-        """Monotonic time at which the connection became idle or began its lingering close. A request resets it to
-        None, and the next timeout sweep sets it again."""
+        """Monotonic time, in seconds, at which the connection became idle or began its lingering close. A request
+        resets it to None, and the next timeout sweep sets it again."""
         self.lingering = False
         """Whether the connection is in a lingering close: its final response is queued or sent, and further input is
         discarded."""

@@ -44,8 +44,8 @@ class Limits(NamedTuple):
     """Memory budget in bytes, shared by all request bodies over 64 KiB and all large responses. A request waits up
     to `request_seconds` for its share (then HTTP 503)."""
     client_bytes: int = large_bytes
-    """Bytes of `large_bytes` that one IP address may use. The default is the whole budget, because all clients may
-    share one address."""
+    """Bytes of the memory budget for large requests and responses that one IP address may use. The default is the whole
+    budget, because all clients may share one address."""
     drain_seconds: float = 2.0
     """Seconds for which a lingering close reads and discards the client's input. Many clients, such as nginx, read
     the response only after sending their whole request."""

@@ -111,7 +111,7 @@ class Poller:
             self.wake()
 
     def wake_at(self, deadline: float) -> None:
-        """Makes `wait` return by the new `deadline` of a connection."""
+        """Makes the event loop's `wait` return by a connection's new `deadline`, in seconds on the monotonic clock."""
         self._next_deadline = min(self._next_deadline, deadline)
 
     def _notify_due(self) -> None:

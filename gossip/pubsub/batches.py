@@ -30,32 +30,35 @@ BATCH, NOTICE = b"~", b"?"
 The tag is the second byte of the key."""
 
 MAX_CHANNEL_BYTES = 1024
-"""Size limit for the name of a pub/sub channel, and for a pattern."""
+"""Size limit in bytes for the name of a pub/sub channel, and for a pattern."""
 
 MAX_BATCH_BYTES = 64 * 1024
-"""Size up to which publications are combined into one batch. A larger publication gets a batch of its own."""
+"""Size in bytes up to which pub/sub messages are combined into one batch. A larger message gets a batch of its own."""
 
 SLOTS = 256
-"""Number of keys that one node uses in rotation for its batches. At 50 pushes per second, a key is reused after 5 s."""
+"""Number of internal keys in which one node stores its batches of pub/sub messages, in rotation. At 50 batches per
+second, a key is reused after 5 s."""
 
 REORDER_TIMEOUT_MICROS = 2 * MICROS
-"""How long a node waits for a missing batch before it delivers that publisher's next batch. Gossip rounds bring most
-batches that a push has missed within this time."""
+"""Microseconds that a node waits for a missing batch of pub/sub messages before it delivers that publisher's next
+batch. Gossip rounds bring most batches that a push has missed within this time."""
 
 _RETENTION_MICROS = 10 * MICROS
-"""How long a batch stays in the store, unless its capacity is needed for newer publications."""
+"""Microseconds for which a batch of pub/sub messages stays in the store, unless newer messages need its capacity."""
 
 _CAPACITY_DIVISOR = 16
-"""The batches of all nodes together may use 1/16 of the store's limits on bytes and entries, in addition to the map."""
+"""Pub/sub messages of all nodes may use 1/16 of the store's limits on bytes and entries, in addition to the map."""
 
 _KEY = re.compile(rb"\0[~?]([0-9a-f]{16}):[0-9]{0,3}")
-"""Matches the key of a batch or a notice: NUL, type tag, node ID in hex (group 1), colon, and a batch's slot number."""
+"""Matches the internal key of a batch of pub/sub messages, or of a node's subscriber counts: NUL, type tag, node ID in
+hex (group 1), colon, and for a batch its sequence number modulo `SLOTS`."""
 _BATCH_HEAD = struct.Struct(">Q?")
-"""The header of an encoded batch: its sequence number, and the flag `Batch.has_recent_predecessor`."""
+"""The header of an encoded batch of pub/sub messages: its sequence number, and whether the previous batch may still be
+in flight."""
 _PUBLICATION_HEAD = struct.Struct(">HI")
 """The header of each publication in a batch: the lengths in bytes of its channel name and of its data."""
 HEAD_BYTES = _BATCH_HEAD.size + _PUBLICATION_HEAD.size
-"""Encoding overhead of a batch with one publication: its size without the channel name and the data."""
+"""Bytes that a batch with one pub/sub message takes besides the channel name and the data."""
 
 
 class Publication(NamedTuple):
@@ -99,7 +102,7 @@ class Notice(NamedTuple):
 
 
 class _WrittenBatch(NamedTuple):
-    """A batch that this node has written to the store and not yet retired, so that it still uses capacity."""
+    """A batch of pub/sub messages that this node has stored and not yet emptied, so that it still uses capacity."""
 
     number: int
     size: int
@@ -117,16 +120,16 @@ class Batches:
         self, node_id: int, clock: HybridClock, store_bytes: int, value_bytes: int, max_entries: int, skew_micros: int
     ) -> None:
         self.arrived: deque[Batch | Notice] = deque()
-        """The batches and notices of peers that the broker has not processed yet."""
+        """Peers' batches of pub/sub messages and subscriber counts that the broker has not processed yet."""
         self.notice: Callable[[], bytes] | None = None
         """Callback that encodes this node's changed subscriber counts; it runs with the store's lock held. None if the
         counts have not changed since they were last written."""
         self.count = 0
-        """Number of stored batch and notice entries of all nodes, without tombstones."""
+        """Number of entries that hold any node's pub/sub messages or subscriber counts, without tombstones."""
         self.size = 0
-        """Bytes of the stored batch and notice entries of all nodes: keys, values and attributes."""
+        """Bytes of the entries that hold any node's pub/sub messages or subscriber counts, with keys and metadata."""
         self.limit = store_bytes // _CAPACITY_DIVISOR
-        """Capacity in bytes for the batches and notices of all nodes together."""
+        """Capacity in bytes for the pub/sub messages and subscriber counts of all nodes together."""
         self.max_bytes = min(MAX_BATCH_BYTES, value_bytes - _BATCH_HEAD.size)
         """Size in bytes up to which publications are combined into one batch. It stays within the value size that peers
         accept."""
@@ -135,23 +138,22 @@ class Batches:
         self._own_id = b"%016x" % node_id
         self._clock = clock
         self.lifetime = skew_micros + _RETENTION_MICROS
-        """The TTL of a batch's entry, in microseconds."""
+        """The TTL of an entry that holds a batch of pub/sub messages, in microseconds."""
         self._size_by_node: dict[bytes, int] = {}
-        """Bytes of stored batches and notices, by the ID of the node that wrote them."""
+        """Bytes of stored pub/sub messages and subscriber counts, by the ID of the node that wrote them."""
         self._pending: deque[bytearray] = deque()
         """The batches that are not yet written to the store, oldest first, each as its encoded publications."""
         self._sealed = 0
-        """Number of pending batches, from the oldest on, that accept no more publications, so that `take` may return
-        them."""
+        """Number of unwritten batches of pub/sub messages, from the oldest on, that accept no more messages and so are
+        ready to be written to the store."""
         self._next_number = 1
         """The sequence number for the next batch that this node starts."""
         self._written: deque[_WrittenBatch] = deque()
-        """This node's batches that are in the store and not yet retired, oldest first."""
+        """This node's batches of pub/sub messages that are in the store and not yet emptied, oldest first."""
         self._own_size = 0
-        """Bytes of the publications in this node's pending batches and in its written batches that are not yet
-        retired."""
+        """Bytes of this node's pub/sub messages that use capacity: not yet written, or stored and not yet emptied."""
         self._retired: list[int] = []
-        """Sequence numbers of retired batches whose entries the next `take` overwrites with an empty value."""
+        """Sequence numbers of old batches of pub/sub messages, whose entries the next `take` empties."""
         self._last_written_at = -REORDER_TIMEOUT_MICROS
 
     # Publications of this node's clients
@@ -159,13 +161,14 @@ class Batches:
     def has_capacity(self, publication: Publication) -> bool:
         """Returns whether a publication fits into this node's share of the pub/sub capacity.
 
-        Retires this node's oldest batches to make it fit, but no batch that peers may still be waiting for.
+        Frees this node's oldest batches of publications to make it fit, but no batch that peers may still be waiting
+        for.
         """
         size = _PUBLICATION_HEAD.size + len(publication.channel) + len(publication.data)
         unwritten = len(self._pending) + (1 if self._begins_batch(size) else 0)
         slots = SLOTS - unwritten
         if len(self._written) <= slots and self.size + self._own_size + size <= self.limit:
-            # Fast path: the publication fits without retiring a batch or computing this node's share.
+            # Fast path: the publication fits without freeing old ones or computing this node's share of the capacity.
             return True
         others = self.size - self._size_by_node.get(self._own_id, 0)
         publishers = len(self._size_by_node.keys() | {self._own_id})
@@ -195,7 +198,8 @@ class Batches:
 
     @property
     def has_changes(self) -> bool:
-        """Whether there are pending batches, retired batches or subscriber counts to write to the store."""
+        """Whether there is pub/sub data to write to the store: new messages, subscriber counts, or old ones to
+        empty."""
         return bool(self._pending or self._retired or self.notice)
 
     def _begins_batch(self, size: int) -> bool:
@@ -212,15 +216,20 @@ class Batches:
         self._retired.append(oldest.number)
 
     def retire_old(self) -> None:
-        """Retires this node's batches after their retention time, or, if capacity is short, once no peer waits for
-        them. The next `take` empties their entries."""
+        """Frees this node's old batches of pub/sub messages. The next `take` empties their entries.
+
+        A batch is old after its retention time, or, if capacity is short, once no peer waits for it.
+        """
         is_over_capacity = self.size > self.limit or len(self._written) + len(self._pending) > SLOTS
         while self._is_oldest_older_than(REORDER_TIMEOUT_MICROS if is_over_capacity else _RETENTION_MICROS):
             self._retire_oldest()
 
     def take(self) -> dict[bytes, bytes]:
-        """Returns the values that the caller must write to the store, by key: an empty value for each retired batch,
-        the sealed batches that have a free slot, and this node's notice if it has changed."""
+        """Returns the pub/sub values that the caller must write to the store, by key.
+
+        These are an empty value for each freed batch of messages, the batches closed by `seal` for which a key is free,
+        and this node's subscriber counts if they have changed.
+        """
         now = self._clock.monotonic()
         self.retire_old()
         values = {self._key(number): b"" for number in self._retired}
@@ -244,10 +253,10 @@ class Batches:
     # Accounting for the stored batches and notices of all nodes
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """Accounts for a batch or notice entry that the store has added, replaced or removed. Queues a peer's entry in
-        `arrived`.
+        """Accounts for an added, replaced or removed entry that holds pub/sub messages or subscriber counts.
 
-        Returns the change in (bytes, entries) that are exempt from the store's limits.
+        Queues a peer's entry for the broker. Returns the change in the (bytes, entries) that are exempt from the
+        store's limits.
         """
         match = _KEY.fullmatch(key)
         if not match:
@@ -271,8 +280,8 @@ class Batches:
 
     @property
     def _quota_exempt(self) -> tuple[int, int]:
-        """The (bytes, entries) of batches and notices that don't count against the store's limits. The exemption is
-        capped, because a peer could otherwise fill the memory with batches."""
+        """The (bytes, entries) of pub/sub messages and subscriber counts that don't count against the store's limits.
+        The exemption is capped, because a peer could otherwise fill the memory with batches."""
         return min(self.size, self.limit), min(self.count, self._max_count)
 
 

@@ -14,12 +14,12 @@ from gossip.store.store import Store
 
 
 class Bridge:
-    """The store extension that turns publications into replicated entries, and back. Thread-safe."""
+    """Turns pub/sub messages into replicated entries of the store, and such entries back into messages. Thread-safe."""
 
     tags: tuple[bytes, ...] = (BATCH, NOTICE)
 
     def __init__(self, store: Store, on_arrival: Callable[[], None]) -> None:
-        """`on_arrival` is called after a merge has added to `batches.arrived`, and must empty that queue."""
+        """`on_arrival` is called when pub/sub data from peers is queued in `batches.arrived`, and must empty it."""
         limits = store.limits
         self.batches = Batches(
             store.node_id,
@@ -39,8 +39,10 @@ class Bridge:
     # For the broker
 
     def has_capacity_for(self, publication: Publication) -> bool:
-        """Returns whether the outgoing buffer has capacity for a publication. Raises StoreDraining or
-        MessageTooLong."""
+        """Returns whether the outgoing buffer has capacity for a publication.
+
+        Raises StoreDraining while the node shuts down, or PublicationTooLong.
+        """
         with self._store.lock:
             self._check(publication)
             return self.batches.has_capacity(publication)
@@ -48,7 +50,8 @@ class Bridge:
     def publish(self, publication: Publication, force: bool = False) -> None:
         """Queues a publication for all other nodes.
 
-        Raises StoreDraining, MessageTooLong, or TooManyMessages if the buffer is full and `force` is not set.
+        Raises StoreDraining while the node shuts down, PublicationTooLong, or PublishBufferFull if the buffer is full
+        and `force` is not set.
         """
         with self._store.lock:
             self._check(publication)
@@ -88,7 +91,8 @@ class Bridge:
 
     @property
     def has_changes(self) -> bool:
-        """Whether there are publications, subscriber counts or retired batches to send."""
+        """Whether there is pub/sub data to replicate: new messages, subscriber counts, or the removal of old
+        messages."""
         return self.batches.has_changes
 
     def seal(self) -> int:
@@ -97,7 +101,10 @@ class Bridge:
             return self.batches.seal()
 
     def write_sealed(self) -> list[bytes]:
-        """Stores the sealed publications, subscriber counts and retired batches as entries. Returns their keys."""
+        """Writes the publications marked by `seal` and changed subscriber counts to the store, as entries.
+
+        Also empties the entries of old publications. Returns the keys of all written entries.
+        """
         with self._store.lock:
             values = self.batches.take()
             attributes = encode_attributes(self._store.clock.wall() + self.batches.lifetime)
@@ -108,7 +115,7 @@ class Bridge:
     # For the store
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """Accounts for a changed pub/sub entry (a publication batch or a subscriber-count notice).
+        """Accounts for a changed pub/sub entry (a batch of publications, or a node's subscriber counts).
 
         Returns the change in the (bytes, entries) that don't count against the store's limits.
         """

@@ -1,6 +1,6 @@
 """The pub/sub broker: delivers each publication to the subscribers of its channel, on all nodes.
 
-Publications travel between nodes in batches (`gossip.pubsub.batches`), and subscriber counts in notices
+Publications travel between nodes in batches (`gossip.pubsub.batches`). Nodes also exchange subscriber counts
 (`gossip.pubsub.subscriber_counts`).
 
 Invariants:
@@ -45,16 +45,16 @@ queued.
 """
 
 MAX_UNREAD_BYTES = 4 * 2**20
-"""Limit on the publications queued for one subscriber. A slower client is disconnected, so that it knows that it has
-missed publications."""
+"""Limit in bytes on the publications queued for one subscriber. A slower client is disconnected, so that it knows that
+it has missed publications."""
 
 REORDER_BUFFER_TTL_MICROS = 300 * MICROS
-"""How long the sequence number of a peer's last batch is remembered, to drop duplicates. The peer has retired its
-batches long before this time ends."""
+"""Microseconds for which the sequence number of a peer's last batch of pub/sub messages is remembered, to drop
+duplicates. The peer has removed its batches long before this time ends."""
 
 SUBSCRIPTION_BYTES = 400
-"""Upper bound on the broker's memory for one subscription, without the channel's name. The first subscription to a
-channel takes the most."""
+"""Upper bound in bytes on the broker's memory for one subscription, without the channel's name. The first subscription
+to a channel takes the most."""
 
 MAX_PATTERN_SUBSCRIPTIONS = 10_000
 """Limit on the pattern subscriptions of all clients of this node together. It bounds the work for one publication,
@@ -64,16 +64,16 @@ _UNSUBSCRIBE_CHUNK = 500
 """Number of subscriptions that `unsubscribe_all` ends per acquisition of the lock, which takes about 1 ms."""
 
 _PIN_ATTEMPTS = 20
-"""Number of attempts, `ANSWER_SECONDS` apart, to start a query for subscriber counts while the queries of other clients
-use up the limit."""
+"""Number of attempts, 0.25 s apart, to start tracking channels' subscriber counts at peers, while other clients'
+requests use up the limit on tracked channels."""
 
 MAX_STALL_MICROS = 30 * MICROS
-"""Blocked publishers fail if none of them has been able to publish for this long. Capacity normally frees up within 3
-s."""
+"""Microseconds after which blocked publishers fail if none of them has been able to publish. Buffer capacity normally
+frees up within 3 s."""
 
 _POLL_SECONDS = 0.01
-"""How often the first blocked publisher checks for capacity. It polls, because capacity frees up without a signal: as
-batches age, and through merges on other threads."""
+"""Seconds between the first blocked publisher's checks for buffer capacity. It polls, because capacity frees up without
+a signal: as batches age, and through merges on other threads."""
 
 log = logging.getLogger("gossipcar.streams")
 
@@ -83,8 +83,7 @@ class TooManySubscriptions(Exception):
 
 
 class TooManyChannels(Exception):
-    """A query for subscriber counts covers more channels than the nodes can track. The exception's text names the
-    limit."""
+    """A client asked for the subscriber counts of more channels than the nodes can track. The text names the limit."""
 
 
 class Broker:
@@ -107,8 +106,8 @@ class Broker:
         self.delivered = 0
         """Number of publications delivered to this node's clients, counted once per matching subscription."""
         self.missed_batches = 0
-        """Number of batches from peers that were skipped because they didn't arrive in time, while this node had
-        subscribers."""
+        """Number of batches of pub/sub messages from peers that were skipped because they didn't arrive in time, while
+        this node had subscribers."""
         self._by_channel: dict[bytes, dict[Subscriber, None]] = {}
         self._by_pattern: dict[bytes, dict[Subscriber, None]] = {}
         self._patterns = PatternIndex()
@@ -120,8 +119,8 @@ class Broker:
         self._counts = SubscriberCounts(store, self.bridge, self._count_local)
 
     def tick(self) -> None:
-        """Runs the periodic work: retires old batches, stops waiting for late batches, and resends subscriber counts.
-        Call this each second."""
+        """Frees old pub/sub messages, stops waiting for late ones, and resends subscriber counts. Call it each
+        second."""
         self.bridge.retire_old_batches()
         self._on_arrival()
 
@@ -146,8 +145,8 @@ class Broker:
     def publish(self, channel: bytes, data: bytes) -> int:
         """Sends a publication to the subscribers on all nodes. Returns the number of local subscriptions that got it.
 
-        Blocks until there is capacity. Raises MessageTooLong, StoreDraining, or TooManyMessages after
-        `MAX_STALL_MICROS` without progress.
+        Blocks until the outgoing buffer has capacity. Raises PublicationTooLong, StoreDraining while the node shuts
+        down, or PublishBufferFull after 30 s without progress (`MAX_STALL_MICROS`).
         """
         count = self.try_publish(channel, data)
         if count is not None:
@@ -168,7 +167,10 @@ class Broker:
                     self._waiting_publishers[0].notify()
 
     def must_wait(self, channel: bytes, data: bytes) -> bool:
-        """Returns whether `publish` would block for capacity now. Raises MessageTooLong or StoreDraining."""
+        """Returns whether `publish` would block now, because the outgoing buffer has no capacity for the message.
+
+        Raises PublicationTooLong, or StoreDraining while the node shuts down.
+        """
         has_room = self.bridge.has_capacity_for(Publication(channel, data)) and not self._waiting_publishers
         return not (has_room or self._is_alone())
 
@@ -186,8 +188,10 @@ class Broker:
             return self._send(Publication(channel, data))
 
     def _wait_for_capacity(self, publication: Publication, turn: threading.Condition) -> None:
-        """Blocks until `turn` is first in the queue of publishers and the publication fits. Raises TooManyMessages on a
-        stall."""
+        """Blocks until the publisher is first in the queue, and its publication fits into the outgoing buffer.
+
+        `turn` is the publisher's place in the queue. Raises PublishBufferFull after 30 s without progress.
+        """
         began = self._clock.monotonic()
         turn.wait_for(lambda: self._waiting_publishers[0] is turn)
         while not self.bridge.has_capacity_for(publication):
@@ -294,8 +298,9 @@ class Broker:
     def subscribers(self, *channels: bytes) -> list[int]:
         """Returns each channel's number of subscribers across all nodes, not counting pattern subscriptions.
 
-        Blocks for `ANSWER_SECONDS` if a channel was not queried recently, and for up to 5 s while the queries of other
-        clients use up the limit. A channel whose name is too long counts as 0. Raises TooManyChannels.
+        Waits 0.25 s (`ANSWER_SECONDS`) for the peers' counts if no client has asked for a channel recently, and up to 5
+        s while other clients use up the limit on tracked channels. A channel whose name is too long counts as 0. Raises
+        TooManyChannels.
         """
         asked = [channel for channel in dict.fromkeys(channels) if len(channel) <= MAX_CHANNEL_BYTES]
         self._pin_queries(asked)
@@ -310,8 +315,10 @@ class Broker:
         return [counts.get(channel, 0) for channel in channels]
 
     def _pin_queries(self, channels: Collection[bytes]) -> None:
-        """Starts and pins queries for the channels' subscriber counts, retrying while other clients use up the limit.
-        Raises TooManyChannels."""
+        """Starts tracking the channels' subscriber counts at peers, and protects these channels from eviction.
+
+        Retries while other clients use up the limit on tracked channels. Raises TooManyChannels.
+        """
         for _ in range(_PIN_ATTEMPTS if self._counts.can_hold(channels) else 0):
             with self._lock:
                 if self._counts.pin(channels):
@@ -369,10 +376,9 @@ class Broker:
     # Batches and notices from peers
 
     def _on_arrival(self) -> None:
-        """Processes the batches and notices that have arrived from peers, and delivers the batches that are next in
-        order.
+        """Processes the pub/sub messages and subscriber counts from peers, and delivers the messages next in order.
 
-        Called after each merge that brings any, and each second.
+        Called after each merge of peers' entries that brings any, and each second.
         """
         arrived, now = self.bridge.batches.arrived, self._clock.monotonic()
         with self._lock:

@@ -22,10 +22,13 @@ class ReorderBuffer:
         self._next_number = 0
         """The sequence number of the batch to deliver next; 0 before the first delivery."""
         self._waiting_since = 0
-        """When the buffer began to wait for the next batch in the sequence."""
+        """When the buffer began to wait for a peer's next batch of pub/sub messages, in monotonic microseconds."""
 
     def add(self, batch: Batch, now: int) -> None:
-        """Buffers a batch that has arrived. Drops it if its sequence number was already delivered or skipped."""
+        """Buffers a batch of pub/sub messages, unless its sequence number was already delivered or skipped.
+
+        `now` is in microseconds on the monotonic clock.
+        """
         self.last_arrival = now
         if batch.number >= self._next_number:
             if not self.pending:
@@ -35,7 +38,8 @@ class ReorderBuffer:
     def take(self, now: int, wait_for_gaps: bool) -> Iterator[tuple[Batch, int]]:
         """Removes and yields the deliverable batches in order, each with the number of batches skipped before it.
 
-        With `wait_for_gaps`, stops at a missing batch that may still be in flight, until `REORDER_TIMEOUT_MICROS` pass.
+        With `wait_for_gaps`, stops at a missing batch that may still be in flight, for up to 2 s
+        (`REORDER_TIMEOUT_MICROS`). `now` is in microseconds on the monotonic clock.
         """
         while self.pending:
             number = min(self.pending)

@@ -25,31 +25,31 @@ from gossip.pubsub.bridge import Bridge
 from gossip.store.store import Store
 
 ANSWER_SECONDS = 0.25
-"""How long the first query for a channel's subscriber count waits for peers to report their counts."""
+"""Seconds that the first request for a channel's subscriber count waits for peers to report their counts."""
 
 QUERY_TTL_MICROS = 600 * MICROS
-"""How long nodes keep reporting a channel's subscriber count after a client last asked for it."""
+"""Microseconds for which nodes keep reporting a channel's subscriber count after a client last asked for it."""
 
 MAX_QUERIES = 1000
 """Limit on the channels whose subscriber counts one node tracks for its clients. Beyond it, the least recently queried
 channel is evicted."""
 
 MAX_NOTICE_BYTES = 256 * 1024
-"""Size limit for a node's encoded subscriber counts: enough for four nodes that each query the maximum. Nodes of
-release 0.5.0 truncate their notices earlier, at `Batches.max_bytes`."""
+"""Size limit in bytes for the subscriber counts that a node sends to its peers: enough for four nodes that each track
+the maximum number of channels. Release 0.5.0 truncates them earlier, at the size of a batch of pub/sub messages."""
 
 ANNOUNCE_INTERVAL_MICROS = 3 * MICROS
-"""Interval at which a node resends its subscriber counts, so that they don't expire at its peers."""
+"""Interval in microseconds at which a node resends its subscriber counts, so that they don't expire at its peers."""
 
 NOTICE_TTL_MICROS = 10 * MICROS
-"""A peer's subscribers are no longer counted if no notice has arrived from the peer for this long."""
+"""Microseconds after a peer's last report of its subscriber counts at which its subscribers are no longer counted."""
 
 _ITEM = struct.Struct(">H?I")
-"""The header of one channel's item in a notice: the length of the channel's name, whether the sending node queries the
-channel, and the number of subscribers at that node."""
+"""The header of one channel's record in the subscriber counts that a node sends to its peers: the length of the
+channel's name, whether the node asks for the channel's count, and the number of subscribers at that node."""
 
 ITEM_BYTES = _ITEM.size
-"""The size of one channel's item in a notice, without the channel's name."""
+"""Bytes that one channel takes in the subscriber counts that a node sends to its peers, without the channel's name."""
 
 
 class _Query(NamedTuple):
@@ -60,7 +60,7 @@ class _Query(NamedTuple):
 
 
 class _PeerNotice(NamedTuple):
-    """A peer's latest notice, decoded: the channels that the peer queries, and its subscriber count per channel."""
+    """A peer's latest report, decoded: the channels whose subscriber counts it asks for, and its own counts."""
 
     queries: frozenset[bytes]
     counts: dict[bytes, int]
@@ -77,40 +77,43 @@ class SubscriberCounts:
         self._clock = store.clock
         self._count_local = count_local
         self.max_query_bytes = bridge.batches.max_bytes - 1
-        """Size limit for all channel names that this node queries, plus `ITEM_BYTES` for each. It is below the size at
-        which any release truncates a notice, so the queries are never cut off."""
+        """Limit in bytes on the names of all channels whose subscriber counts this node asks its peers for, plus a
+        header for each. It is below the size at which any release truncates this list, so no channel is cut off."""
         self.max_bytes = min(MAX_NOTICE_BYTES, store.limits.value_bytes)
-        """Size in bytes at which this node truncates its encoded notice."""
+        """Size in bytes at which this node truncates the subscriber counts that it sends to its peers."""
         self._queries: dict[bytes, _Query] = {}
         """The channels whose subscriber counts this node's clients have asked for, the least recently queried first."""
         self._pinned: Counter[bytes] = Counter()
-        """For each channel: the number of clients that are waiting for its count. A pinned query is not evicted."""
+        """For each channel: the number of clients that wait for its subscriber count, which keeps it from eviction."""
         self._peers: dict[bytes, _PeerNotice] = {}
-        """The latest notice of each peer, by the peer's node ID in hex."""
+        """The latest subscriber counts that each peer has reported, by the peer's node ID in hex."""
         self._cluster_queries: set[bytes] = set()
         """The channels whose subscriber counts are queried by this node or by any peer."""
         self._items: dict[bytes, bytes] = {}
-        """The encoded items of this node's notice, by channel. This node's own queries come first, so truncation spares
-        them."""
+        """The encoded subscriber counts that this node sends to its peers, by channel. The channels that this node's
+        own clients asked for come first, so truncation spares them."""
         self._is_leaving = False
         self._announced_at = self._checked_at = 0
 
     # Queries of this node's clients
 
     def can_hold(self, channels: Collection[bytes]) -> bool:
-        """Returns whether queries for all these channels together stay within the limits on number and size."""
+        """Returns whether the subscriber counts of all these channels can be tracked within the count and size
+        limits."""
         return len(channels) <= MAX_QUERIES and _size(channels) <= self.max_query_bytes
 
     def is_answered(self, channel: bytes) -> bool:
-        """Returns whether a channel has been queried for long enough that peers have had time to report their counts.
-        Needs no lock."""
+        """Returns whether peers have had time to report a channel's subscriber count since it was first asked for.
+
+        Needs no lock.
+        """
         query = self._queries.get(channel)
         return query is not None and self._clock.monotonic() >= query.first_asked_at + ANSWER_SECONDS * MICROS
 
     def pin(self, channels: Collection[bytes]) -> bool:
-        """Queries the subscriber counts of distinct channels, and protects the queries from eviction until `unpin`.
+        """Asks peers for the subscriber counts of distinct channels, and keeps tracking these channels until `unpin`.
 
-        Returns False and changes nothing if they don't fit beside the queries that are already pinned.
+        Returns False and changes nothing if they don't fit beside the channels that are already pinned.
         """
         if not self.can_hold({*self._pinned, *channels}):
             return False
@@ -125,12 +128,14 @@ class SubscriberCounts:
         return True
 
     def unpin(self, channels: Collection[bytes]) -> None:
-        """Undoes one `pin` of these channels, so that their queries may be evicted again."""
+        """Undoes one `pin` of these channels, so that they may be evicted from the subscriber count tracking again."""
         self._pinned -= Counter(channels)
 
     def count_remote(self, channel: bytes) -> int | None:
-        """Returns the number of a channel's subscribers at all peers; None if a peer's truncated notice may lack that
-        channel."""
+        """Returns the number of a channel's subscribers at all peers.
+
+        Returns None if a peer's list of subscriber counts was truncated, and so may lack the channel.
+        """
         total = 0
         for peer in self._peers.values():
             if peer.is_truncated and channel not in peer.counts:
@@ -139,8 +144,10 @@ class SubscriberCounts:
         return total
 
     def _evict_queries(self) -> None:
-        """Evicts the least recently used queries that are not pinned, until the remaining queries are within the
-        limits."""
+        """Stops tracking the subscriber counts of the least recently used channels, until the rest fit the limits.
+
+        Channels whose count a client is waiting for are kept.
+        """
         size = _size(self._queries)
         for channel in [*self._queries]:
             if len(self._queries) <= MAX_QUERIES and size <= self.max_query_bytes:
@@ -152,8 +159,10 @@ class SubscriberCounts:
     # Changes of subscriptions, notices of peers, and timers
 
     def on_count_change(self, channel: bytes) -> None:
-        """Updates this node's notice after a channel has gained or lost a local subscriber, if any node queries the
-        channel. Takes constant time."""
+        """Updates the subscriber count that peers are sent, after a channel has gained or lost a local subscriber.
+
+        Does nothing unless some node has asked for the channel's count. Takes constant time.
+        """
         if channel in self._cluster_queries:
             if item := self._encode_item(channel):
                 self._items[channel] = item
@@ -162,15 +171,17 @@ class SubscriberCounts:
             self._announce()
 
     def on_notice(self, notice: Notice) -> None:
-        """Stores the subscriber counts that have arrived from a peer, and updates this node's notice if the peer's
-        queries have changed."""
+        """Stores `notice`, a peer's subscriber counts and the channels whose counts the peer asks for.
+
+        If those channels have changed, updates the counts that this node sends to its peers.
+        """
         old = self._peers.get(notice.publisher)
         new = self._peers[notice.publisher] = self._decode(notice.encoded)
         if new.queries != (old.queries if old else frozenset()):
             self._rebuild()
 
     def tick(self) -> None:
-        """Drops expired queries and expired notices of peers, and resends this node's notice when due. Call this each
+        """Expires tracked channels and peers' subscriber counts, and resends our counts when due. Call it each
         second."""
         now = self._clock.monotonic()
         # The broker also calls this method after each merge of publications, so it runs at most twice a second.
@@ -194,8 +205,7 @@ class SubscriberCounts:
     # Encoding
 
     def _rebuild(self) -> None:
-        """Re-encodes this node's notice for the current queries of all nodes, and announces the notice if it has
-        changed."""
+        """Re-encodes this node's subscriber counts for the channels that any node asks for; sends them if changed."""
         self._cluster_queries = set(self._queries).union(*(peer.queries for peer in self._peers.values()))
         channels = (*self._queries, *sorted(self._cluster_queries - self._queries.keys()))
         items = {channel: item for channel in channels if (item := self._encode_item(channel))}
@@ -204,8 +214,10 @@ class SubscriberCounts:
             self._announce()
 
     def _encode_item(self, channel: bytes) -> bytes:
-        """Returns a channel's item for this node's notice; empty if this node neither queries the channel nor has
-        subscribers to report."""
+        """Returns one channel's record in the subscriber counts that this node sends to its peers.
+
+        The record is empty if this node neither asks for the channel's count nor has subscribers to report.
+        """
         is_queried = channel in self._queries
         count = 0 if self._is_leaving else self._count_local(channel)
         return _ITEM.pack(len(channel), is_queried, count) + channel if is_queried or count else b""
@@ -215,15 +227,15 @@ class SubscriberCounts:
         self._bridge.announce(self._encode)
 
     def _encode(self) -> bytes:
-        """Returns this node's notice as bytes, truncated to `max_bytes`.
+        """Returns the subscriber counts that this node sends to its peers, encoded and truncated to `max_bytes`.
 
-        The replicator calls this without the lock of `Broker`, which is safe because copying the dict of items is
+        The replicator calls this without the lock of `Broker`, which is safe because copying the dict of counts is
         atomic.
         """
         return b"".join(self._items.copy().values())[: self.max_bytes]
 
     def _decode(self, encoded: bytes) -> _PeerNotice:
-        """Decodes a peer's notice, up to the first incomplete item."""
+        """Decodes the subscriber counts that a peer has sent, up to the first channel whose record is cut off."""
         queries: set[bytes] = set()
         counts: dict[bytes, int] = {}
         at = 0
@@ -236,8 +248,8 @@ class SubscriberCounts:
             counts[name] = count
             if is_queried:
                 queries.add(name)
-        # A cut between two items leaves no incomplete item, so a notice that exactly fills a size limit also counts as
-        # truncated.
+        # A cut between two channels' records leaves no trace, so a list of subscriber counts that exactly fills a size
+        # limit also counts as truncated.
         is_truncated = at < len(encoded) or at in (self._bridge.batches.max_bytes, self.max_bytes)
         return _PeerNotice(
             queries=frozenset(queries), counts=counts, is_truncated=is_truncated, arrived_at=self._clock.monotonic()

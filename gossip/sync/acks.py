@@ -7,12 +7,12 @@ from typing import NamedTuple
 
 
 class Acks(NamedTuple):
-    """The result of a wait for peers."""
+    """The outcome of a write's wait for replication: how many peers have acked it, and whether that is enough."""
 
     peers: int
     """Number of peers that have stored the write."""
     is_enough: bool
-    """Whether these are as many as the client wanted."""
+    """Whether as many peers have acked the write as the client wanted."""
 
 
 class PendingWrite:
@@ -26,7 +26,11 @@ class PendingWrite:
     def __init__(
         self, keys: Collection[bytes], wanted: str, deadline: float, on_done: Callable[[], object] | None = None
     ) -> None:
-        """`on_done` is called on the replicator thread if the wait ends before the deadline, and must not block."""
+        """Describes a write of `keys` that needs acks from `wanted` peers: a number, `majority` or `all`.
+
+        `deadline` is in monotonic seconds. `on_done` is called on the replicator thread if the wait ends before the
+        deadline, and must not block.
+        """
         self.keys = keys
         """The keys of the entries to replicate. A flush of the cache has none."""
         self.wanted = wanted
@@ -37,13 +41,13 @@ class PendingWrite:
         """Node IDs of the peers that have acked so far. The replicator keeps this up to date."""
         self._on_done = on_done
         self._is_enough: bool | None = None
-        """The replicator's verdict; None while it waits for acks."""
+        """Whether enough peers have acked the write; None while the replicator still waits for acks."""
         self._finished = threading.Lock()
-        """Held until `finish`. A lock is the cheapest one-time event."""
+        """Held until the wait for acks ends (`finish`). A lock is the cheapest one-time event."""
         self._finished.acquire()
 
     def finish(self, is_enough: bool) -> None:
-        """Ends the wait. The replicator calls this at most once."""
+        """Ends the wait for acks. `is_enough` says whether enough peers have acked. Called at most once."""
         self._is_enough = is_enough
         self._finished.release()
         if self._on_done:
@@ -51,7 +55,7 @@ class PendingWrite:
 
     @property
     def is_done(self) -> bool:
-        """Whether `wait` would return at once."""
+        """Whether the wait for acks has ended or timed out, so that `wait` would not block."""
         return self._is_enough is not None or time.monotonic() >= self.deadline
 
     def wait(self) -> Acks:

@@ -29,13 +29,13 @@ from gossip.sync.wire import codec
 from gossip.sync.wire.messages import NO_RELAY, Message
 
 ACK_SECONDS = 1.0
-"""Time that a peer has to ack a small group. After it, the peer counts as suspect."""
+"""Seconds that a peer has to ack a small group of writes. After that, the peer counts as suspect."""
 
 GATHER_SECONDS = 0.01
-"""The longest time that writes queue behind a group whose acks are slow, for example because a peer is far away."""
+"""Maximum seconds that writes queue behind an earlier group of writes whose acks are slow, as from a distant peer."""
 
 RETRY_SECONDS = 0.05
-"""Interval at which groups are sent again to peers that have failed or refused them."""
+"""Seconds between two attempts to send a group of writes to the peers that have failed or refused it."""
 
 log = logging.getLogger("gossipcar.push")
 
@@ -45,23 +45,23 @@ class _Group:
 
     def __init__(self, writes: list[PendingWrite], keys: Collection[bytes], messages: list[Message]) -> None:
         self.writes = writes
-        """The writes whose clients still wait."""
+        """The writes in this group commit whose clients still wait for acks."""
         self.wanted = writes[0].wanted
         self.keys = keys
         self.messages = messages
         self.acked_by: set[int] = set()
-        """Node IDs of the peers that have stored all entries."""
+        """Node IDs of the peers that have stored all entries of this group of writes."""
         self.missing_acks: dict[Address, int] = {}
-        """For each peer that the group is on its way to, the number of messages whose outcome is unknown."""
+        """For each peer that this group of writes is being sent to: the number of messages not yet acked or failed."""
         self.incomplete: set[Address] = set()
-        """Peers in `missing_acks` that have failed or refused one of the messages."""
+        """Peers that have failed or refused one message of this group of writes, while others are still in flight."""
 
 
 class GroupCommit:
     """Counts the acks of waiting writes. Only the replicator thread uses it, except for `submit`."""
 
     def __init__(self, outbox: Outbox, anti_entropy: AntiEntropy, peers: Membership, links: Links, fanout: int) -> None:
-        """In a cluster of up to `fanout` peers, each group goes to all of them, however few acks it wants."""
+        """With up to `fanout` peers, each group of writes goes to all peers, however few acks it needs."""
         self._outbox = outbox
         self._anti_entropy = anti_entropy
         self._peers = peers
@@ -69,26 +69,29 @@ class GroupCommit:
         self._fanout = fanout
         self._submitted: deque[PendingWrite] = deque()
         self._groups: dict[_Group, None] = {}
-        """Groups with clients that wait, or with messages on a link."""
+        """Ordered set of the groups of writes whose clients wait for acks, or whose messages are still in flight."""
         self._latest: _Group | None = None
-        """The group that was sent last, while its clients wait."""
+        """The group of writes that was sent last; None once its clients no longer wait for acks."""
         self.last_sent = -math.inf
-        """When the latest group was sent, on the monotonic clock."""
+        """When the latest group of writes was sent to peers, in seconds on the monotonic clock."""
         self._retry_at = 0.0
         self._has_warned = False
 
     def submit(self, write: PendingWrite) -> bool:
-        """Queues a write for the next group. Returns whether `step` must be called for it. Thread-safe."""
+        """Queues a write for the next group commit. Returns whether to wake the replicator thread. Thread-safe."""
         self._submitted.append(write)
         return self._latest is None or len(self._submitted) == 1
 
     @property
     def is_sending(self) -> bool:
-        """Whether any group has not reached all of its peers yet."""
+        """Whether any group of writes still waits for acks from peers."""
         return bool(self._groups)
 
     def step(self, now: float) -> float:
-        """Sends the groups and retries that are due. Returns when to call this again, on the monotonic clock."""
+        """Sends the groups of writes and the retries that are due. Returns when to call this again.
+
+        `now` and the returned time are in seconds on the monotonic clock.
+        """
         if not self._groups:
             self._retry_at = now + RETRY_SECONDS
         elif now >= self._retry_at:
@@ -104,7 +107,7 @@ class GroupCommit:
         return self._retry_at if self._groups else math.inf
 
     def _take_submitted(self) -> Iterable[list[PendingWrite]]:
-        """Removes queued writes with about `BATCH_KEYS` keys at most, and returns them by the acks that they want."""
+        """Dequeues writes until they have `BATCH_KEYS` keys, a full batch. Returns them grouped by required acks."""
         by_wanted: dict[str, list[PendingWrite]] = {}
         keys = 0
         while self._submitted and keys < BATCH_KEYS:
@@ -120,14 +123,17 @@ class GroupCommit:
         if len(targets) >= len(healthy):
             group = self._new_group(writes, keys, takes_keys=True)
         else:
-            self._outbox.release(keys)  # the broadcast tree brings them to the other peers
+            self._outbox.release(keys)  # normal pushes bring these keys to the peers that aren't asked for an ack
             group = self._new_group(writes, keys, takes_keys=False)
         self._latest = group
         self._send(group, targets)
         self._update(group)
 
     def _new_group(self, writes: list[PendingWrite], keys: Collection[bytes], takes_keys: bool) -> _Group:
-        """Encodes the current entries of the keys. With `takes_keys`, removes the keys from the outbox first."""
+        """Returns a group of writes, with the current entries of its `keys` encoded as messages for peers.
+
+        With `takes_keys`, first removes the keys from the outbox, the queue of keys to push, so they are sent once.
+        """
         if takes_keys:
             self._outbox.discard(keys)
         queue = deque(keys)
@@ -148,12 +154,15 @@ class GroupCommit:
         return message
 
     def _first_targets(self, wanted: str, healthy: list[Address]) -> list[Address]:
-        """Returns the peers that get a new group: all, or in a large cluster twice as many as must ack."""
+        """Returns the peers that get a new group of writes: all, or in a large cluster twice as many as must ack.
+
+        `wanted` is the required acks: a number, `majority` or `all`. `healthy` lists the peers that may get pushes.
+        """
         if wanted == "all":
             targets = [*{*healthy, *self._peers.awaited().values()}]
             if len(targets) >= MAX_LINKS:
                 self._warn_about_size(len(targets))
-                random.shuffle(targets)  # otherwise all nodes would keep their idle links to the same peers
+                random.shuffle(targets)  # otherwise all nodes would keep idle connections to the same peers
             return targets
         count = 2 * self._required_acks(wanted)
         if len(healthy) <= max(self._fanout, count):
@@ -169,7 +178,7 @@ class GroupCommit:
             log.warning("each write waits for all pods, which is slow with so many", extra=extra)
 
     def _required_acks(self, wanted: str) -> int:
-        """Returns the number of peers that a number or `majority` stands for."""
+        """Returns how many peers must ack a write. `wanted` is that number as text, or `majority`."""
         return (self._peers.size() + 1) // 2 if wanted == "majority" else int(wanted)
 
     def _send(self, group: _Group, addresses: Iterable[Address]) -> None:
@@ -193,14 +202,14 @@ class GroupCommit:
         self._update(group)
 
     def _split(self, group: _Group) -> None:
-        """Gives each write a group of its own, because an ack doesn't say which entries the peer has refused."""
+        """Splits a refused group of writes into single writes, because an ack doesn't say which entry was refused."""
         writes, group.writes = group.writes, []
         for write in writes:
             single = self._new_group([write], write.keys, takes_keys=False)
             single.acked_by |= group.acked_by
 
     def _update(self, group: _Group) -> None:
-        """Ends the wait of a group's clients if no further ack is needed, and forgets a group that has ended."""
+        """Ends the wait of a group of writes once it needs no more acks. Drops the group once nothing is in flight."""
         if group.writes and self._needs_no_more_acks(group):
             is_enough = group.wanted != "all" or bool(group.acked_by) or self._peers.is_alone()
             writes, group.writes = group.writes, []
@@ -221,7 +230,10 @@ class GroupCommit:
         return len(group.acked_by) >= self._required_acks(group.wanted)
 
     def _retry(self, group: _Group, now: float) -> None:
-        """Drops the writes whose deadline has passed. Sends the others to further peers, or to the same ones again."""
+        """Drops a group's timed-out writes, and resends the rest to peers that have not acked.
+
+        `now` is in seconds on the monotonic clock.
+        """
         group.writes = [write for write in group.writes if write.deadline > now]
         self._update(group)
         if not group.writes:

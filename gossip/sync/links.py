@@ -1,4 +1,4 @@
-"""The links to all peers: polls their sockets, reconnects them, and reports each outcome to the membership.
+"""The links, one persistent replication connection per peer: polls and reconnects them, and reports peers' failures.
 
 Invariants:
 
@@ -25,25 +25,27 @@ from gossip.sync.wire.pool import IDLE_SECONDS
 from gossip.sync.wire.transport import Transport, response_fault
 
 MAX_LINKS = 64
-"""Links that may have a socket at the same time. With more peers, a write for all of them has to reconnect."""
+"""Maximum open replication connections, one per peer. With more peers, a write for all of them has to reconnect."""
 
 MAX_IDLE_LINKS_IF_CROWDED = 16
-"""Idle links that stay open if the cluster is too large for a link to each peer."""
+"""Number of idle replication connections that stay open if the cluster is too large for a connection to each peer."""
 
 MAX_LEGACY_PEERS = 32
-"""Cluster size up to which links to releases up to 0.5 stay open. These accept 64 connections, probes included."""
+"""Number of peers up to which idle replication connections stay open if a peer runs release 0.5 or older. Such a peer
+accepts only 64 connections, health probes included."""
 
 LEGACY_SIGNED_RATE = 1_200
 """Signed pushes per second that all nodes together send to a release up to 0.5, which refuses more than 1,600."""
 
 TLS_LINK_SECONDS = 8.0
-"""Age at which a TLS link is replaced. The peer closes it after 10 s, to check the certificate again."""
+"""Age in seconds at which a TLS connection for replication is replaced. The peer closes it after 10 s, to check the
+certificate again."""
 
 MAX_QUEUED_PUSHES, MAX_QUEUED_BYTES = 4_096, 16 * 2**20
-"""A link with this many unacked pushes, or bytes, takes no further push."""
+"""Limits on the number and the bytes of unacked pushes queued for one peer. Further pushes to the peer are dropped."""
 
 _CONNECT_SECONDS = 1.0
-"""Time limit for opening a link, including the TLS handshake. An unreachable peer is given up on sooner."""
+"""Timeout in seconds for connecting to a peer, with the TLS handshake. An unreachable peer is given up on sooner."""
 
 
 class Links:
@@ -54,26 +56,27 @@ class Links:
         self._client = client
         self._links: dict[Address, Link] = {}
         self._writable: dict[Link, None] = {}
-        """Connected links that have pushes which were not passed to their socket yet."""
+        """Open peer connections with queued pushes that were not passed to the socket yet."""
         self._unconnected: dict[Link, None] = {}
-        """Links that need a socket, in the order in which they will get one."""
+        """Peer connections that wait to be opened, in the order in which they will be."""
         self._connecting: set[Link] = set()
         self._connected: dict[Link, int] = {}
-        """Links that have a socket, each with the events that the selector waits for."""
+        """Open peer connections, each with the events that the selector waits for."""
         self._connect_results: deque[tuple[Link, socket.socket | None]] = deque()
-        """Filled by the connecting threads. The socket is None if connecting has failed."""
+        """Outcomes of the threads that connect to peers, as (connection, socket). The socket is None after a
+        failure."""
         self._failed: deque[Push] = deque()
-        """Pushes that have failed, until `poll` calls their `on_ack`."""
+        """Pushes to peers that have failed, until `poll` reports the failure to their `on_ack` callbacks."""
         self._legacy: set[Link] = set()
-        """Links whose peer runs a release up to 0.5, or has not shown its release yet."""
+        """Connections whose peer runs release 0.5 or older, or has not shown its release yet."""
         self._check_at = math.inf
-        """When a link may time out or has been idle for too long, on the monotonic clock."""
+        """When to next check the peer connections for overdue acks and idle timeouts, in monotonic seconds."""
         self._selector = selectors.DefaultSelector()
         self._waker = Waker()
         self._selector.register(self._waker, selectors.EVENT_READ)
 
     def wake(self) -> None:
-        """Ends the current or the next `poll`. Thread-safe."""
+        """Interrupts the replicator thread's current or next wait in `poll`. Thread-safe."""
         self._waker.wake()
 
     def open_addresses(self) -> Iterable[Address]:
@@ -83,7 +86,7 @@ class Links:
     def send(self, address: Address, messages: Sequence[Message], timeout: float, on_ack: OnAck) -> None:
         """Queues encoded messages for a peer, which has `timeout` seconds to ack a small one.
 
-        The next `poll` sends them. `on_ack` is called once for each message.
+        The next `poll` sends them. `on_ack` is called once for each message, with the ack, or None on failure.
         """
         link = self._links.get(address)
         if link is None:
@@ -104,7 +107,8 @@ class Links:
             self._unconnected[link] = None
 
     def poll(self, until: float) -> None:
-        """Sends the queued pushes, and waits for acks, for a call of `wake`, or until a time on the monotonic clock."""
+        """Sends the queued pushes, and waits for acks or a call of `wake`, at most until `until` (monotonic
+        seconds)."""
         now = time.monotonic()
         for link in [*self._writable]:
             until = min(until, self._write(link, now))
@@ -135,7 +139,10 @@ class Links:
     # Sending and receiving
 
     def _write(self, link: Link, now: float) -> float:
-        """Passes a link's pushes to its socket. Returns when to try again if the peer's rate limit delays some."""
+        """Writes the pushes queued for a peer to its socket.
+
+        Returns when to try again if the peer's rate limit delays some, else infinity. Times are in monotonic seconds.
+        """
         if now >= link.expires_at and not link.unacked:
             self._reconnect(link)
             return math.inf
@@ -204,7 +211,7 @@ class Links:
             self._remove(link)
 
     def _check_timeouts(self, now: float) -> None:
-        """Fails the links whose ack is overdue, and closes those that have been idle for too long."""
+        """Fails peer connections whose ack is overdue, and closes long-idle ones. `now` is in monotonic seconds."""
         self._check_at = math.inf
         for link in [*self._connected]:
             due = link.last_ack + IDLE_SECONDS if link.is_idle else link.ack_deadline
@@ -220,7 +227,7 @@ class Links:
                 self._remove(link)
 
     def _reconnect(self, link: Link) -> None:
-        """Closes a link's socket. The link gets another one if it has pushes."""
+        """Closes the socket to a peer, and schedules a new connection if pushes are still queued for the peer."""
         self._disconnect(link)
         if link.is_idle:
             self._remove(link)
@@ -236,7 +243,7 @@ class Links:
         link.detach()
 
     def _remove(self, link: Link) -> None:
-        """Forgets a link that has no socket, and fails its pushes."""
+        """Forgets a peer connection that has no socket, and reports its queued pushes as failed."""
         self._failed += link.take_unsent()
         self._legacy.discard(link)
         del self._links[link.address]
@@ -244,7 +251,8 @@ class Links:
     # Connecting
 
     def _start_connecting(self) -> None:
-        """Connects the links that wait for a socket, as far as `MAX_LINKS` allows. Closes idle links for them."""
+        """Opens the peer connections that are waiting, up to the limit of `MAX_LINKS`. Closes idle ones to make
+        room."""
         idle = sorted((link for link in self._connected if link.is_idle), key=lambda link: link.last_ack)
         surplus = max(
             len(idle) - self._max_idle_links(),
@@ -274,9 +282,10 @@ class Links:
             self._connecting.add(link)
 
     def _dial(self, link: Link, first_push: Push | None, after_timeout: bool) -> None:
-        """Opens a socket for a link, on a thread of its own.
+        """Opens the socket to a peer, on a thread of its own. `first_push` is the oldest queued push, if any.
 
-        After an ack has timed out, connecting shows whether the peer only hangs or its host is unreachable.
+        With `after_timeout`, an ack has timed out, and the connection is only a probe: it shows whether the peer hangs
+        or its host is unreachable.
         """
         address, connected = link.address, None
         try:

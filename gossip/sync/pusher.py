@@ -6,9 +6,10 @@ Invariants:
   and counted, and anti-entropy repairs it.
 - Batching: the first write is sent at once. Later writes are collected for 20 to 40 ms, so batches grow under load.
   Only a bulk load is sent without pauses.
-- Publication order: no peer gets a publication before the earlier writes of this node. A link is FIFO, but two
-  broadcasts take different paths through the cluster. So the writes that may still be on their way travel in the same
-  message as the publication, or, if they are too many, go straight to each peer before the publication is sent.
+- Publication order: no peer gets a publication before the earlier writes of this node. The connection to a peer is
+  FIFO, but two broadcasts take different paths through the cluster. So the writes that may still be on their way travel
+  in the same message as the publication, or, if they are too many, go straight to each peer before the publication is
+  sent.
 """
 
 import math
@@ -32,17 +33,18 @@ from gossip.sync.wire.codec import ENTRY_BYTES
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Message
 
 FIRST_WRITE_SECONDS = 0.001
-"""Delay of the first push after a quiet time. The writing thread meanwhile replies to its client, or claims the key
-for a group commit."""
+"""Seconds by which the first push after a quiet time is delayed. The writing thread meanwhile replies to its client, or
+takes over the key's replication because the client waits for acks."""
 
 WRITE_PAUSE, BATCH_PAUSE = 0.02, 0.04
 """Seconds for which writes are collected after a push of one key, and of several. Larger batches cost less CPU."""
 
 PUBLICATION_PAUSE = 0.01
-"""Seconds for which publications are collected after a push. With less, a node would run out of keys for batches."""
+"""Seconds for which pub/sub messages are collected after a push. With less, a node would run out of the internal keys
+under which it stores its batches of messages."""
 
 ALONE_PAUSE = 0.1
-"""Seconds between two looks into the outbox while there are no peers. Each look takes the GIL from the event loop."""
+"""Seconds between two checks for writes to push while there are no peers. Each takes the GIL from the event loop."""
 
 RETRY_PAUSE = 0.5
 """Seconds before writes are pushed again that no peer has acked, if some peers are only busy."""
@@ -51,16 +53,18 @@ GOSSIP_ONLY_PAUSE = 1.0
 """Seconds for which publications are collected if pushes are off, so that only gossip rounds carry them."""
 
 RELAY_SECONDS = 2.0
-"""How long after its first hop a broadcast is assumed to have reached all peers."""
+"""Seconds after its first hop by which a relayed broadcast is assumed to have reached all peers."""
 
 BULK_SECONDS = 2.0
-"""How long a bulk load is assumed to go on after a push that announces more pushes."""
+"""Seconds for which a bulk load is assumed to go on after a push that announces more pushes."""
 
 MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES = 16, 64 * 1024
-"""No further broadcast starts while this many, or this many bytes, wait for acks. Own and relayed ones count apart."""
+"""Limits on the number and the bytes of broadcasts that wait for acks; at either limit, no further broadcast starts.
+This node's own broadcasts and those that it relays are counted separately."""
 
 MAX_QUEUED_RELAYS, MAX_QUEUED_RELAY_BYTES = 100, 4 * 2**20
-"""Messages that may wait to be relayed, and the memory for their keys. A single message may exceed the memory."""
+"""Limits on peers' pushes that wait to be relayed: their number, and the bytes of memory for their keys. A single push
+may exceed the byte limit."""
 
 _KEY_OVERHEAD = 64
 """Bytes of memory that a queued key takes besides its content."""
@@ -71,13 +75,14 @@ class _Broadcast:
 
     def __init__(self, steps: Iterator[list[Delivery]], on_end: Callable[["_Broadcast"], None]) -> None:
         self.steps = steps
-        """Yields the deliveries to make together. The next ones depend on the acks of these."""
+        """Yields the broadcast's rounds: lists of pushes to send concurrently. Each depends on the last round's
+        acks."""
         self.on_end = on_end
         self.deliveries: list[Delivery] = []
-        """The deliveries of the current step."""
+        """The pushes of the broadcast's current round, one per peer."""
         self.missing_acks = 0
         self.is_acked = False
-        """Whether any peer has acked any of its messages."""
+        """Whether any peer has acked any message of this broadcast."""
         self.ended_at = math.inf
 
 
@@ -110,17 +115,18 @@ class Pusher:
         self._metrics = metrics
         self._now = now
         self.is_scheduled = False
-        """Whether `step` will look for new writes and publications by itself, so the thread needs no wake-up."""
+        """Whether the replicator thread will look for new writes and publications by itself, and needs no wake-up."""
         self.is_polling = False
-        """Whether `step` will soon look for new writes, because group commits are frequent. Waiting writes pass
-        through the outbox, too, and should not wake the thread twice."""
+        """Whether the replicator thread will soon look for new writes by itself, because group commits are frequent. A
+        write that waits for acks is also queued for a normal push, and should not wake the thread twice."""
         self._push_at = 0.0
-        """When the pause after the last push ends. All times are seconds on the monotonic clock."""
+        """When the next push may start, after the pause that batches writes, in seconds on the monotonic clock."""
         self._bulk_until = 0.0
         self._own: set[_Broadcast] = set()
         """Broadcasts of this node's writes that wait for acks."""
         self._barrier: _Broadcast | None = None
-        """The broadcast of earlier writes that the sealed publications wait for."""
+        """The broadcast of earlier writes that must end before queued pub/sub messages are sent, to keep their
+        order."""
         self._overtakable: deque[tuple[_Broadcast, list[bytes]]] = deque()
         """Recent own broadcasts, with their keys, that a later message could overtake."""
         self._relaying: set[_Broadcast] = set()
@@ -133,7 +139,7 @@ class Pusher:
         """Whether the node is stopping. Pushes then have no pauses, and are not retried."""
 
     def relay(self, message: Message) -> bool:
-        """Queues a peer's push if it asks to be relayed. Returns whether `step` must be called for it. Thread-safe."""
+        """Queues a peer's push if it asks to be relayed. Returns whether to wake the replicator thread. Thread-safe."""
         self._note_bulk_load(message)
         steps = self._broadcaster.relay(message)
         if steps is None:
@@ -171,11 +177,14 @@ class Pusher:
         return self._outbox.has_keys or (self._bridge.has_changes and not self._barrier)
 
     def drain(self) -> None:
-        """Pushes everything without pauses from now on."""
+        """Pushes all remaining writes without batching pauses from now on, because the node is stopping."""
         self.is_draining, self.is_scheduled, self._push_at = True, True, 0.0
 
     def step(self, now: float) -> float:
-        """Starts the broadcasts that are due. Returns when to call this again, unless an ack or a write comes first."""
+        """Starts the broadcasts that are due. Returns when to call this again, unless an ack or a write comes first.
+
+        `now` and the returned time are in seconds on the monotonic clock.
+        """
         while self._relay_queue and _has_capacity(self._relaying):
             with self._relay_lock:
                 steps, size = self._relay_queue.popleft()
@@ -201,7 +210,10 @@ class Pusher:
         return self._push_at
 
     def _push(self, now: float) -> None:
-        """Broadcasts one batch of writes, or the pending publications, and starts the pause after it."""
+        """Broadcasts one batch of writes, or the pending publications, and sets when the next batch may follow.
+
+        `now` is in seconds on the monotonic clock.
+        """
         while self._overtakable and self._overtakable[0][0].ended_at + RELAY_SECONDS < now:
             self._overtakable.popleft()
         may_publish = self._bridge.has_changes and not self._barrier
@@ -234,7 +246,7 @@ class Pusher:
         earlier = [*dict.fromkeys(earlier)]
         self._overtakable.clear()
         if not earlier or self._fit_one_message(earlier, publication_bytes):
-            # A group commit goes straight to each peer, so only a message on the same link can't overtake it.
+            # A group commit goes straight to each peer, so publications must, too, or they could overtake its writes.
             fanout = self._direct_fanout if self._group_commit.is_sending else None
             self._start_own(earlier + self._bridge.write_sealed(), fanout=fanout)
             return
@@ -250,7 +262,7 @@ class Pusher:
 
     @property
     def _direct_fanout(self) -> int | None:
-        """The fanout with which no peer relays; None if pushes are off or the cluster is too large for that."""
+        """The fanout that reaches every peer directly, without relays; None if pushes are off or peers are too many."""
         return MAX_LINKS if self._broadcaster.fanout and len(self._peers.push_targets()) <= MAX_LINKS else None
 
     def _fit_one_message(self, keys: list[bytes], publication_bytes: int) -> bool:
@@ -271,11 +283,11 @@ class Pusher:
         if keys and not broadcast.is_acked and (self.is_draining or self._peers.any_is_suspect()):
             self._outbox.requeue(keys)
             self.is_scheduled = True
-            # At a stop, the handoff to one peer sends the rest.
+            # A stopping node doesn't retry the push, because its final sync with one peer sends the rest.
             self._push_at = math.inf if self.is_draining else self._now() + RETRY_PAUSE
 
     def _advance(self, broadcast: _Broadcast) -> None:
-        """Sends the next deliveries of a broadcast, or ends it."""
+        """Sends a broadcast's next round of pushes to peers, or ends the broadcast if no round is left."""
         broadcast.deliveries = []
         try:
             broadcast.deliveries = next(broadcast.steps, [])

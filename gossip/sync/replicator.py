@@ -1,4 +1,4 @@
-"""The replicator: one thread that sends every write of this node to its peers, on one persistent link per peer.
+"""The replicator: one thread that sends every write of this node to its peers, on one persistent connection each.
 
 Writes that wait for acks go through `GroupCommit`. Other writes, publications and relayed pushes go through `Pusher`.
 Both send on `Links`. Other threads only queue work and wake this thread, so a stuck replicator blocks no client.
@@ -22,7 +22,7 @@ from gossip.sync.pusher import Pusher
 from gossip.sync.wire.messages import Message
 
 MAX_LEAVE_MESSAGES = 100
-"""Peers that a stopping node tells that it is leaving. The others find out when they push to it."""
+"""Maximum number of peers that a stopping node tells that it is leaving. The others find out when they push to it."""
 
 _PAUSE_AFTER_BUG = 0.01
 """Seconds that the thread sleeps after an unexpected exception, so that a repeating one doesn't take a whole CPU."""
@@ -36,7 +36,7 @@ class Replicator:
     def __init__(
         self, store: Store, bridge: Bridge, anti_entropy: AntiEntropy, client: PeerClient, links: Links, fanout: int
     ) -> None:
-        """With a `fanout` of 0, only writes that wait for acks are sent."""
+        """`fanout` is how many peers get a push directly. With 0, only writes that wait for acks are sent."""
         self._store = store
         self._bridge = bridge
         self._anti_entropy = anti_entropy
@@ -48,11 +48,11 @@ class Replicator:
         self._pusher = Pusher(store, bridge, broadcaster, client.peers, links, self._group_commit, client.metrics)
         self._drain_is_requested = self._is_stopping = False
         self._stepped = threading.Condition()
-        """Notified after each step once `drain` was called."""
+        """Notified after each iteration of the replicator's loop during shutdown, so that `drain` sees the progress."""
         self._thread = threading.Thread(target=self._run, name="replicator", daemon=True)
 
     def start(self) -> None:
-        """Starts the thread, and the collection of writes in the outbox."""
+        """Starts the replicator thread, and makes the store queue the keys of new writes for it."""
         if self._fanout:
             self._store.outbox.start(self._on_new_write)
         self._bridge.start(self._on_new_publication)
@@ -60,7 +60,7 @@ class Replicator:
 
     @property
     def alive(self) -> bool:
-        """Whether the thread runs."""
+        """Whether the replicator thread runs."""
         return self._thread.is_alive()
 
     def replicate(self, write: PendingWrite) -> None:
@@ -91,12 +91,12 @@ class Replicator:
         self._wait_until(lambda: not self._pusher.has_relays, deadline)
 
     def stop(self) -> None:
-        """Ends the thread soon, without waiting for it."""
+        """Ends the replicator thread soon, without waiting for it."""
         self._is_stopping = True
         self._links.wake()
 
     def _wait_until(self, condition: Callable[[], bool], deadline: float) -> None:
-        """Waits until a condition holds between two steps of the thread."""
+        """Waits until `condition` holds between two iterations of the replicator, or `deadline` (monotonic seconds)."""
         with self._stepped:
             self._links.wake()
             while self.alive and self._stepped.wait(max(0.0, deadline - time.monotonic())) and not condition():
@@ -120,7 +120,7 @@ class Replicator:
         self._links.close()
 
     def _step(self) -> float:
-        """Queues the messages that are due on the links. Returns when the next ones are due."""
+        """Queues the messages that are due for peers. Returns when the next ones are due, in monotonic seconds."""
         now = time.monotonic()
         if not self._drain_is_requested:
             return min(self._group_commit.step(now), self._pusher.step(now))

@@ -15,22 +15,23 @@ from gossip.bounded import BoundedDict
 from gossip.sync.wire.messages import CertificateExpired, PeerDead, PeerNoResponse, PeerUnreachable, TlsFailed
 
 CONNECT_SECONDS = 0.25
-"""Connect timeout for a peer whose RTT is unknown."""
+"""Connect timeout in seconds for a peer whose RTT is unknown."""
 
 CONNECT_ROUND_TRIPS = 3
 """Connect timeout for a peer whose RTT is known, in RTTs. An address that takes longer probably has no pod any more."""
 
 MIN_CONNECT_SECONDS, MAX_CONNECT_SECONDS = 0.05, 0.6
-"""Bounds of the connect timeout that is derived from the RTT."""
+"""Bounds in seconds of the connect timeout that is derived from the RTT."""
 
 REQUEST_ROUND_TRIPS = 10
 """RTTs that a request may take: one to connect, up to two for TLS, and seven to send 1 MiB in TCP slow start."""
 
 MAX_NETWORK_SECONDS = 3.0
-"""The most that a long RTT adds to a request's timeout. A faulty peer can accept connections as slowly as it likes."""
+"""Maximum seconds that a long RTT adds to a request's timeout. A faulty peer can accept connections as slowly as it
+likes."""
 
 _MAX_ADDRESSES = 10_000
-"""Peers whose RTT is remembered. When there are more, all RTTs are forgotten."""
+"""Maximum number of peers whose RTT is remembered. When there are more, all RTTs are forgotten."""
 
 _UNREACHABLE = (errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN)
 """Error numbers with which the network says that it can't deliver packets to an address."""

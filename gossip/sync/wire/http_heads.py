@@ -11,10 +11,11 @@ from gossip.sync.wire.codec import CONTENT_ENCODING, CONTENT_TYPE
 EXCHANGE_PATH = "/exchange"
 
 CLAIM_HEADER = "Gossip-Sender"
-"""The header with the sender's IP address and token (see `gossip.sync.admission`)."""
+"""The request header with the sender's IP address and a token, which the receiver uses to verify that the sender is a
+peer at that address (see `gossip.sync.admission`)."""
 
 MAX_ERROR_BYTES = 300
-"""How much of the text of an error response is read."""
+"""Maximum bytes that are read of the text of a peer's error response."""
 
 _MAX_HEAD_BYTES = 16 * 1024
 
@@ -40,9 +41,11 @@ class ResponseHead(NamedTuple):
 
 
 def encode_head(address: Address, length: int, coding: str = "", signature: str = "", claim: str = "") -> bytes:
-    """Returns the head of a request whose body has `length` bytes.
+    """Returns the HTTP head of a request to a peer, whose body has `length` bytes.
 
-    The order of the headers is fixed, because release 0.5 has a fast path for exactly this form.
+    `coding` is the Content-Encoding, `signature` is the request's signature, and `claim` is the sender's IP address and
+    token. Each header is left out if its value is empty. The order of the headers is fixed, because release 0.5 has a
+    fast path for exactly this form.
     """
     head = b"%bContent-Length: %d\r\n" % (_constant_lines(address, claim), length)
     if coding:

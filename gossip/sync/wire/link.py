@@ -26,10 +26,10 @@ OnAck = Callable[[Message | None], None]
 """Is called with the peer's ack of a push, or with None if the push has failed."""
 
 MAX_UNACKED = 32
-"""Pushes that may wait for their acks on one link. Further ones queue up, and are coalesced."""
+"""Maximum pushes in flight to one peer without an ack. Further pushes queue up, and are joined into one message."""
 
 SECONDS_PER_ENTRY = 0.002
-"""Added to a push's timeout for each entry. Even a very busy peer merges 500 entries per second."""
+"""Seconds added to a push's ack timeout for each entry. Even a very busy peer merges 500 entries per second."""
 
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
@@ -42,10 +42,11 @@ class Push:
     def __init__(self, message: Message, timeout: float, on_ack: OnAck) -> None:
         self.message = message
         self.timeout = timeout
-        """Seconds that the peer has for the ack, from the ack of the previous push and besides `SECONDS_PER_ENTRY`."""
+        """Seconds that the peer has to ack this push once all earlier pushes are acked. A further allowance is added
+        for each entry (`SECONDS_PER_ENTRY`) and for the network's latency."""
         self.on_ack = on_ack
         self.challenge: Challenge | None = None
-        """The values that the ack must be signed with; None without a peer secret."""
+        """The values that identify the signed request, which the ack's signature must cover; None if it is unsigned."""
 
 
 def _coalesce(pushes: list[Push]) -> Push:
@@ -69,24 +70,24 @@ class Link:
     def __init__(self, address: Address, transport: Transport) -> None:
         self.address = address
         self.socket: socket.socket | None = None
-        """None until the link is connected."""
+        """The socket to the peer; None while there is no connection."""
         self.unsent: deque[Push] = deque()
         self.unacked: deque[Push] = deque()
-        """The pushes that were passed to the socket, oldest first."""
+        """The pushes that were passed to the socket and wait for the peer's ack, oldest first."""
         self.queued_bytes = 0
-        """Size of the messages in `unsent` and `unacked`."""
+        """Total bytes of the messages for this peer that are unsent or wait for an ack."""
         self.output: bytes | memoryview = b""
         """The rest of a request that the socket has not taken yet."""
         self.ack_deadline = math.inf
-        """When the oldest unacked push times out. All times are seconds on the monotonic clock."""
+        """When the oldest unacked push times out, in seconds on the monotonic clock."""
         self.send_interval = 0.0
         """Minimum seconds between two pushes, for peers that limit their rate."""
         self.next_send = 0.0
-        """When `send_interval` allows the next push."""
+        """When the peer's rate limit allows the next push, in seconds on the monotonic clock."""
         self.expires_at = math.inf
-        """From when the socket carries no further push, and is replaced."""
+        """When the socket is too old for further pushes and is replaced, in monotonic seconds; finite only with TLS."""
         self.last_ack = -math.inf
-        """When the current socket last carried an ack; -inf before its first."""
+        """When the current socket last carried an ack, in seconds on the monotonic clock; -inf before its first ack."""
         self._transport = transport
         self._input = b""
         self._nonces = NonceSequence()
@@ -103,7 +104,7 @@ class Link:
         self.queued_bytes += len(push.message.encoded)
 
     def attach(self, connected: socket.socket, expires_at: float) -> None:
-        """Uses a new non-blocking socket."""
+        """Sends pushes on the non-blocking socket `connected` from now on, until `expires_at` (monotonic seconds)."""
         self.socket, self.expires_at = connected, expires_at
         self._nonces = NonceSequence()
         self._network_seconds = self._transport.dialer.round_trips.network_seconds(self.address)
@@ -118,12 +119,12 @@ class Link:
             self.unsent.appendleft(self.unacked.pop())
 
     def take_unsent(self) -> deque[Push]:
-        """Removes and returns all pushes of a link that has no socket."""
+        """Removes and returns all pushes queued for the peer. Call it only while there is no socket."""
         pushes, self.unsent, self.queued_bytes = self.unsent, deque(), 0
         return pushes
 
     def write(self, now: float) -> None:
-        """Sends as many pushes as the socket takes. Raises OSError."""
+        """Sends as many queued pushes as the socket takes. `now` is in monotonic seconds. Raises OSError."""
         assert self.socket
         while self.output or self._may_send_next(now):
             if not self.output:
@@ -138,7 +139,10 @@ class Link:
         return bool(self.unsent) and len(self.unacked) < MAX_UNACKED and self.next_send <= now < self.expires_at
 
     def _take_next(self) -> Push:
-        """Removes the oldest unsent push, joined with those behind it as far as no relay range or size forbids that."""
+        """Removes and returns the oldest unsent push, joined with the pushes behind it up to the message size limit.
+
+        Pushes that the peer must relay to other peers are not joined.
+        """
         pushes = [self.unsent.popleft()]
         size = len(pushes[0].message.encoded)
         while self.unsent and pushes[0].message.relay_to == self.unsent[0].message.relay_to == NO_RELAY:
@@ -166,7 +170,7 @@ class Link:
         self.output, push.challenge = self._transport.encode_push(self.address, push.message, self._nonces)
 
     def read(self, now: float) -> Iterator[tuple[Push, bytes]]:
-        """Yields each push whose ack has arrived, with the encoded ack.
+        """Yields each push whose ack has arrived, with the encoded ack. `now` is in monotonic seconds.
 
         Raises PeerFault, OSError, or ValueError if a response isn't valid.
         """

@@ -1,4 +1,4 @@
-"""A pool of blocking HTTP connections to peers, for gossip rounds and probes. Replication has links instead.
+"""A pool of blocking HTTP connections to peers, for gossip rounds and probes. Pushes use other connections.
 
 - Stale connections: a pooled connection may have ended, for example because the peer has restarted. If it ends without
   a response, the caller sends the request again on a new one. Receiving an entry twice does no harm.
@@ -23,13 +23,14 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 IDLE_SECONDS = 4.0
-"""How long a connection to a peer may be idle and still be reused."""
+"""Seconds for which a connection to a peer may be idle and still be reused."""
 
 MAX_AGE = 10.0
 """Seconds from its opening after which a pooled connection is no longer reused."""
 
 MAX_IDLE = 16
-"""Idle connections in the pool. In a large cluster, about as many lead to each node."""
+"""Maximum number of idle connections in the pool. In a large cluster, each node also holds about as many incoming
+ones."""
 
 RECEIVE_BYTES = 16 * 1024
 """Bytes that are read from a peer's socket at a time. It is the size of a TLS record, so TLS buffers nothing."""
@@ -43,7 +44,7 @@ class PeerConnection:
     """A connection to a peer, for one request at a time."""
 
     def __init__(self, address: Address, connected: socket.socket) -> None:
-        """`connected` must be non-blocking."""
+        """Wraps `connected`, a non-blocking socket that is already connected to the peer at `address`."""
         self.address = address
         self.is_reusable = True
         """Whether the last response was read completely, and the peer keeps the connection open."""
@@ -51,15 +52,16 @@ class PeerConnection:
         """Whether the connection has been in the pool, so that the peer may have closed it."""
         self.opened = time.monotonic()
         self.keep_until = 0.0
-        """Until when the pool may hand the connection out again, on the monotonic clock."""
+        """Until when the pool may hand the connection out again, in seconds on the monotonic clock."""
         self._socket = connected
         self._deadline = 0.0
-        """When the current response must be complete, on the monotonic clock."""
+        """When the current response must be complete, in seconds on the monotonic clock."""
 
     def request(self, request: bytes, deadline: float, limit: int) -> tuple[ResponseHead, bytes]:
-        """Sends a request, and returns the response with a body of up to `limit` bytes. Blocks until the deadline.
+        """Sends a request to the peer, and returns the response's head and its body of up to `limit` bytes.
 
-        Raises ConnectionEnded, OSError, or ValueError if the response isn't valid.
+        Blocks until `deadline` (monotonic seconds) at the latest. Raises ConnectionEnded if the peer had closed the
+        idle connection, OSError, or ValueError if the response isn't valid.
         """
         self.is_reusable, self._deadline = False, deadline
         try:
@@ -85,7 +87,7 @@ class PeerConnection:
         self._socket.close()
 
     def _call(self, method: Callable[[T], R], argument: T, event: int) -> R:
-        """Calls a method of the socket until it no longer would block. Waits for `event` in between."""
+        """Calls a socket's `method` with `argument`. While it would block, waits for `event` (readable or writable)."""
         while True:
             try:
                 return method(argument)
@@ -139,7 +141,7 @@ class ConnectionPool:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._idle: list[PeerConnection] = []
-        """In the order in which they were given back."""
+        """The idle connections to peers, in the order in which they were returned to the pool."""
 
     def take(self, address: Address) -> PeerConnection | None:
         """Removes and returns an idle connection to a peer; None if there is none."""
