@@ -124,6 +124,13 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # Without a peer secret, sync only with pods that the Service lists. A secret is safer (docs/security.md).
+            - name: PEER_ADMISSION
+              value: discovered
+            # Stay unready while the map can't be copied, for example during a DNS outage. A rollout then stalls, and
+            # the old pods keep the map.
+            - name: BOOTSTRAP_POLICY
+              value: strict
             # Port for the application, at http://localhost:80. It is open in this pod only, so it is not in `ports`. If your
             # application uses port 80 itself, choose another one.
             - name: CLIENT_PORT

@@ -11,6 +11,8 @@ secretName: gossipcar-peers
 
 # Settings of the node (docs/configuration.md). Add `REDIS_PORT: 6379` or `MEMCACHED_PORT: 11211` to open those ports.
 env:
+  PEER_ADMISSION: discovered
+  BOOTSTRAP_POLICY: strict
   CLIENT_PORT: 80
   MAX_STORE_BYTES: 67108864
 

@@ -183,6 +183,8 @@ def test_manual_lists_all_components_in_an_order_that_works_for_every_kind_of_wo
     expected = {
         "MY_SERVICE_NAME": "shop-peers",
         "PEER_SECRET_FILE": "/etc/gossipcar/secret",
+        "PEER_ADMISSION": "discovered",
+        "BOOTSTRAP_POLICY": "strict",
         "REDIS_PORT": "6379",
         "MEMCACHED_PORT": "11211",
     }
@@ -233,4 +235,7 @@ def test_components_of_release_0_5_gain_only_two_settings(tmp_path):
     today = render_documents(tmp_path)
     paths = [f"deploy/kustomize/components/{name}" for name in COMPONENTS]
     (tmp_path / "kustomization.yaml").write_text(f"resources: [workloads.yaml]\ncomponents: {paths}\n")
+    env = template_of(only("Deployment", today))["spec"]["initContainers"][0]["env"]
+    env.remove({"name": "PEER_ADMISSION", "value": "discovered"})
+    env.remove({"name": "BOOTSTRAP_POLICY", "value": "strict"})
     assert today == render_documents(tmp_path)

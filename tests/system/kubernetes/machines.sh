@@ -138,7 +138,7 @@ off() { kill -9 "$(cat "$FOLDER/$1/pid")"; }
 dns() {
     local signal=CONT
     [ "$1" = on ] || signal=STOP
-    in_cluster -p bash -c "kill -$signal $(cat "$FOLDER/log/dns.pid")" # the process ID is that of the cluster's namespace
+    in_cluster -p bash -c "kill -$signal $(cat "$FOLDER/log/dns.pid")" # an ID in the cluster's PID namespace
 }
 
 _power() { # runs in the cluster's namespaces

@@ -1,4 +1,4 @@
-# Tells Kustomize that the label `gossipcar-map` holds the Service's name, so that renaming the Service changes the label.
+# Tells Kustomize that the label `gossipcar-map` holds the Service's name, so that renaming the Service changes it.
 nameReference:
   - kind: Service
     version: v1

@@ -39,6 +39,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: PEER_ADMISSION
+              value: discovered
+            - name: BOOTSTRAP_POLICY
+              value: strict
             - name: CLIENT_PORT
               value: "80"
             - name: MAX_STORE_BYTES
