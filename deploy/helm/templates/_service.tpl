@@ -3,10 +3,9 @@
 {{ .Values.gossipcar.serviceName | default (printf "%s-peers" .Release.Name | replace "." "-") }}
 {{- end }}
 
-{{/* The pod labels by which the Service selects the nodes of this release. */}}
+{{/* The pod label by which the Service selects the nodes of this release. */}}
 {{- define "gossipcar.podLabels" -}}
-gossipcar: sidecar
-gossipcar-map: {{ include "gossipcar.serviceName" . }}
+gossipcar: {{ include "gossipcar.serviceName" . }}
 {{- end }}
 
 {{/* The headless Service through which the nodes find each other. */}}

@@ -190,7 +190,7 @@ def test_manual_lists_all_components_in_an_order_that_works_for_every_kind_of_wo
     }
     for document in rendered:
         assert expected.items() <= settings_of(document).items()
-        assert template_of(document)["metadata"]["labels"]["gossipcar-map"] == "shop-peers"
+        assert template_of(document)["metadata"]["labels"]["gossipcar"] == "shop-peers"
 
 
 def test_all_workloads_leaves_out_a_workload_with_the_label_none(tmp_path):

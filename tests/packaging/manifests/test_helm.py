@@ -43,7 +43,7 @@ def test_sidecar_and_service_equal_those_of_kustomize(chart, tmp_path):
 def test_map_and_service_are_named_after_the_release(chart, release, options, name):
     manifest = render_release(chart, release, *options)
     assert manifest.service["metadata"]["name"] == name
-    assert manifest.service["spec"]["selector"] == {"gossipcar": "sidecar", "gossipcar-map": name}
+    assert manifest.service["spec"]["selector"] == {"gossipcar": name}
     assert manifest.environ["CLUSTER_NAME"] == f"shop/{name}"
 
 

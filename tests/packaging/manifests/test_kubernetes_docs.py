@@ -88,7 +88,7 @@ def test_readme_replaces_the_redis_url_of_a_deployment_that_names_its_namespace(
     manifest = render_example(tmp_path, README_KUSTOMIZATION + "namespace: live\n", deployment)
     assert manifest.app["env"] == [{"name": "REDIS_URL", "value": "redis://localhost:6379"}]
     assert manifest.service["metadata"] == {"name": "shop-peers", "namespace": "live"}
-    assert manifest.service["spec"]["selector"] == {"gossipcar": "sidecar", "gossipcar-map": "shop-peers"}
+    assert manifest.service["spec"]["selector"] == {"gossipcar": "shop-peers"}
     assert manifest.environ["MY_SERVICE_NAME"] == "shop-peers"
 
 
@@ -109,8 +109,7 @@ def test_example_adds_the_sidecar_and_leaves_the_rest_of_the_deployment_alone(tm
     assert manifest.containers[1:] == [{"name": "migrate", "image": "shop:1"}, {"name": "shop", "image": "shop:1"}]
     assert manifest.template["metadata"]["labels"] == {
         "app": "shop",
-        "gossipcar": "sidecar",
-        "gossipcar-map": "shop-peers",
+        "gossipcar": "shop-peers",
     }
     before = only("Deployment", parse(DEPLOYMENT))["spec"]
     assert manifest.pod.keys() - before["template"]["spec"].keys() == {"initContainers", "securityContext", "volumes"}
@@ -129,8 +128,8 @@ def test_nodes_look_up_the_service_by_its_final_name(more: str, name: str, tmp_p
     assert manifest.service["metadata"]["name"] == name
     assert manifest.environ["SERVICE_DNS_NAME"] == f"{name}.shop.svc"
     assert manifest.environ["CLUSTER_NAME"] == f"shop/{name}"
-    assert manifest.service["spec"]["selector"] == {"gossipcar": "sidecar", "gossipcar-map": name}
-    assert manifest.template["metadata"]["labels"]["gossipcar-map"] == name
+    assert manifest.service["spec"]["selector"] == {"gossipcar": name}
+    assert manifest.template["metadata"]["labels"]["gossipcar"] == name
 
 
 def test_two_applications_share_no_object_and_keep_their_own_names(tmp_path):
@@ -146,9 +145,17 @@ def test_two_applications_share_no_object_and_keep_their_own_names(tmp_path):
     shop_pod, blog_pod = (manifest.template["metadata"]["labels"] for manifest in (shop, blog))
     assert not blog.service["spec"]["selector"].items() <= shop_pod.items()
     policy = only("NetworkPolicy", blog.documents)
-    assert policy["spec"]["podSelector"]["matchLabels"] == {"gossipcar": "sidecar", "gossipcar-map": "blog-peers"}
+    assert policy["spec"]["podSelector"]["matchLabels"] == {"gossipcar": "blog-peers"}
     assert allows_ingress(policy, blog_pod, 46747, client=blog_pod)
     assert not allows_ingress(policy, blog_pod, 46747, client=shop_pod)
+
+
+def test_install_without_its_own_map_selects_no_pods_of_the_documented_install(tmp_path):
+    """Otherwise, its nodes would wait for foreign peers that refuse them, and `secured` would open foreign ports."""
+    pod = render_example(tmp_path).template["metadata"]["labels"]
+    unnamed = render_example(tmp_path, with_components("sidecar", "secured"))
+    assert not unnamed.service["spec"]["selector"].items() <= pod.items()
+    assert not only("NetworkPolicy", unnamed.documents)["spec"]["podSelector"]["matchLabels"].items() <= pod.items()
 
 
 def test_label_separates_two_maps_in_one_namespace(tmp_path: Path) -> None:
@@ -164,10 +171,10 @@ def test_other_components_follow_the_sidecar(tmp_path: Path) -> None:
     assert manifest.template["metadata"]["annotations"]["prometheus.io/port"] == "46747"
 
 
-def test_network_policies_are_valid_and_allow_what_they_are_for() -> None:
-    base = render(KUSTOMIZE / "base")
+def test_network_policies_are_valid_and_allow_what_they_are_for(tmp_path: Path) -> None:
+    base = render_example(tmp_path)
     own = base.template["metadata"]["labels"]
-    metrics, egress = policy("gossipcar-metrics"), policy("gossipcar-out")
+    metrics, egress = policy("shop-peers-metrics"), policy("shop-peers-out")
     assert Manifest([*base.documents, metrics, egress]).schema_errors() == []
     prometheus = {"app.kubernetes.io/name": "prometheus"}
     assert allows_ingress(metrics, own, 46747, prometheus, namespace="monitoring")

@@ -114,6 +114,17 @@ def test_second_application_with_a_single_replica_has_its_own_map_and_service(na
     assert namespace.sessions("shop") == ["alice", "alice"]
 
 
+def test_install_without_a_secret_or_a_named_map_starts_beside_the_documented_one(namespace):
+    namespace.deploy_without_sidecar("wiki", replicas=1)
+    path = namespace.folder / "wiki" / "kustomization.yaml"
+    lines = path.read_text().splitlines(keepends=True)
+    path.write_text("".join(line for line in lines if "/own-map?" not in line and "/secret?" not in line))
+    namespace.shell(APPLY, "wiki")
+    namespace.wait("wiki")
+    assert namespace.sessions("wiki") == [MISSING]
+    namespace.shell("kubectl delete -k .", "wiki")
+
+
 def test_two_helm_releases_in_one_namespace_have_separate_maps(namespace, tmp_path):
     env = [{"name": "REDIS_URL", "value": "redis://localhost:6379"}]
     lines = ["image: gossipcar:latest", "imagePullPolicy: IfNotPresent", f"command: {json.dumps(IDLE)}", f"env: {env}"]

@@ -1,6 +1,7 @@
-# Separates this kustomization's map from other maps in the namespace. The Service then selects only pods with the label
-# `gossipcar-map: <name of the Service>`. List this component last, and rename the Service with a patch, as the README
-# shows. Adding this component to running pods loses their map, because those pods lack the label.
+# Separates this kustomization's map from other maps in the namespace. Its pods get the label `gossipcar: <name of the
+# Service>` instead of `gossipcar: sidecar`, so the Services and policies of other installs don't select them. List this
+# component last, and rename the Service with a patch, as the README shows. Adding this component to running pods loses
+# their map, because the Service no longer selects them.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
@@ -26,18 +27,18 @@ patches:
       kind: Service
       name: gossipcar-peers
     patch: |-
-      - op: add
-        path: /spec/selector/gossipcar-map
+      - op: replace
+        path: /spec/selector/gossipcar
         value: gossipcar-peers
   - target:
       kind: NetworkPolicy
       name: gossipcar-peers
     patch: |-
-      - op: add
-        path: /spec/podSelector/matchLabels/gossipcar-map
+      - op: replace
+        path: /spec/podSelector/matchLabels/gossipcar
         value: gossipcar-peers
-      - op: add
-        path: /spec/ingress/0/from/0/podSelector/matchLabels/gossipcar-map
+      - op: replace
+        path: /spec/ingress/0/from/0/podSelector/matchLabels/gossipcar
         value: gossipcar-peers
 configurations:
   - names.yaml

@@ -6,7 +6,7 @@ spec:
   template: &template
     metadata:
       labels:
-        gossipcar-map: gossipcar-peers
+        gossipcar: gossipcar-peers
   jobTemplate:
     spec:
       template: *template

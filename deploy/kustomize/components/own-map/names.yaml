@@ -1,13 +1,13 @@
-# Tells Kustomize that the label `gossipcar-map` holds the Service's name, so that renaming the Service changes it.
+# Tells Kustomize that the label `gossipcar` holds the Service's name, so that renaming the Service changes it.
 nameReference:
   - kind: Service
     version: v1
     fieldSpecs:
-      - path: spec/template/metadata/labels/gossipcar-map
-      - path: spec/jobTemplate/spec/template/metadata/labels/gossipcar-map
+      - path: spec/template/metadata/labels/gossipcar
+      - path: spec/jobTemplate/spec/template/metadata/labels/gossipcar
       - kind: Service
-        path: spec/selector/gossipcar-map
+        path: spec/selector/gossipcar
       - kind: NetworkPolicy
-        path: spec/podSelector/matchLabels/gossipcar-map
+        path: spec/podSelector/matchLabels/gossipcar
       - kind: NetworkPolicy
-        path: spec/ingress/from/podSelector/matchLabels/gossipcar-map
+        path: spec/ingress/from/podSelector/matchLabels/gossipcar
