@@ -2,9 +2,9 @@
 
 Invariants:
 
-- Only live values count: tombstones and the entries of an extension never cause a write to be refused.
+- Only live values count: tombstones and pub/sub's internal entries never cause a write to be refused.
 - Evict after the write: a write is refused only if values that can't be evicted leave no space for it. Cache entries
-  are evicted, and tombstones are shed, once the write is stored.
+  are evicted, and tombstones are dropped early, once the write is stored.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -18,7 +18,7 @@ from gossip.store.table import CACHE_OVERHEAD, COUNTER_OVERHEAD, ENTRY_OVERHEAD,
 from gossip.store.tombstones import Tombstones
 
 TOMBSTONE_ALLOWANCE = 1.5
-"""Multiple of the store's limits that values and tombstones may take together. Beyond it, tombstones are shed."""
+"""Values and tombstones may take this multiple of the store's limits. Beyond it, tombstones are dropped early."""
 
 
 class Capacity:
@@ -30,14 +30,14 @@ class Capacity:
         self._lru = lru
         self._counter_keys = counter_keys
         self.max_memory = table.limits.memory_bytes
-        """Bytes of estimated memory above which cache entries are evicted and tombstones are shed."""
+        """Bytes of estimated memory above which cache entries are evicted and tombstones are dropped early."""
         self._admitted_threads: set[int] = set()
-        """IDs of the threads that are inside `admit`. Their writes are not checked again."""
+        """IDs of the threads in a transaction whose space `admit` has checked. Their writes are not checked again."""
 
     # Usage
 
     def live_usage(self) -> tuple[int, int]:
-        """Returns the (bytes, entries) of the map's values, without tombstones and without an extension's entries."""
+        """Returns the (bytes, entries) of the map's values, without tombstones and pub/sub's internal entries."""
         table, tombstones = self._table, self._tombstones
         return (
             table.total_bytes - tombstones.size - table.extension_bytes,

@@ -1,4 +1,4 @@
-"""The change log, from which watchers read.
+"""The change log, read by watchers: clients that stream the changes of keys.
 
 Invariants:
 
@@ -47,9 +47,9 @@ class Changes:
         """Whether changes were recorded since watchers were last woken."""
 
     def start(self, wake: Callable[[], None]) -> None:
-        """Starts recording changes.
+        """Starts recording changes for the clients that watch keys.
 
-        `wake` is called on the first change after each `wake_after_latest`, and must not block.
+        `wake` is called on the first change after each call of `wake_after_latest`, and must not block.
         """
         with self._lock:
             self.recording = True
@@ -86,7 +86,7 @@ class Changes:
         self.notify()
 
     def wake_after_latest(self) -> int:
-        """Returns the latest sequence number, and requests one call of the wake callback at the next change."""
+        """Returns the latest change's sequence number, and has the next change wake the watching clients once."""
         with self._lock:
             self._wake_wanted, self._unannounced = self.recording, False
             return self.latest
@@ -103,7 +103,7 @@ class Changes:
             return [self._changes[at - first] for at in range(number, min(until, number + limit, self.latest))]
 
     def notify(self) -> None:
-        """Calls the wake callback if it was requested and there are new changes. Call this without the lock."""
+        """Wakes the watching clients if they asked for it and there are new changes. Call this without the lock."""
         if self._unannounced and self._wake_wanted:
             self._unannounced = self._wake_wanted = False
             self._wake()

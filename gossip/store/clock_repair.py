@@ -33,7 +33,7 @@ from gossip.store.table import LOCK_BATCH_SIZE, Table
 
 
 class ClockRepair:
-    """Restamps a store's entries after the node's wall clock was ahead and has been set back."""
+    """Corrects the timestamps of a store's entries after the node's wall clock was ahead and has been set back."""
 
     def __init__(self, table: Table, counters: CounterBuffer, evictor: LruEvictor, maintenance: Maintenance) -> None:
         self._table = table
@@ -41,9 +41,10 @@ class ClockRepair:
         self._evictor = evictor
         self._maintenance = maintenance
         self._set_back = 0
-        """Microseconds that the running repair subtracts from timestamps."""
+        """Microseconds by which the wall clock was set back, and which are being subtracted from stored timestamps."""
         self._latest_known = 0
-        """The latest timestamp that a peer may have accepted. The running repair changes only later timestamps."""
+        """The latest timestamp that a peer may have accepted, in microseconds since the Unix epoch. Only later
+        timestamps are corrected after the wall clock was set back."""
 
     @property
     def lead(self) -> int:
@@ -51,25 +52,28 @@ class ClockRepair:
         return max(0, self._table.clock.latest - self._table.max_time)
 
     def repair(self, peers_wall: int) -> None:
-        """Restamps entries written while the wall clock was ahead, if that clock now agrees with a peer's wall clock.
+        """Corrects the timestamps written while the wall clock was ahead, if that clock now agrees with a peer's.
 
-        Takes the lock itself, in batches.
+        `peers_wall` is the peer's wall clock, in microseconds since the Unix epoch. Takes the lock itself, in batches.
         """
         table, clock, max_skew = self._table, self._table.clock, self._table.limits.skew_micros
         if self.lead <= max_skew or abs(peers_wall - clock.wall()) > max_skew:
             return
-        self._maintenance.sweep()  # evicted entries must be removed before the eviction watermark is reset below
+        # Evicted entries must be removed before the time up to which entries are evicted is reset below.
+        self._maintenance.sweep()
         with table.lock:
             set_back, latest_known = clock.backward_step_micros(), table.max_time + max_skew
             if set_back <= 0 or clock.latest <= latest_known:
                 return
             self._counters.flush()
             clock.latest -= set_back
-            self._evictor.watermark = self._evictor.flushed_until = 0  # peers will send the correct watermark
+            # Peers will send the correct time up to which cache entries are evicted.
+            self._evictor.watermark = self._evictor.flushed_until = 0
             self._set_back, self._latest_known = set_back, latest_known
             table.running_passes.add(self)
         try:
-            # A counter is restamped together with its shards, because each shard names the stamp of the plain entry.
+            # A counter's per-node shards hold the timestamp of the value that they add to, so all are corrected
+            # together.
             counter_keys = self._counters.shards.counter_keys.copy()
             most_shards = max(map(len, counter_keys.values()), default=0)
             table.in_batches(counter_keys, table.catch_up, size=LOCK_BATCH_SIZE // (1 + most_shards) or 1)
@@ -80,7 +84,11 @@ class ClockRepair:
                 table.running_passes.discard(self)
 
     def repair_key(self, key: bytes) -> None:
-        """Restamps the key's entry and counter shards now, if a repair is running. Call this with the lock held."""
+        """Corrects the timestamps of one key and its counter shards now, ahead of the pass over the whole store.
+
+        Does nothing unless that pass is running, which it does after the wall clock was set back. Call this with the
+        lock held.
+        """
         if self in self._table.running_passes:
             self._restamp_keys([key, *self._counters.shards.keys_of(key)])
 
@@ -92,7 +100,10 @@ class ClockRepair:
 
 
 def restamp(key: bytes, entry: Entry, micros: int, latest_known: int) -> Entry:
-    """Returns the entry with its times moved back by `micros`. Times up to `latest_known` stay: peers may know them."""
+    """Returns the entry with its timestamp, last use and expiry moved back by `micros` microseconds.
+
+    Times up to the timestamp `latest_known` stay, because peers may have accepted them.
+    """
     stamp, value, attributes = entry.stamp, entry.value, entry.attributes
     used = last_use(entry)
     if used != stamp and used > latest_known:

@@ -1,6 +1,7 @@
 """The write-back buffer for this node's counter shards and rate-limit hits, and the upkeep of stored shards.
 
-`gossip.store.pn_counter` and `gossip.store.rate_limits` define the two data types.
+A shard is one node's share of a counter. `gossip.store.pn_counter` and `gossip.store.rate_limits` define the two data
+types.
 
 Invariants:
 
@@ -28,16 +29,19 @@ from gossip.store.rate_limits import RateLimits, SharedHits
 from gossip.store.table import Table
 
 MAX_DIRTY_SHARDS = 100
-"""Number of shards that may have changed in memory only. Writing their entries takes 1 ms."""
+"""Number of this node's counter shards that may have changed in memory only. Writing their entries takes 1 ms."""
 
 RECENT_MICROS = 10 * MICROS
-"""A hot shard is added to the list of recent writes once per this many microseconds, so it doesn't crowd others out."""
+"""A hot counter shard is listed among the recent writes, which are sent first at shutdown, only once per this many
+microseconds. So it doesn't crowd other keys out."""
 
 MAX_SUPERSEDED_AT_ONCE = 500
-"""Number of superseded shards that are turned into tombstones in one step, about 3 ms. The sweep does the rest."""
+"""Number of counter shards that become tombstones in one step, about 3 ms, after a write or delete has restarted their
+counter. The background sweep does the rest."""
 
 _MakeEntry = Callable[[bytes, Entry | None], Entry | None]
-"""A function that gets a dirty shard's key and stored entry, and returns its new entry; None to write nothing."""
+"""A function that gets the key and stored entry of a counter shard that has changed in memory only, and returns its new
+entry; None to write nothing."""
 
 
 class CounterBuffer:
@@ -48,20 +52,23 @@ class CounterBuffer:
         self.shards = CounterShards(table.node_id, table.clock, find=table.find)
         self.rate_limits = RateLimits(table.node_id, table.clock)
         self.surplus_entries = 0
-        """Number of entries to subtract from the key count: a counter is one key, but has an entry per shard."""
+        """Number of entries to subtract from the key count: a counter is one key, but has an entry per node."""
         self.unreconciled: set[bytes] = set()
-        """The keys of counters that still have superseded shards, which the next sweep turns into tombstones."""
+        """The keys of counters that a write or delete has restarted, and that still have old per-node shards. The next
+        background sweep turns those shards into tombstones."""
         self._dirty: dict[bytes, _MakeEntry] = {}
-        """The keys of this node's shards that have changed in memory only, with the function that encodes each."""
+        """The keys of this node's counter shards that have changed in memory only, with the function that encodes
+        each."""
         self._is_rebasing = False
-        """Whether `_follow_ttl_change` is storing shards. Each store would otherwise re-enter `reconcile`."""
+        """Whether `_follow_ttl_change` is storing a counter's shards with a new TTL. Keeps each stored shard from
+        starting the same update again, through `reconcile`."""
 
     # Buffering
 
     def update(self, name: bytes, key: bytes, shard: CounterShard) -> bool:
-        """Changes this node's shard of a counter in memory. Returns False if the shard has no stored entry yet.
+        """Changes this node's shard (its share) of the counter `name` in memory. `key` is the shard's internal key.
 
-        The caller must then write the shard's entry itself.
+        Returns False if the shard has no stored entry yet. The caller must then write that entry itself.
         """
         if key not in self.shards.shards_of(name):
             return False
@@ -70,7 +77,10 @@ class CounterBuffer:
         return True
 
     def count_request(self, name: bytes, quota: int, seconds: int, cost: int) -> tuple[bool, int, int]:
-        """Counts a request if it is within a rate limit. Returns (is allowed, remaining quota, seconds to wait)."""
+        """Counts a request if it is within a rate limit. Returns (is allowed, remaining quota, seconds to wait).
+
+        The limit `name` allows `quota` hits per `seconds`, and the request counts as `cost` hits.
+        """
         limits, micros = self.rate_limits, seconds * MICROS
         now = limits.now()
         window = now // micros
@@ -89,7 +99,10 @@ class CounterBuffer:
         return result
 
     def _mark_dirty(self, key: bytes, make_entry: _MakeEntry) -> None:
-        """Notes that a shard of this node has changed in memory, and queues its key for replication."""
+        """Notes that a counter shard of this node has changed in memory, and queues its key for replication.
+
+        `make_entry` encodes the shard's entry when the buffer is flushed.
+        """
         if key not in self._dirty:
             if len(self._dirty) >= MAX_DIRTY_SHARDS:
                 self.flush()
@@ -97,7 +110,7 @@ class CounterBuffer:
             self._table.outbox.add(key)
 
     def flush(self) -> None:
-        """Writes the entries of all shards and rate-limit hits that have changed in memory only."""
+        """Writes the entries of all counter shards and rate-limit hits that have changed in memory only."""
         for key, make_entry in self._dirty.items():
             old = self._table.find(key)
             if entry := make_entry(key, old):
@@ -108,7 +121,7 @@ class CounterBuffer:
         self.shards.trim_decoded()
 
     def lock_and_flush(self) -> None:
-        """Takes the store's lock and flushes the buffer, if any shard is dirty. Call this without the lock."""
+        """Takes the store's lock and stores any buffered increments and rate-limit hits. Call this without the lock."""
         if self._dirty:
             with self._table.lock:
                 self.flush()
@@ -117,17 +130,17 @@ class CounterBuffer:
     # Following the table
 
     def on_internal_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Updates the counters, the rate limits and `surplus_entries` for a changed internal key."""
+        """Updates the counters, the rate limits and the key count after the entry of an internal key has changed."""
         self.rate_limits.on_change(key, old, new)
         counters_before = len(self.shards.counter_keys)
         name = self.shards.on_change(key, new)
         self.surplus_entries += _value_count(new) - _value_count(old)
-        # A counter counts as one key, in place of its plain entry, from its first shard until its last shard is gone.
+        # While a counter has per-node shards, it counts as one key, whether or not its own key has a value.
         if new_counters := len(self.shards.counter_keys) - counters_before:
             self.surplus_entries += new_counters * (_value_count(self._table.find(name)) - 1)
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Reconciles a counter's shards when the counter's plain entry or one of its shards has changed."""
+        """Updates or deletes a counter's per-node shards after one of them, or the value they add to, has changed."""
         if key in self.shards.counter_keys:
             self.surplus_entries += _value_count(new) - _value_count(old)
             if new:
@@ -136,9 +149,11 @@ class CounterBuffer:
             self.reconcile(name)
 
     def admit(self, key: bytes, entry: Entry, now: int) -> Entry | None:
-        """Returns the entry to merge for a peer's internal entry; None for a shard whose plain entry has not arrived.
+        """Returns the entry to merge for a peer's internal entry, such as a counter shard (one node's share).
 
-        A peer's shard gets the counter's TTL changes first, because the stored shard that it competes with has them.
+        The shard gets the counter's TTL changes first, because the stored shard that it competes with has them. Returns
+        None if the shard depends on a TTL change that has not arrived here yet. `now` is in microseconds since the Unix
+        epoch.
         """
         name = client_key(key)
         shard = decode_shard(key, entry) if name else None
@@ -152,7 +167,10 @@ class CounterBuffer:
         return newest(entry, encode_shard(followed)) if followed else entry
 
     def reconcile(self, name: bytes) -> None:
-        """Brings a counter's shards in line with its plain entry: they get its TTL, or become tombstones if older."""
+        """Brings the per-node shards of the counter `name` in line with the entry under the counter's own key.
+
+        Shards that add to that entry get its TTL. Shards that add to an older write become tombstones.
+        """
         table, plain = self._table, self._table.find(name)
         if plain is None or self._is_rebasing:
             return
@@ -170,7 +188,10 @@ class CounterBuffer:
             self.unreconciled.discard(name)
 
     def _follow_ttl_change(self, name: bytes, plain: Entry) -> None:
-        """Gives a counter's shards the TTL of its plain entry, and rebases them if the plain entry is a revision."""
+        """Updates the per-node shards of the counter `name` after a TTL change, so that they keep counting.
+
+        The shards get the TTL of `plain`, the entry under the counter's own key, and add to that entry from now on.
+        """
         table, now = self._table, self._table.clock.wall()
         if not plain.attributes or not has_value(plain, now):
             return
@@ -182,7 +203,8 @@ class CounterBuffer:
                     table.clock.observe(entry.stamp)
                     table.set(key, entry)
                     if followed.base != shard.base and key == self.shards.own_key(COUNTER, name):
-                        table.outbox.add(key)  # nodes of releases up to 0.5 can't rebase the shard themselves
+                        # Nodes of releases up to 0.5 can't carry the counter shard over a TTL change themselves.
+                        table.outbox.add(key)
         finally:
             self._is_rebasing = False
 

@@ -49,10 +49,11 @@ _EXPIRY = 1  # when the value expires (8 bytes)
 _CONTENT_TYPE = 2  # the HTTP content type
 _SHADOWED_EXPIRY = 3  # when the last of the replaced values expires (8 bytes)
 _CACHE = 4  # a cache entry's memcached flags (4 bytes), then its last use (8 bytes) unless that is its timestamp
-_VERSION = 5  # an XOR mask for the value's version (8 bytes), then memcached's lease flags (1 byte)
+# An XOR mask for the value's version (8 bytes), then flags for which memcached client recomputes it (1 byte).
+_VERSION = 5
 _NO_EVICT = 6  # no content: a Redis client wrote the value without a TTL
-_REVISION = 7  # the revision number (4 bytes)
-_REBASES = 8  # no content: the node that owns this counter shard can rebase shards
+_REVISION = 7  # the revision number, which counts the TTL changes that were not made in place (4 bytes)
+_REBASES = 8  # no content: the node that owns this counter shard keeps it across TTL changes
 
 _ATTRIBUTE = struct.Struct(">BH")
 """The header of an attribute: its tag, and the length of its content."""
@@ -61,28 +62,29 @@ _FLAGS = struct.Struct(">I")
 _MASK_AND_LEASE_FLAGS = struct.Struct(">QB")
 _REVISION_NUMBER = struct.Struct(">I")
 _LEADING_EXPIRY = struct.Struct(">3sQ")
-"""An expiry attribute as (header, time). Writers put the expiry first, so that it decodes without a search."""
+"""An entry's expiry attribute as (header, microseconds since the Unix epoch). Writers put the expiry first, so that it
+decodes without a search."""
 _EXPIRY_AND_FLAGS = struct.Struct(">3sQ3s4x")
 """The attributes of a cache entry with a TTL, as Redis `SETEX` writes them: (expiry header, time, cache header)."""
 _EXPIRY_AND_FLAGS_BYTES = _EXPIRY_AND_FLAGS.size
 EXPIRY_BYTES = _LEADING_EXPIRY.size
-"""The length of an encoded expiry attribute, with its header."""
+"""The length in bytes of an encoded expiry attribute, with its header."""
 _FLAGS_BYTES = _ATTRIBUTE.size + _FLAGS.size
-"""The length of an encoded cache attribute that holds only the flags, with its header."""
+"""The length in bytes of the attribute that marks a cache entry, if it holds only its header and memcached flags."""
 _REVISION_HEAD = _ATTRIBUTE.pack(_REVISION, _REVISION_NUMBER.size)
 _EXPIRY_HEAD = _ATTRIBUTE.pack(_EXPIRY, _MICROS.size)
 _SHADOWED_HEAD = _ATTRIBUTE.pack(_SHADOWED_EXPIRY, _MICROS.size)
 _CACHE_SIZES = _FLAGS.size, _FLAGS.size + _MICROS.size
 _CACHE_HEADS = _FLAGS_HEAD, _FLAGS_AND_USE_HEAD = tuple(_ATTRIBUTE.pack(_CACHE, size) for size in _CACHE_SIZES)
 _FLAGS_HEAD_AT_END = slice(-_FLAGS_BYTES, -_FLAGS.size)
-"""Where the header of the cache attribute is, in attributes that end with a cache entry's flags."""
+"""Where the header of the attribute that marks a cache entry is, if an entry's attributes end with memcached flags."""
 
 NO_EVICT = _ATTRIBUTE.pack(_NO_EVICT, 0)
 """Attributes of a value that a Redis client wrote without a TTL. `FLUSHDB` deletes the value, but it is never
 evicted."""
 REBASES = _ATTRIBUTE.pack(_REBASES, 0)
-"""An attribute of a counter shard, which says that its node keeps shards across TTL changes. Releases up to 0.5
-don't."""
+"""An attribute of a counter shard (one node's share of a counter). It says that the node keeps its increments when the
+counter's TTL changes. Releases up to 0.5 drop them."""
 MAX_ATTRIBUTES_BYTES = 65_535
 MAX_ATTRIBUTES = 16
 """Maximum number of attributes decoded per entry. The rest are ignored, as decoding thousands would stall the store."""
@@ -90,20 +92,22 @@ MAX_ATTRIBUTES = 16
 SEED_TIME = 1
 """The timestamp of seeds, the initial values that a node starts with. It is below the timestamp of every write.
 
-A seed's origin is a hash of its content. So all nodes agree on the entry, and a changed seed is another version.
+A seed has a hash of its content in place of the writer's node ID. So all nodes agree on the entry, and a changed seed
+is another version.
 """
 
 REVISED_SEED_TIME = 1_600_000_000 * MICROS
-"""The timestamp of an entry that has a TTL but no real write time: a seed with a TTL, or the anchor of a counter.
+"""The timestamp, in microseconds since the Unix epoch, of an entry that has a TTL but no real write time.
 
-The time is in 2020, so it is below every write, but `MAX_TTL_SECONDS` still lets the entry live until 2052.
+Such an entry is an initial value with a TTL, or the placeholder that holds the TTL of a counter that began without a
+value. The time is in 2020, so it is below every write, but the longest TTL still lets the entry live until 2052.
 """
 
 MAX_ORIGIN = 2**64 - 1
 MAX_REVISION = 2**32 - 1
 
 NEVER = 2**64 - 1
-"""The expiry time that means "never". It is the shadowed expiry of a key that has had a value without a TTL."""
+"""The expiry time that means "never". An entry also records it if it has replaced a value without a TTL."""
 
 PROPAGATION_MICROS = 30 * MICROS
 """Microseconds allowed for a write to reach all nodes. A tombstone is kept at least this long after its timestamp."""
@@ -116,7 +120,8 @@ A briefly partitioned node may extend that value's TTL, and the tombstone must s
 
 
 WriteId = tuple[int, int]
-"""The (timestamp, origin) of an entry, which identifies a write and orders it among the writes of all nodes."""
+"""The (timestamp, writer's node ID) of an entry, which identifies a write and orders it among the writes of all
+nodes."""
 
 
 class Entry(NamedTuple):
@@ -127,7 +132,8 @@ class Entry(NamedTuple):
     origin: int
     """The ID of the node that wrote the entry: 64 random bits, drawn at each process start.
 
-    A revision adds its revision number to the ID; `write_of` returns the ID without that number.
+    A TTL change that can't be made in place adds 1, so that the changed entry wins merges. `write_of` returns the ID
+    without these additions.
     """
     value: bytes | None
     """The value; None marks a tombstone."""
@@ -136,7 +142,7 @@ class Entry(NamedTuple):
 
     @property
     def write_id(self) -> WriteId:
-        """The entry's (timestamp, origin), by which last write wins orders entries."""
+        """The entry's (timestamp, writer's node ID), by which last write wins orders entries."""
         return self.stamp, self.origin
 
 
@@ -162,7 +168,7 @@ def newest(a: Entry, b: Entry) -> Entry:
 
 
 def _content(entry: Entry) -> tuple[bool, bytes, bytes]:
-    """Returns the tie-breaker for entries with equal timestamp and origin. A value beats a tombstone."""
+    """Returns the tie-breaker for entries with equal timestamp and node ID. A value beats a tombstone."""
     return (entry.value is not None, entry.value or b"", entry.attributes)
 
 
@@ -188,24 +194,27 @@ def replace_expiry(attributes: bytes, expiry: int) -> bytes:
 
 
 def encode_revision(number: int) -> bytes:
-    """Returns the attribute that holds a revision number, which counts TTL changes (see `gossip.store.revisions`)."""
+    """Returns the attribute that holds an entry's revision number: its count of TTL changes not made in place."""
     return _REVISION_HEAD + _REVISION_NUMBER.pack(number)
 
 
 def has_revision(attributes: bytes) -> bool:
-    """Returns whether the attributes include a revision number, even if that number is 0."""
+    """Returns whether an entry's attributes include a revision number (a count of TTL changes), even if it is 0."""
     return _REVISION_HEAD in attributes and bool(_find(attributes, _REVISION, _REVISION_NUMBER.size))
 
 
 def revision_of(attributes: bytes) -> int:
-    """Returns the revision number in the attributes; 0 for an entry that no TTL change has revised."""
+    """Returns an entry's revision number, which counts its TTL changes that were not made in place; 0 if none."""
     if _REVISION_HEAD not in attributes:
         return 0
     return int.from_bytes(_find(attributes, _REVISION, _REVISION_NUMBER.size), "big")
 
 
 def split_attributes(attributes: bytes) -> tuple[bytes, bytes]:
-    """Returns (attributes that clients control, attributes that the store adds: revision and shadowed expiry)."""
+    """Splits an entry's attributes into (those that clients control, those that the store adds).
+
+    The store adds the revision number, which counts TTL changes, and the time when the last replaced value expires.
+    """
     if _REVISION_HEAD not in attributes and _SHADOWED_HEAD not in attributes:
         return attributes, b""
     controlled = history = b""
@@ -223,7 +232,8 @@ def write_of(entry: Entry) -> WriteId:
     if not revision:
         return entry.stamp, entry.origin
     stamp = entry.stamp
-    if revision > entry.origin:  # adding the revision number has overflowed the origin, and carried into the timestamp
+    # Adding the count of TTL changes has overflowed the 64-bit node ID, and carried into the timestamp.
+    if revision > entry.origin:
         stamp -= 1
     return SEED_TIME if stamp == REVISED_SEED_TIME else stamp, (entry.origin - revision) & MAX_ORIGIN
 
@@ -242,7 +252,7 @@ def lease_flags_of(attributes: bytes) -> int:
 
 
 def replace_lease_flags(attributes: bytes, lease_flags: int) -> bytes:
-    """Returns the attributes with new memcached lease flags.
+    """Returns an entry's attributes with new lease flags, by which memcached clients agree who recomputes a value.
 
     Attributes with more flags set win a merge on every node.
     """
@@ -254,9 +264,10 @@ def replace_lease_flags(attributes: bytes, lease_flags: int) -> bytes:
 
 
 def _version_mask_and_lease_flags(attributes: bytes) -> tuple[int, int]:
-    """Returns the XOR mask for `version_of` and the bits for `lease_flags_of`; (0, 0) if the entry has neither.
+    """Returns (XOR mask for the value's version, memcached lease flags); (0, 0) if the entry has neither.
 
-    Only nodes of release 0.5 set a mask. Their TTL changes give a value a new stamp, and the mask keeps its version.
+    The lease flags say which client recomputes the value. Only nodes of release 0.5 set a mask: their TTL changes give
+    a value a new timestamp, and the mask keeps the version that clients see.
     """
     if len(attributes) < _ATTRIBUTE.size + _MASK_AND_LEASE_FLAGS.size:
         return 0, 0
@@ -295,7 +306,7 @@ def has_no_evict(attributes: bytes) -> bool:
 
 
 def has_rebases(attributes: bytes) -> bool:
-    """Returns whether a counter shard's attributes say that its node keeps shards across TTL changes."""
+    """Returns whether a counter shard's attributes say that its node keeps its increments across TTL changes."""
     if REBASES not in attributes:
         return False
     return attributes in (REBASES, NO_EVICT + REBASES) or any(
@@ -309,12 +320,15 @@ def is_flushable(attributes: bytes) -> bool:
 
 
 def is_renewable(attributes: bytes) -> bool:
-    """Returns whether any node may change the attributes in place: true for values with a TTL and cache entries."""
+    """Returns whether any node may extend an entry's TTL or last use in place: true with a TTL or for a cache entry."""
     return expiry_of(attributes) > 0 or flags_of(attributes) is not None
 
 
 def last_use(entry: Entry) -> int:
-    """Returns the time by which LRU eviction orders a cache entry: its write or last replicated read; else 0."""
+    """Returns when a cache entry was written, or last read as far as all nodes know; 0 for other entries.
+
+    LRU eviction orders entries by this time, in microseconds since the Unix epoch.
+    """
     attributes = entry.attributes
     if not attributes or attributes == NO_EVICT:
         return 0
@@ -331,7 +345,10 @@ def last_use(entry: Entry) -> int:
 
 
 def expiry_and_last_use(entry: Entry) -> tuple[int, int]:
-    """Returns when the entry expires and when it was last used; 0 if it has no TTL, or is not a cache entry."""
+    """Returns the entry's (expiry, last use for LRU eviction), in microseconds since the Unix epoch.
+
+    The expiry is 0 without a TTL. The last use is 0 unless the entry is an evictable cache entry.
+    """
     stamp, attributes = entry.stamp, entry.attributes
     if len(attributes) == _EXPIRY_AND_FLAGS_BYTES:  # fast path for a newly written cache entry with a TTL
         expiry_head, expiry, cache_head = _EXPIRY_AND_FLAGS.unpack(attributes)
@@ -341,7 +358,7 @@ def expiry_and_last_use(entry: Entry) -> tuple[int, int]:
 
 
 def latest_time(entry: Entry) -> int:
-    """Returns the latest clock reading in an entry: its timestamp, or its last use if that is later."""
+    """Returns the later of an entry's write time and its last use for LRU, in microseconds since the Unix epoch."""
     return max(entry.stamp, last_use(entry))
 
 
@@ -354,8 +371,8 @@ def eviction_tombstone(evicted: Entry) -> Entry | None:
     """Returns the tombstone that replaces an evicted entry; None if the entry needs no tombstone.
 
     A tombstone is needed if the key once held a value that was not a cache entry, because a peer could bring that value
-    back. The tombstone of a revision expires at its last use, so that its age for GC counts from then and not from a
-    timestamp that may be years old.
+    back. If a TTL change has revised the entry, the tombstone expires at the entry's last use, so that its age for GC
+    counts from then and not from a timestamp that may be years old.
     """
     if _decode_time(evicted.attributes, _SHADOWED_HEAD) != NEVER:
         return None
@@ -371,7 +388,8 @@ def is_from_expiry(tombstone: Entry) -> bool:
 def replace_last_use(attributes: bytes, time: int) -> bytes:
     """Returns a cache entry's attributes with `time` as the last use. The attributes of other entries stay as they are.
 
-    Attributes with a later last use compare greater, so they win a merge on every node.
+    `time` is in microseconds since the Unix epoch, and orders LRU eviction. Attributes with a later last use compare
+    greater, so they win a merge on every node.
     """
     if len(attributes) == _FLAGS_BYTES and attributes.startswith(_FLAGS_HEAD):  # fast path: only flags so far
         return _FLAGS_AND_USE_HEAD + attributes[-_FLAGS.size :] + _MICROS.pack(time)
@@ -384,11 +402,11 @@ def replace_last_use(attributes: bytes, time: int) -> bytes:
 
 
 def _cache_content(attributes: bytes) -> bytes:
-    """Returns the cache attribute's content: flags (4 bytes) and an optional last use (8); empty if absent."""
+    """Returns a cache entry's memcached flags (4 bytes) and optional last-use time (8); empty for other entries."""
     start = EXPIRY_BYTES if attributes.startswith(_EXPIRY_HEAD) else 0
     left = len(attributes) - start
     if not left or attributes == NO_EVICT:
-        return b""  # the attributes are empty, only an expiry, or only `NO_EVICT`
+        return b""  # the attributes are empty, only an expiry, or only the never-evict marker
     if attributes.startswith(_CACHE_HEADS, start) and left == _ATTRIBUTE.size + attributes[start + _ATTRIBUTE.size - 1]:
         return attributes[start + _ATTRIBUTE.size :]
     return _find(attributes, _CACHE, *_CACHE_SIZES)
@@ -421,19 +439,28 @@ def _decode_attributes(attributes: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 def has_value(entry: Entry | None, now: int) -> bool:
-    """Returns whether a read at the time `now` gets a value: the entry exists, is no tombstone, and is unexpired."""
+    """Returns whether a read at the time `now` gets a value: the entry exists, is no tombstone, and is unexpired.
+
+    `now` is in microseconds since the Unix epoch.
+    """
     return entry is not None and entry.value is not None and not 0 < effective_expiry(entry) <= now
 
 
 def apply_expiry(entry: Entry, now: int) -> Entry:
-    """Returns the entry's tombstone if its value has expired at the time `now`; otherwise the entry itself."""
+    """Returns the entry's tombstone if its value has expired at the time `now`; otherwise the entry itself.
+
+    `now` is in microseconds since the Unix epoch.
+    """
     if entry.value is not None and 0 < effective_expiry(entry) <= now:
         return entry._replace(value=None)
     return entry
 
 
 def effective_expiry(entry: Entry) -> int:
-    """Returns when the entry expires, capped at `MAX_TTL_SECONDS` after its timestamp; 0 if it never expires."""
+    """Returns when the entry expires, in microseconds since the Unix epoch; 0 if it never expires.
+
+    The time is capped at the longest TTL, about thirty years, after the entry's timestamp.
+    """
     expiry = expiry_of(entry.attributes)
     if expiry and expiry - entry.stamp > _MAX_TTL_MICROS:
         return entry.stamp + _MAX_TTL_MICROS
@@ -444,7 +471,7 @@ def is_premature_tombstone(tombstone: Entry, old: Entry | None, now: int) -> boo
     """Returns whether a peer whose clock is ahead made this tombstone from a value that has not expired here yet.
 
     Such a tombstone must not replace the older value `old`. That value expires by itself, and readers need it until the
-    newer value arrives.
+    newer value arrives. `now` is in microseconds since the Unix epoch.
     """
     if old is None or old.value is None or not tombstone.attributes:
         return False
@@ -453,7 +480,10 @@ def is_premature_tombstone(tombstone: Entry, old: Entry | None, now: int) -> boo
 
 
 def last_expiry(entry: Entry) -> int:
-    """Returns when the entry and all values that it has replaced have expired; NEVER if one may live forever."""
+    """Returns when the entry and all values that it has replaced have expired, in microseconds since the Unix epoch.
+
+    Returns NEVER, the greatest time, if one of them may live forever.
+    """
     if not entry.attributes:
         return NEVER
     expiry = expiry_of(entry.attributes)
@@ -463,29 +493,34 @@ def last_expiry(entry: Entry) -> int:
 
 
 def _decode_time(attributes: bytes, head: bytes) -> int:
-    """Returns the time in the first attribute that has the header `head`; 0 if there is no such attribute."""
+    """Returns the time, in microseconds since the Unix epoch, in the first attribute with the header `head`; else 0."""
     return int.from_bytes(_find(attributes, head[0], _MICROS.size), "big") if head in attributes else 0
 
 
 def encode_shadowed_expiry(expiry: int) -> bytes:
-    """Returns the shadowed-expiry attribute, which says when the last replaced value expires; empty for NEVER."""
+    """Returns the attribute that says when the last of a key's replaced values expires; empty if that is NEVER.
+
+    `expiry` is in microseconds since the Unix epoch.
+    """
     return b"" if expiry == NEVER else _SHADOWED_HEAD + _MICROS.pack(expiry)
 
 
 def encode_deleted(old: Entry | None, expiry: int) -> bytes:
     """Returns the attributes for the tombstone that deletes `old`.
 
-    `expiry` is when the key's last value would expire.
+    `expiry` is when the key's last value would expire, in microseconds since the Unix epoch. The tombstone is needed
+    until then.
     """
     encoded = encode_shadowed_expiry(expiry)
     return encoded + encode_attributes(flags=0) if old and _is_only_cache(old) else encoded
 
 
 def add_shadowed_expiry(attributes: bytes, expiry: int, even_if_permanent: bool = False) -> bytes:
-    """Returns the attributes with `expiry`, the expiry of a replaced value, recorded as their shadowed expiry.
+    """Returns an entry's attributes, recording that a value which the entry has replaced lives until `expiry`.
 
-    The attributes stay as they are if they already last until `expiry`, or if they never expire and `even_if_permanent`
-    is False. Changed attributes compare greater, so they win a merge on every node.
+    The key's tombstone is kept until that time, in microseconds since the Unix epoch. The attributes stay as they are
+    if they already last until `expiry`, or if they never expire and `even_if_permanent` is False. Changed attributes
+    compare greater, so they win a merge on every node.
     """
     latest = max(expiry_of(attributes), _decode_time(attributes, _SHADOWED_HEAD))
     if not (latest or even_if_permanent) or expiry <= latest:
@@ -498,9 +533,10 @@ def add_shadowed_expiry(attributes: bytes, expiry: int, even_if_permanent: bool 
 
 
 def inherits_nothing(attributes: bytes, old: bytes) -> bool:
-    """Returns True if a value with `attributes` clearly outlives the one with `old`, and so needs no shadowed expiry.
+    """Returns True if a new value with `attributes` clearly outlives the replaced value with the attributes `old`.
 
-    This is a fast check that decodes nothing. False means that `inherit_expiry` must decide.
+    The new entry then need not record the replaced value's expiry. This is a fast check that decodes nothing. False
+    means that `inherit_expiry` must decide.
     """
     if attributes == NO_EVICT:  # a value that never expires outlives any replaced value
         return True
@@ -511,11 +547,13 @@ def inherits_nothing(attributes: bytes, old: bytes) -> bool:
 
 
 def inherit_expiry(attributes: bytes, old: Entry | None, expiry: int) -> bytes:
-    """Returns the attributes with the shadowed expiry for replacing `old`, whose key had values lasting until `expiry`.
+    """Returns the attributes for an entry that replaces `old`, recording how long the key's older values may live.
 
-    For a cache entry, a shadowed expiry of NEVER records that the key once had a value that was not a cache entry. Only
-    then does eviction leave a tombstone. Older cache entries can't return from a partitioned node, because the eviction
-    watermark covers them.
+    They live until `expiry`, in microseconds since the Unix epoch, and the key's tombstone is needed until then.
+
+    A cache entry records NEVER if the key once had a value that was not a cache entry. Only then does eviction leave a
+    tombstone. Older cache entries can't return from a partitioned node, because nodes ignore cache entries that were
+    last used before the latest evicted one.
     """
     if flags_of(attributes) is None:
         return add_shadowed_expiry(attributes, expiry)
@@ -525,12 +563,15 @@ def inherit_expiry(attributes: bytes, old: Entry | None, expiry: int) -> bytes:
 
 
 def absent_since(tombstone: Entry) -> int:
-    """Returns the time since which a tombstone's key has had no value: the time of the delete, or of the expiry."""
+    """Returns when a tombstone's key was deleted or expired, in microseconds since the Unix epoch."""
     return max(tombstone.stamp, effective_expiry(tombstone))
 
 
 def needed_until(tombstone: Entry) -> int:
-    """Returns the time from which a tombstone is useless, as all values that it hides have expired; 0 for never."""
+    """Returns when all values that a tombstone hides have expired, so that it is useless; 0 for never.
+
+    The time is in microseconds since the Unix epoch.
+    """
     last = last_expiry(tombstone)
     if last == NEVER:
         return 0

@@ -8,7 +8,8 @@ Invariants:
 - Eviction watermark: cache entries whose last use is at or before the watermark are gone. They leave no tombstone, and
   are ignored if a peer sends them.
 - Shared watermark: a full node raises the watermark entry by entry. Nodes exchange their watermarks, and all adopt the
-  highest. Expired values are removed before any entry is evicted, and tombstones are shed instead of displacing values.
+  highest. Expired values are removed before any entry is evicted, and tombstones are dropped early instead of
+  displacing values.
 - Promotion: an entry's last use is its write, or a later time in its attributes. Only the node that served a read knows
   of the read (see `gossip.store.lru_index`). When the entry nears eviction, that node *promotes* it: it sets the last
   use to the time of the read, keeps the timestamp, and replicates the entry. So a hot key costs about two messages each
@@ -47,27 +48,31 @@ from gossip.store.pn_counter import CounterShards, client_key, decode_shard, is_
 from gossip.store.table import LOCK_BATCH_SIZE, Table
 
 LEGACY_MICROS = 120 * MICROS
-"""Microseconds for which eviction stays off after contact with a node of a release that has no eviction watermark."""
+"""Microseconds for which eviction stays off after contact with a node of a release that can't evict in step with
+peers."""
 
 PROMOTION_MARGIN = 1 / 2
 """An entry is near eviction if new values that fill this fraction of the store would displace it. A smaller fraction
-costs fewer messages, but promotions might reach peers too late when a cache turns over within seconds."""
+costs fewer messages, but the reads that save an entry from eviction might reach peers too late when a cache turns over
+within seconds."""
 
 PROMOTION_PASSES = 16
-"""Number of times that a node looks for entries to promote while the whole cache is replaced once."""
+"""Number of times that a node replicates the reads of entries near eviction while the whole cache is replaced once."""
 
 MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.05, 1.0
-"""Bounds on the interval between two background passes that promote recently read cache entries."""
+"""Bounds on the interval between two background passes that replicate the reads of cache entries near eviction."""
 
 MAX_EVICTED_AT_ONCE = 10
 """A write to a full cache evicts 1 % of the entries, up to this number, so that the next writes need not evict."""
 
 FLUSH_MICROS = 100
-"""A peer's watermark within this many microseconds of its latest timestamp is taken for a flush, because no cache turns
-over that fast. An older flush is recognized by the entry under `_FLUSH_KEY`."""
+"""A peer that has evicted entries last used up to this many microseconds before its latest timestamp is taken to have
+flushed its cache, because no cache turns over that fast. An older flush is recognized by the internal entry that
+announces it."""
 
 REMEMBERED_PROMOTIONS = 30_000
-"""Number of recent promotions that a node remembers, to undo those that raced with a peer's flush. They take 4 MiB."""
+"""Number of recent promotions (moves of a read entry to the young end of the LRU order) that a node remembers, to undo
+those that raced with a peer's cache flush. They take 4 MiB."""
 
 _FLUSH_KEY = b"\0!"
 """The internal key under which a node writes a tombstone to announce that it has flushed the cache."""
@@ -76,13 +81,16 @@ _EXPIRED_LONG_AGO = encode_attributes(expiry=1)
 """Attributes that make nodes keep a tombstone as briefly as possible."""
 
 _Cursor = tuple[int, bytes]
-"""A position in the LRU order: (last use, key)."""
+"""A position in the LRU order: (last use in microseconds since the Unix epoch, key)."""
 
 _START: _Cursor = (0, b"")
 
 
 class LruEvictor:
-    """Evicts, promotes and flushes cache entries. Methods need the store's lock held, unless they say otherwise."""
+    """Evicts cache entries in LRU order, replicates reads so that peers keep hot entries, and flushes the cache.
+
+    Methods need the store's lock held, unless they say otherwise.
+    """
 
     def __init__(self, table: Table, lru: LruIndex, capacity: Capacity, expiry: Expiry, shards: CounterShards) -> None:
         self._table = table
@@ -95,23 +103,28 @@ class LruEvictor:
         self.evictions = 0
         """Number of entries evicted since the start, not counting flushed entries."""
         self.watermark = 0
-        """The eviction watermark: cache entries last used at or before this timestamp are gone."""
+        """Cache entries last used at or before this time, in microseconds since the Unix epoch, are evicted on all
+        nodes."""
         self.flushed_until = 0
-        """Cache entries last used at or before this timestamp were flushed. They are neither read nor promoted."""
+        """Cache entries last used at or before this time, in microseconds since the Unix epoch, were deleted by a cache
+        flush. Clients can't read them, and earlier reads don't keep them."""
         self.is_flushing = False
-        """Whether flushed entries may still be stored, so that reads must filter them out."""
+        """Whether entries that a cache flush has deleted may still be stored, so that reads must filter them out."""
         self.watermark_heard_at = 0
-        """Monotonic time at which a peer last reported its eviction watermark; 0 if this node has no peers."""
+        """Monotonic time, in microseconds, at which a peer last reported how far it has evicted; 0 without peers."""
         self._peer_flush: Entry | None = None
-        """The entry that announced a peer's flush, until this node has undone the promotions that raced with it."""
+        """The entry that announced a peer's cache flush, until this node has deleted the entries that escaped the flush
+        because this node had just advanced their last use."""
         self._promotions: deque[tuple[bytes, int, int]] = deque(maxlen=min(REMEMBERED_PROMOTIONS, table.max_entries))
-        """This node's latest promotions, as (key, last use before, last use after)."""
+        """The cache entries whose last use this node has lately advanced to a read, as (key, last use before, last use
+        after). The times are in microseconds since the Unix epoch."""
         self._near_eviction_until = 0
-        """Cache entries last used at or before this timestamp are near eviction, and are promoted if they were read."""
+        """Cache entries last used at or before this time, in microseconds since the Unix epoch, are near eviction.
+        Reads of them are replicated, so that peers keep them."""
         self._measured_fill = 0.0
-        """The fraction of the store that was in use when `_near_eviction_until` was last computed."""
+        """The fraction of the store that was in use when this node last computed which entries are near eviction."""
         self._promotion_cursor: _Cursor | None = None
-        """The LRU position that the running promotion pass has reached; None if no pass is running."""
+        """The LRU position reached by the pass that replicates reads of entries near eviction; None between passes."""
 
     @property
     def count(self) -> int:
@@ -125,13 +138,16 @@ class LruEvictor:
 
     @property
     def legacy_until(self) -> int:
-        """Wall-clock time until which eviction is off, because a node of a release without eviction was seen."""
+        """Wall-clock time, in microseconds since the Unix epoch, until which eviction is off.
+
+        It is off because a node of a release without eviction was seen.
+        """
         return self._lru.legacy_until
 
     # Evicting
 
     def enforce_limits(self) -> None:
-        """Evicts entries and sheds tombstones until one more entry fits. Call this after each change.
+        """Evicts entries and drops tombstones early until one more entry fits. Call this after each change.
 
         Takes the lock itself, for one batch at a time.
         """
@@ -161,7 +177,7 @@ class LruEvictor:
         return size > self._table.max_bytes or entries > self._table.max_entries
 
     def _evict_oldest(self) -> None:
-        """Evicts a few least recently used entries. An entry that was read since its last use is promoted instead."""
+        """Evicts a few least recently used entries. One with an unreplicated read moves up in the LRU order instead."""
         self._date_reads()
         limit = min(MAX_EVICTED_AT_ONCE, 1 + self._lru.count // 100)
         oldest = self._table.find_all(self._lru.by_use.until(NEVER, limit))
@@ -172,24 +188,31 @@ class LruEvictor:
 
     @property
     def _remove_until(self) -> int:
-        """The last use up to which cache entries must be removed now; 0 if no entries must be removed.
+        """Cache entries last used up to this time must be removed now; 0 for none.
 
-        While eviction is off for a legacy peer, a running flush still completes. That peer may bring entries back.
+        The time is in microseconds since the Unix epoch. While eviction is off because a peer's release lacks it, a
+        running cache flush still completes. That peer may bring entries back.
         """
         if self._lru.may_evict:
             return self.watermark
         return self.flushed_until if self.is_flushing else 0
 
     def has_passed(self, used: int) -> bool:
-        """Returns whether cache entries with the last use `used` are evicted or flushed. False for 0 (no last use)."""
+        """Returns whether cache entries last used at the time `used` are evicted or flushed.
+
+        `used` is in microseconds since the Unix epoch. Returns False for 0, which means no last use.
+        """
         return 0 < used <= self._remove_until
 
     def is_due(self) -> bool:
-        """Returns whether `remove_due` may have entries to remove or a flush to complete. Needs no lock."""
+        """Returns whether evicted or flushed cache entries may still await removal. Needs no lock."""
         return self.is_flushing or self._lru.by_use.has_until(self._remove_until)
 
     def remove_due(self, limit: int) -> None:
-        """Removes up to `limit` entries that the watermark has passed. Those read since are promoted instead."""
+        """Removes up to `limit` cache entries that were last used at or before the cluster's eviction cutoff time.
+
+        An entry that a client has read here since the cutoff gets that read as its last use, and stays.
+        """
         self._date_reads()
         for key, entry in self._table.find_all(self._lru.by_use.until(self._remove_until, limit)):
             if not self._promote(key, entry):
@@ -210,7 +233,7 @@ class LruEvictor:
         # Peers may have turned an expired value into a tombstone already, which no flush or eviction removes.
         expired = apply_expiry(entry, now)
         tombstone = eviction_tombstone(entry) if expired is entry else expired
-        # A tombstone that peers have already collected would supersede a counter that a peer has started since.
+        # A tombstone that peers have already dropped would reset a counter that a peer has started on the key since.
         if tombstone and not self._expiry.tombstones.is_collectable(tombstone, now):
             table.set(key, tombstone)
         else:
@@ -219,24 +242,28 @@ class LruEvictor:
     # Flushing
 
     def flush(self, until: int) -> bool:
-        """Flushes all cache entries last used up to a timestamp. Returns False if a legacy peer has eviction off."""
+        """Deletes, on all nodes, the cache entries last used up to `until`, in microseconds since the Unix epoch.
+
+        Returns False and does nothing while eviction is off, because a peer's release lacks it.
+        """
         if not self._lru.may_evict:
             return False
         self.watermark = self.flushed_until = until
         self._update_is_flushing()
-        # The watermark travels with a push, and a push needs an entry.
+        # Peers learn the time of the flush with a replication message, and such a message needs an entry.
         self._table.write(_FLUSH_KEY, value=None, attributes=_EXPIRED_LONG_AGO)
         return True
 
     def on_internal_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Notes a peer's flush when the internal entry that announces the flush is stored."""
+        """Notes a peer's cache flush when the internal entry that announces the flush is stored."""
         if key == _FLUSH_KEY and new and new.origin != self._table.node_id:
             self._peer_flush = new
 
     def _undo_promotions(self) -> None:
-        """Deletes the entries that this node has promoted past a peer's flush. Takes the lock itself, in batches.
+        """Deletes the entries that escaped a peer's cache flush, because this node had just advanced their last use.
 
-        The entries get tombstones, because peers may have received the promoted entries already.
+        The entries get tombstones, because peers may have received the new last use already. Takes the lock itself, in
+        batches.
         """
         table = self._table
         with table.lock:
@@ -256,7 +283,7 @@ class LruEvictor:
         table.in_batches({key for key, before, after in promotions if before <= flushed_at < after}, delete)
 
     def is_flushed(self, entry: Entry) -> bool:
-        """Returns whether the entry was flushed, so that it must not be read although it may still be stored."""
+        """Returns whether a cache flush has deleted the entry, so that it must not be read even if still stored."""
         return 0 < lru_time(entry) <= self.flushed_until
 
     def remove_if_flushed(self, key: bytes) -> None:
@@ -276,10 +303,11 @@ class LruEvictor:
     # Input from peers
 
     def adopt_watermark(self, watermark: int, legacy_until: int, latest_time: int) -> None:
-        """Adopts a peer's eviction watermark, so that this node drops what the peer has evicted or flushed.
+        """Adopts a peer's eviction `watermark`: cache entries last used up to that time are evicted or flushed.
 
-        `latest_time` is the greatest timestamp that the peer knows. If it is too far in the future, the peer's clock is
-        wrong and its watermark is ignored. Takes the lock itself.
+        Eviction stays off until `legacy_until`, because a node of a release without eviction was seen. `latest_time` is
+        the greatest timestamp that the peer knows. If it is too far in the future, the peer's clock is wrong and its
+        watermark is ignored. All three are in microseconds since the Unix epoch. Takes the lock itself.
         """
         table, clock, lru = self._table, self._table.clock, self._lru
         was_partitioned, self.watermark_heard_at = self._is_partitioned, clock.monotonic()
@@ -289,11 +317,12 @@ class LruEvictor:
             lru.legacy_until = max(lru.legacy_until, min(legacy_until, clock.wall() + LEGACY_MICROS))
             if latest_time > table.max_time:
                 return
-            clock.observe(latest_time)  # the next local write must be stamped above the watermark, or it is evicted
+            # The next local write needs a timestamp above the peer's eviction cutoff, or it is evicted at once.
+            clock.observe(latest_time)
             watermark = min(watermark, latest_time)
             if watermark <= self.watermark:
                 return
-            # Eviction sets the watermark to the last use of an entry. A watermark that matches no entry may be a flush.
+            # Eviction sets its cutoff time, the watermark, to an entry's last use. Any other time may be a cache flush.
             may_be_flush = clock.latest >= lru.legacy_until and not lru.by_use.has(watermark)
         is_flush = may_be_flush and latest_time - watermark < FLUSH_MICROS
         if not was_partitioned and not is_flush:
@@ -307,7 +336,8 @@ class LruEvictor:
     def admit(self, key: bytes, entry: Entry, used: int, old: Entry | None) -> Entry | None:
         """Returns the entry to store for a peer's cache entry, whose last use is `used`; None to store nothing.
 
-        An entry that the watermark has passed is evicted on arrival: it replaces `old` by a tombstone or by nothing.
+        `used` is in microseconds since the Unix epoch. An entry last used up to the cluster's eviction cutoff is
+        evicted on arrival: it replaces the stored entry `old` by a tombstone or by nothing.
         """
         if entry.value is None:
             return entry
@@ -324,12 +354,12 @@ class LruEvictor:
     # Promoting
 
     def was_read(self, key: bytes) -> bool:
-        """Returns whether a client of this node has read the key's cache entry since its last use. Takes the lock."""
+        """Returns whether the key's cache entry was read on this node after its stored last use. Takes the lock."""
         with self._table.lock:
             return key in self.reads or self._lru.read_at(key, self._lru.last_use_of(key)) > 0
 
     def promote_read_entries(self) -> float:
-        """Promotes the entries near eviction that clients have read, so that peers don't evict them.
+        """Replicates the read times of cache entries near eviction, so that peers don't evict these entries.
 
         Returns the seconds until the next call is due. Takes the lock itself, in batches.
         """
@@ -348,22 +378,26 @@ class LruEvictor:
 
     @property
     def _is_partitioned(self) -> bool:
-        """Whether this node has peers, but has not heard an eviction watermark from any of them for a while."""
+        """Whether this node has peers, but none of them has reported in the last 30 seconds how far it has evicted."""
         return 0 < self.watermark_heard_at < self._table.clock.monotonic() - PROPAGATION_MICROS
 
     def _has_turned_over(self, fill: float) -> bool:
-        """Returns whether the cache has changed so much that `_near_eviction_until` must be computed again.
+        """Returns whether the cache has changed so much that the entries near eviction must be determined again.
 
-        Reads don't count as a change, because every read would then be replicated.
+        `fill` is the fraction of the store that values take. Reads don't count as a change, because every read would
+        then be replicated.
         """
-        if self._near_eviction_until > self._table.clock.latest:  # the threshold dates from before a clock repair
+        if self._near_eviction_until > self._table.clock.latest:  # this time dates from before the clock was set back
             return True
         if self._lru.turnover * PROMOTION_PASSES > self._lru.count:
             return True
         return abs(fill - self._measured_fill) * PROMOTION_PASSES > 1
 
     def _find_near_eviction(self, fill: float) -> None:
-        """Computes `_near_eviction_until`, the last use up to which entries are near eviction."""
+        """Computes the last-use time up to which cache entries are near eviction.
+
+        `fill` is the fraction of the store that values take.
+        """
         table, lru = self._table, self._lru
         cache_fill = max(lru.size / table.max_bytes, lru.count / table.max_entries)
         available = cache_fill + max(0.0, 1 - fill)  # the cache can't use the space of values that are never evicted
@@ -372,9 +406,10 @@ class LruEvictor:
         self._measured_fill, lru.turnover = fill, 0
 
     def _continue_promotion_pass(self, fill: float) -> None:
-        """Promotes the next batch of read entries near eviction, and starts a new pass over them if one is due.
+        """Replicates the reads of the next batch of entries near eviction, and starts a new pass if one is due.
 
-        Writes call this, so promotions keep pace with writes however fast the cache turns over.
+        `fill` is the fraction of the store that values take. Writes call this, so the pass keeps pace with writes
+        however fast the cache turns over.
         """
         if self._has_turned_over(fill):
             self._find_near_eviction(fill)
@@ -386,7 +421,10 @@ class LruEvictor:
             self._promotion_cursor = self._promote_batch(self._promotion_cursor, self._near_eviction_until)
 
     def _promote_until(self, until: int) -> None:
-        """Promotes every read entry whose last use is at most `until`. Takes the lock itself, in batches."""
+        """Replicates the local reads of all cache entries last used up to `until`, so that peers keep the entries.
+
+        `until` is in microseconds since the Unix epoch. Takes the lock itself, in batches.
+        """
         cursor: _Cursor | None = _START
         with self._table.lock:
             self._date_reads()
@@ -402,7 +440,11 @@ class LruEvictor:
                 time.sleep(0)
 
     def _promote_batch(self, after: _Cursor, until: int) -> _Cursor | None:
-        """Promotes one batch of read entries between a cursor and a last use. Returns the next cursor; None if done."""
+        """Replicates the local reads of one batch of cache entries. Returns the next LRU position; None if done.
+
+        The batch begins past the LRU position `after`, and ends at the latest at the last use `until`, in microseconds
+        since the Unix epoch.
+        """
         self._lru.index_reads(LOCK_BATCH_SIZE)
         read_items = self._lru.by_use.read_items(after, until, LOCK_BATCH_SIZE)
         for key, entry in self._table.find_all(key for _, key in read_items):
@@ -419,7 +461,7 @@ class LruEvictor:
         read_at = self._lru.read_at(key, used)
         if read_at <= max(used, self.watermark) or used <= self.flushed_until:
             return False
-        if read_at > table.clock.latest:  # the read time dates from before a clock repair
+        if read_at > table.clock.latest:  # the read time dates from before the clock was set back
             read_at = table.clock.issue()
         table.set(key, entry._replace(attributes=replace_last_use(entry.attributes, read_at)))
         self._promotions.append((key, used, read_at))

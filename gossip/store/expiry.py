@@ -3,8 +3,8 @@
 Invariants:
 
 - Local expiry: each node expires values by its own wall clock, and sends no message about it.
-- No lost deletes: a tombstone that this node wrote after its last complete sync is not dropped because of a peer's
-  watermark. Its age is reset instead, so that it still reaches the peers.
+- No lost deletes: a tombstone that this node wrote after its last complete sync is not dropped just because a peer has
+  dropped tombstones of that age. Its age is reset instead, so that it still reaches the peers.
 """
 
 from gossip.store.capacity import Capacity
@@ -39,17 +39,22 @@ class Expiry:
         self.queue = ExpiryQueue()
         """The keys of all values with a TTL, ordered by expiry time."""
         self._synced_until = 0
-        """Timestamp up to which peers are known to have received this node's own writes."""
+        """Timestamp, in microseconds since the Unix epoch, up to which peers are known to have received this node's own
+        writes."""
 
     def last_expiry(self, key: bytes, old: Entry | None) -> int:
         """Returns when the last of all values ever written to the key expires; NEVER if that is unknown.
 
-        `old` is the key's stored entry. The result is unknown for a counter, because each shard has its own expiry.
+        `old` is the key's stored entry. The time is in microseconds since the Unix epoch. It is unknown for a counter,
+        because each node's share has its own expiry.
         """
         return NEVER if old is None or key in self._counter_keys else last_expiry(old)
 
     def inherit(self, key: bytes, old: Entry | None, attributes: bytes) -> bytes:
-        """Returns the attributes for a write that replaces `old`, plus a shadowed expiry if `old` would outlive it."""
+        """Returns the attributes for a write that replaces the entry `old`.
+
+        If `old` would outlive the write, they record its expiry, so that the key's tombstone is kept until then.
+        """
         if not attributes or (old is None and key not in self._counter_keys):
             return attributes
         if old and inherits_nothing(attributes, old.attributes):
@@ -59,11 +64,18 @@ class Expiry:
     # Expiring values
 
     def is_due(self, now: int) -> bool:
-        """Returns whether there may be a value to expire or a tombstone to drop. Needs no lock."""
+        """Returns whether there may be a value to expire or a tombstone to drop. Needs no lock.
+
+        `now` is in microseconds since the Unix epoch.
+        """
         return self.queue.is_due(now) or self.tombstones.is_due(now)
 
     def remove_due(self, now: int) -> None:
-        """Expires one batch of values, or drops one batch of old tombstones. Also drops a batch of shed tombstones."""
+        """Expires one batch of values, or drops one batch of old tombstones.
+
+        Also drops a batch of the tombstones that a full store has given up early. `now` is in microseconds since the
+        Unix epoch.
+        """
         self._expire(self.queue.take(now, LOCK_BATCH_SIZE) or self.tombstones.take(now, LOCK_BATCH_SIZE), now)
         self._drop_shed()
 
@@ -72,7 +84,7 @@ class Expiry:
         now = self._table.clock.wall()
         if not self.queue.has_until(now):
             return False
-        self._counters.flush()  # a buffered shard may expire later than its stored entry says
+        self._counters.flush()  # a buffered counter increment may expire later than its stored entry says
         keys = self.queue.take_until(now, LOCK_BATCH_SIZE)
         self._expire(keys, now)
         return bool(keys)
@@ -92,9 +104,9 @@ class Expiry:
     # Dropping tombstones
 
     def shed_tombstones(self) -> None:
-        """Drops the oldest tombstones until the rest fit, or each pool is down to its reserve.
+        """Drops the oldest tombstones early, until the rest fit into the store.
 
-        Takes the lock itself.
+        A reserve of each kind always stays: of deletes, and of expired or evicted keys. Takes the lock itself.
         """
         for pool in self.tombstones.pools:
             while pool.exceeds_reserve() and not self._capacity.tombstones_fit():
@@ -104,9 +116,13 @@ class Expiry:
                     self._drop_shed()
 
     def _raise_watermark(self, pool: Pool) -> bool:
-        """Raises the pool's replicated watermark past one batch of its oldest tombstones. Returns whether it rose."""
+        """Marks one more batch of the oldest tombstones in `pool` to be dropped early. Returns whether it marked any.
+
+        The mark is the pool's watermark: a replicated time up to which all nodes drop that kind of tombstones.
+        """
         table, watermark, size = self._table, 0, 0
-        now = max(table.clock.wall(), table.clock.latest)  # permanent tombstones are dated later, and are not shed
+        # Tombstones that must be kept forever are dated later than this, and so are not dropped.
+        now = max(table.clock.wall(), table.clock.latest)
         for count, (key, tombstone) in enumerate(table.find_all(pool.by_age.until(now, LOCK_BATCH_SIZE))):
             if not pool.exceeds_reserve(count, size):
                 break
@@ -118,7 +134,7 @@ class Expiry:
         return True
 
     def _drop_shed(self) -> bool:
-        """Drops one batch per pool of the tombstones that the pool's watermark has passed. Returns whether any were."""
+        """Drops a batch of each kind of tombstones that a full store has given up early. Returns False if none."""
         table, has_found = self._table, False
         for pool in self.tombstones.pools:
             if not pool.has_shed:
@@ -132,15 +148,21 @@ class Expiry:
         return has_found
 
     def may_drop(self, key: bytes, tombstone: Entry, now: int) -> bool:
-        """Returns whether a sweep at the time `now` would drop the tombstone, by tombstone GC or by shedding."""
+        """Returns whether the tombstone is due to be dropped at the time `now`, by tombstone GC or to free space.
+
+        `now` is in microseconds since the Unix epoch.
+        """
         if self.tombstones.is_collectable(tombstone, now):
             return True
         pool = self.tombstones.pool_of(key, tombstone)
         return absent_since(tombstone) <= pool.watermark and not self._is_spared(pool, tombstone)
 
     def _is_spared(self, pool: Pool, tombstone: Entry) -> bool:
-        """Returns whether a shed tombstone must stay, because the peer that shed it may never have seen the delete."""
-        # Resetting the age gives a tombstone an expiry, so each tombstone is spared only once.
+        """Returns whether a tombstone must stay, although a full peer has dropped those of its age and kind (`pool`).
+
+        It stays if this node made the delete, and the peer may never have seen it.
+        """
+        # Resetting the age gives a tombstone an expiry, so each tombstone escapes an early drop only once.
         if pool is not self.tombstones.deletes or not self._is_unsynced(tombstone) or expiry_of(tombstone.attributes):
             return False
         watermark = self._table.find(pool.watermark_key)
@@ -151,10 +173,11 @@ class Expiry:
         return entry.origin == self._table.node_id and entry.stamp > self._synced_until
 
     def adopt_gc_watermark(self, gc_watermark: int, legacy_until: int, synced_until: int) -> None:
-        """Adopts a peer's tombstone GC watermark, so that both nodes drop the same tombstones. Takes the lock itself.
+        """Adopts a peer's `gc_watermark`, the time up to which tombstones are dropped, so that both drop the same.
 
-        Peers have this node's own writes up to the timestamp `synced_until`. They still need its later tombstones, so
-        the age of those tombstones is reset.
+        Until `legacy_until`, tombstones are kept longer, for nodes of release 0.2.0. Peers have this node's own writes
+        up to `synced_until`. They still need its later tombstones, so the age of those tombstones is reset. All three
+        are in microseconds since the Unix epoch. Takes the lock itself.
         """
         table, tombstones, now = self._table, self.tombstones, self._table.clock.wall()
         self._synced_until = synced_until

@@ -111,13 +111,14 @@ class KeyListing:
                 return self._full_index.keys_from(first, limit, exclusive)
         keys = chain(self._table.keys(), [*self._counter_keys])
         following = (key for key in keys if key > first or (key == first and not exclusive))
-        # A counter that also has a plain entry occurs twice, so take twice the limit and remove duplicates.
+        # A counter that also has an entry under its own key occurs twice, so take twice the limit and remove
+        # duplicates.
         found = sorted({*heapq.nsmallest(2 * limit, following)})
         self._start()
         return found[:limit]
 
     def scan(self, first_leaf: int, limit: int) -> tuple[list[bytes], int]:
-        """Returns about `limit` unordered keys from the leaf `first_leaf` on, and the next leaf to scan; 0 at the end.
+        """Returns about `limit` unordered keys from the Merkle leaf `first_leaf` on, and the next leaf; 0 at the end.
 
         Keys without a value may be included, and a counter's key may be returned more than once. Any other key that
         exists throughout a whole scan is returned exactly once. Needs no lock.
@@ -169,7 +170,8 @@ class KeyListing:
                     index.discard(key)
 
         try:
-            sample = [*table.keys(251)]  # a prime step, because leaves whose indexes share bits hold similar keys
+            # A prime step, because Merkle leaves whose indexes share bits hold similar keys.
+            sample = [*table.keys(251)]
             index.fill(table.keys(), sample)
             with table.lock:
                 self._index = index

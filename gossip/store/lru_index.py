@@ -16,9 +16,10 @@ from gossip.store.time_index import TimeIndex
 
 
 def lru_time(entry: Entry) -> int:
-    """Returns the last use by which a cache entry is evicted, earliest first; 0 for tombstones and other entries.
+    """Returns when a cache entry was last used, in microseconds since the Unix epoch; 0 for tombstones and others.
 
-    This order is part of the protocol, not a local policy: eviction watermarks and flushes compare against it.
+    Entries are evicted in this order. It is part of the protocol, not a local policy: nodes exchange the time up to
+    which entries are evicted or flushed.
     """
     return last_use(entry) if entry.value is not None else 0
 
@@ -35,18 +36,19 @@ class LruIndex:
         self.turnover = 0
         """Number of cache entries added or evicted since the evictor last reset this count."""
         self.legacy_until = 0
-        """Wall-clock time until which eviction is off, because a node of a release without eviction was seen."""
+        """Wall-clock time, in microseconds since the Unix epoch, until which eviction is off, because a node of a
+        release without eviction was seen."""
         self.reads: set[bytes] = set()
         """Keys that clients have read and whose read has no time yet. They need not belong to cache entries."""
         self.pending: dict[bytes, int] = {}
-        """The time of the latest read by key, for reads that are not in `by_use` yet."""
+        """Each key's latest read, in microseconds since the Unix epoch, for reads that are not in the LRU index yet."""
         self.by_use = TimeIndex()
         """The keys of cache entries ordered by last use, each with the time of a later read on this node, if any."""
         self._reads_dated_until = 0
 
     @property
     def may_evict(self) -> bool:
-        """Whether cache entries may be evicted now, which they may not while `legacy_until` is in the future."""
+        """Whether cache entries may be evicted now. They may not soon after contact with a release without eviction."""
         return self._table.clock.wall() >= self.legacy_until
 
     def on_change(
@@ -54,7 +56,8 @@ class LruIndex:
     ) -> None:
         """Updates the totals and the LRU order for a key whose entry has changed and grown by `growth` bytes.
 
-        A last use of 0 means that the old or new entry is not a cache entry.
+        `old_use` and `new_use` are the entries' last uses, in microseconds since the Unix epoch. 0 means that the old
+        or new entry is not a cache entry.
         """
         if key[0] == INTERNAL:  # counter shards are evicted together with their counter, not on their own
             return
@@ -81,7 +84,10 @@ class LruIndex:
                 self.date_reads(before=new_use)
 
     def _on_promoted(self, key: bytes, old_use: int, new_use: int) -> None:
-        """Moves an unchanged value to its new last use. A local read that is later than the new last use is kept."""
+        """Moves an unchanged value in the LRU order, from the last-use timestamp `old_use` to `new_use`.
+
+        A read on this node that is later than `new_use` is kept.
+        """
         read_at = self.read_at(key, old_use)
         self.by_use.move(key, old_use, new_use)
         if read_at > new_use:
@@ -90,11 +96,12 @@ class LruIndex:
             self.pending.pop(key, None)
 
     def date_reads(self, before: int) -> None:
-        """Gives each key in `reads` a read time just below `before`, or below the previous call's time if later.
+        """Gives each read that has no time yet a time just below `before`, or below the previous call's time if later.
 
-        Each key gets a different time, because entries with the same time are evicted together.
+        `before` is in microseconds since the Unix epoch. Each key gets a different time, because entries with the same
+        time are evicted together.
         """
-        # A previous time beyond the clock's latest timestamp dates from before a clock repair, and is ignored.
+        # A previous time beyond the clock's latest timestamp dates from before the clock was set back, and is ignored.
         if before < self._reads_dated_until <= self._table.clock.latest:
             before = self._reads_dated_until
         self._reads_dated_until = before
@@ -103,7 +110,7 @@ class LruIndex:
         self.pending.update(zip(keys, range(before - len(keys), before), strict=True))
 
     def index_reads(self, limit: int) -> None:
-        """Moves up to `limit` pending reads into the index. Discards reads of keys that are not cache entries."""
+        """Moves up to `limit` buffered read times into the LRU index. Discards those of keys without a cache entry."""
         self.by_use.sort()
         for key in [*islice(reversed(self.pending), limit)]:
             read_at = self.pending.pop(key)
@@ -113,10 +120,13 @@ class LruIndex:
             self.pending = {}  # an emptied dict keeps its memory, so replace it
 
     def last_use_of(self, key: bytes) -> int:
-        """Returns the last use in the key's stored entry; 0 if the key has no cache entry."""
+        """Returns when the key's cache entry was last used, in microseconds since the Unix epoch; 0 if it has none."""
         entry = self._table.find(key)
         return lru_time(entry) if entry else 0
 
     def read_at(self, key: bytes, used: int) -> int:
-        """Returns when the cache entry with last use `used` was last read here; 0 if no read of it has a time yet."""
+        """Returns when the key's cache entry was last read on this node; 0 if no read of it has a time yet.
+
+        `used` is the last use that the entry stores. Both times are in microseconds since the Unix epoch.
+        """
         return self.pending.get(key) or self.by_use.read_time_of(key, used)

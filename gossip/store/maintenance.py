@@ -1,4 +1,4 @@
-"""Passes over the whole store that involve several features: the sweep, iteration, and dropping stale entries.
+"""Passes over the whole store: removing expired and evicted entries, iteration, and dropping stale entries.
 
 Invariants:
 
@@ -22,12 +22,12 @@ from gossip.store.pn_counter import is_orphan
 from gossip.store.table import LOCK_BATCH_SIZE, Table
 
 MAX_FLUSHED = 1_000
-"""Number of flushed cache entries that are removed before a comparison with a peer, which takes a few milliseconds. If
-more entries remain, the comparison finds useless differences, but does no harm."""
+"""Number of entries of a running cache flush that are removed before the Merkle tree is compared with a peer's. That
+takes a few milliseconds. If more entries remain, the comparison finds useless differences, but does no harm."""
 
 
 class Maintenance:
-    """Brings a store up to date with the clock, and walks over its entries."""
+    """Removes a store's expired and evicted entries, and iterates over its entries."""
 
     def __init__(self, table: Table, counters: CounterBuffer, expiry: Expiry, evictor: LruEvictor) -> None:
         self._table = table
@@ -49,7 +49,7 @@ class Maintenance:
         table, expiry, evictor, now = self._table, self._expiry, self._evictor, self._table.clock.wall()
         for batches in itertools.count(1):
             with table.lock:
-                self._counters.flush()  # a buffered shard may expire later than its stored entry says
+                self._counters.flush()  # a buffered counter increment may expire later than its stored entry says
                 if not expiry.is_due(now) and not evictor.is_due() and not expiry.tombstones.advance_gc_watermark(now):
                     break
                 if evictor.is_due():
@@ -76,7 +76,7 @@ class Maintenance:
         self._table.sync_merkle_tree()
 
     def items(self, subtree: int = ROOT, first: int = 0) -> Iterator[tuple[bytes, Entry]]:
-        """Refreshes the store, then yields (key, entry) for a Merkle subtree, leaving out flushed cache entries.
+        """Removes expired values, then yields (key, entry) for a Merkle subtree, leaving out flushed cache entries.
 
         The walk begins `first` / 65,536 of the way through the subtree. Each leaf is a snapshot; the whole is not.
         """
@@ -92,7 +92,8 @@ class Maintenance:
     def drop_before(self, time_limit: int, own_time_limit: int) -> int:
         """Drops entries stamped up to `time_limit`, without tombstones. Returns the number of dropped entries.
 
-        For entries that this node wrote, `own_time_limit` applies instead.
+        For entries that this node wrote, `own_time_limit` applies instead. Both are in microseconds since the Unix
+        epoch.
         """
         table, shards, dropped = self._table, self._counters.shards, 0
 
@@ -114,7 +115,7 @@ class Maintenance:
 
         with table.lock:
             self._counters.flush()
-            # Peers may send this node's dropped shards back, so later increments go to shards with a new ID.
+            # Peers may send this node's dropped counter shards back, so later increments go to shards with a new ID.
             shards.own_id = secrets.randbits(64)
         table.in_batches(self.items(), drop)
         table.in_batches([*shards.counter_keys], drop_orphans)

@@ -5,8 +5,8 @@ Invariants:
 - Convergence: all nodes end up with the same entry for a key, in whichever order and however often entries arrive.
 - Counted refusals: an entry is refused only if its timestamp is too far in the future, its value is too large, or the
   store is full. Refusals are counted by reason.
-- Shadowed expiry flows back: if this node knows of a longer-lived older value than the peer does, the merged entry
-  records that value's expiry, and the peer is sent the merged entry.
+- The expiry of replaced values flows back: if this node knows of a longer-lived older value than the peer does, the
+  merged entry records that value's expiry, and the peer is sent the merged entry.
 """
 
 from collections.abc import Iterable, Iterator
@@ -46,7 +46,7 @@ REFUSAL_REASONS = ("future", "large", "full")
 
 
 def refusal_kind(reason: str) -> str:
-    """Returns the fault kind under which entries that were refused for this reason are logged and counted."""
+    """Returns the label under which a peer's entries that were refused for this reason are logged and counted."""
     return f"entry refused, {reason}"
 
 
@@ -59,7 +59,7 @@ class MergeResult:
     stale: int = 0
     """Number of entries that were already stored, or were older than the stored entries."""
     refused: dict[str, int] = field(default_factory=dict)
-    """Number of refused entries by reason (see `REFUSAL_REASONS`)."""
+    """Number of refused entries by reason: "future" (timestamp), "large" (value) or "full" (store)."""
     details: dict[str, str] = field(default_factory=dict)
     """For each refusal reason, a log message about the first entry that was refused for it."""
     changed: list[bytes] = field(default_factory=list, compare=False)
@@ -71,7 +71,7 @@ class MergeResult:
         self.details.setdefault(reason, detail)
 
     def faults(self) -> Iterator[tuple[str, str, int]]:
-        """Yields (fault kind, log message, number of entries) for each reason for which entries were refused."""
+        """Yields (log and metric label, log message, number of entries) per reason for refusing a peer's entries."""
         for reason, count in self.refused.items():
             yield refusal_kind(reason), self.details[reason], count
 
@@ -105,9 +105,10 @@ class Merger:
         return result
 
     def _merge_order(self, item: tuple[bytes, Entry]) -> int:
-        """Returns a sort key that puts the watermarks of tombstone pools first, and other internal entries last.
+        """Returns a sort key for merging a peer's (key, entry) pairs: -1, 0 for the keys of clients, or 1.
 
-        The watermarks decide which tombstones are shed, and a counter shard may need the plain entry that it adds to.
+        First come the internal entries that say up to when tombstones are dropped early. Other internal entries come
+        last, because a counter shard may need the value that it adds to.
         """
         key, _ = item
         if key[0] != INTERNAL:
@@ -123,7 +124,8 @@ class Merger:
                 table.catch_up([client_key(key)])
             is_internal = key[0] == INTERNAL
             if (is_internal or entry.stamp == REVISED_SEED_TIME) and entry.value is not None:
-                self._restart_guard.drop_leftover(key, entry, now)  # the entry may be a counter's shard or anchor
+                # The entry may belong to a new counter, which an outdated entry under the counter's key must not reset.
+                self._restart_guard.drop_leftover(key, entry, now)
             if is_internal:
                 admitted = self._counters.admit(key, entry, now)
                 if admitted is None:
@@ -135,7 +137,10 @@ class Merger:
             self._merge_entry(key, entry, now, result)
 
     def _merge_entry(self, key: bytes, entry: Entry, now: int, result: MergeResult) -> None:
-        """Stores a peer's entry if it wins against the stored entry and is acceptable, and counts the outcome."""
+        """Stores a peer's entry if it wins against the stored entry and is acceptable. Counts the outcome in `result`.
+
+        `now` is in microseconds since the Unix epoch.
+        """
         table = self._table
         old = table.find(key)
         expiry, used = expiry_and_last_use(entry)
@@ -155,14 +160,15 @@ class Merger:
         table.clock.observe(latest)
         table.set(key, winner)
         result.applied += 1
-        # Only a new write shows the replication lag: an LRU promotion or a TTL change keeps the old timestamp.
+        # Only a new write shows the replication lag: a replicated read or a TTL change keeps the old timestamp.
         if stamp == latest and stamp != (old.stamp if old else SEED_TIME) and not _is_ttl_change(key, winner, old):
             self.replication_lag.add(now - stamp)
 
     def _resolve(self, key: bytes, entry: Entry, old: Entry | None, now: int, result: MergeResult) -> Entry | None:
         """Applies last write wins. Returns the peer's entry if it beats the stored entry `old`; otherwise None.
 
-        The winner, whichever it is, inherits the expiry of the loser if the loser would have lived longer.
+        The winner, whichever it is, records the loser's expiry if the loser would have lived longer. The key is then
+        noted in `result`, to be sent back to the peer. `now` is in microseconds since the Unix epoch.
         """
         if entry.value is None and self._is_ignored_tombstone(key, entry, old, now):
             return None
@@ -191,7 +197,8 @@ class Merger:
         """Returns whether a peer's tombstone must not replace the stored entry `old`, even if it is newer."""
         if is_premature_tombstone(tombstone, old, now) or self._tombstones.is_collectable(tombstone, now):
             return True
-        # A counter that began after the tombstone was shed has an anchor with an older timestamp, but must survive.
+        # A counter may have begun after a full node had dropped this tombstone. The placeholder entry that holds the
+        # counter's TTL has an older timestamp than the tombstone, but must survive.
         if old is None or old.value is None or old.stamp != REVISED_SEED_TIME:
             return False
         return self._tombstones.is_shed_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
@@ -222,11 +229,17 @@ class Merger:
 
 
 def _records_shadowed_expiry(key: bytes, entry: Entry) -> bool:
-    """Returns whether the entry records a shadowed expiry. A bound counter shard leaves that to its plain entry."""
+    """Returns whether the entry must record when the values that it has replaced expire.
+
+    A counter shard that shares the TTL of the value that it adds to leaves that to the value's entry.
+    """
     return key[0] != INTERNAL or not has_revision(entry.attributes)
 
 
 def _is_ttl_change(key: bytes, entry: Entry, old: Entry | None) -> bool:
-    """Returns whether the entry is a revision or a rebased shard, whose timestamp doesn't say when it was sent."""
+    """Returns whether a peer's entry comes from a TTL change, so that its timestamp doesn't say when it was sent.
+
+    `old` is the stored entry that it replaces.
+    """
     revision = revision_of(entry.attributes)
     return revision > 0 and (key[0] != INTERNAL or old is None or revision != revision_of(old.attributes))

@@ -26,7 +26,7 @@ SUBTREES = FIRST_LEAF + LEAVES
 """Number of subtrees in the Merkle tree, including the root and the leaves."""
 
 _FEW_CHANGES = 50
-"""Above this number of changed subtrees, combining their deltas level by level beats walking each up to the root."""
+"""Above this number of changed Merkle subtrees, XORing their changes level by level beats walking each to the root."""
 
 _TOMBSTONE = 0xFFFF_FFFF
 """The value length that stands for a tombstone in the hashed form of an entry."""
@@ -35,12 +35,12 @@ _EMPTY_HASH = blake2b(digest_size=8)
 
 
 def leaf_index(key: bytes) -> int:
-    """Returns the index of the leaf that holds the key, from 0 to 65,535."""
+    """Returns the index of the Merkle leaf that holds the key, from 0 to 65,535."""
     return crc32(key) >> 16
 
 
 def leaf_of(key: bytes) -> int:
-    """Returns the subtree number of the leaf that holds the key."""
+    """Returns the number of the Merkle leaf that holds the key, counting all subtrees level by level from the root."""
     return FIRST_LEAF + leaf_index(key)
 
 
@@ -72,7 +72,7 @@ def fingerprint(key: bytes, entry: Entry) -> int:
 
 
 class MerkleTree:
-    """The fingerprints of all subtrees. Takes half a megabyte when full, and almost nothing when empty.
+    """The 64-bit hashes (fingerprints) of all subtrees. Takes half a megabyte when full, and almost nothing when empty.
 
     The tree has no lock of its own: the store's lock guards changes, and reading one fingerprint is atomic.
     """
@@ -84,11 +84,11 @@ class MerkleTree:
         """XOR deltas by parent subtree that `propagate` has yet to apply. There are at most 4,096, or 1 ms of work."""
 
     def fingerprint(self, subtree: int) -> int:
-        """Returns the fingerprint of a subtree; 0 if the subtree is empty."""
+        """Returns the hash of the Merkle subtree with this number; 0 if the subtree is empty."""
         return self._fingerprints[subtree]
 
     def child_hashes(self, subtree: int) -> tuple[int, ...]:
-        """Returns the fingerprints of the subtree's 16 children, in order."""
+        """Returns the hashes of a Merkle subtree's 16 children, in order."""
         first = FANOUT * subtree + 1
         return tuple(self._fingerprints[first : first + FANOUT])
 

@@ -13,37 +13,37 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import chain
 
 BULK_KEYS = 100
-"""This many keys, written together or queued together, are a bulk load. Other writes overtake a bulk load."""
+"""This many keys, written together or queued together, are a bulk load. Other writes are sent to peers first."""
 
 BATCH_KEYS = 2_000
 """Keys that are sent to peers at a time. A peer merges them within some tens of milliseconds."""
 
 MAX_FULL_BATCHES = 1_000
-"""Batches that may be queued. They take 16 MB at most, besides keys that are no longer stored."""
+"""Batches of keys that may wait for replication. They take 16 MB at most, besides keys that are no longer stored."""
 
 
 class Outbox:
     """Queues keys in batches. The store calls `add` and `postpone` with its lock held; other methods take that lock."""
 
     def __init__(self, lock: threading.Lock) -> None:
-        """`lock` is the store's."""
+        """Creates an empty queue of keys to replicate, guarded by `lock`, the store's lock."""
         self._lock = lock
         self._latest: dict[bytes, None] = {}
-        """The batch to which keys are added, each key once."""
+        """The newest batch of keys that wait for replication, used as an ordered set. New keys are added here."""
         self._full_batches: deque[list[bytes]] = deque(maxlen=MAX_FULL_BATCHES)
-        """The earlier batches, oldest first. The oldest is dropped when there are too many."""
+        """The earlier batches of keys that wait for replication, oldest first. On overflow, the oldest is dropped."""
         self._claimed: dict[bytes, None] = {}
         """Keys whose writer is about to wait for acks. Its group commit sends them, so `take` leaves them out."""
         self._took_latest = False
-        """Whether the last `take` returned the latest batch."""
+        """Whether `take` last returned the newest batch of keys to replicate. It alternates with the older batches."""
         self._wake: Callable[[], None] | None = None
 
     def start(self, wake: Callable[[], None]) -> None:
-        """Starts collecting keys. `wake` is called when a batch has got its first key, and must not block."""
+        """Starts queuing written keys. `wake` is called when a batch has got its first key, and must not block."""
         self._wake = wake
 
     def add(self, key: bytes) -> None:
-        """Queues the key of an entry that has just been stored."""
+        """Queues the key of an entry that has just been stored, to be sent to peers."""
         if self._wake is None:
             return
         keys = self._latest
@@ -56,7 +56,7 @@ class Outbox:
             self._wake()
 
     def postpone(self, keys: Collection[bytes]) -> None:
-        """Lets other writes overtake these keys, which were just added as part of a bulk load."""
+        """Lets other writes be sent to peers before these keys, which were just added as part of a bulk load."""
         postponed = [key for key in keys if key in self._latest]  # the others are in full batches already
         for key in postponed:
             del self._latest[key]
@@ -64,7 +64,10 @@ class Outbox:
             self._full_batches.append(postponed)
 
     def claim(self, keys: Collection[bytes]) -> None:
-        """Keeps `take` from returning these keys. The caller must later `discard` or `release` them."""
+        """Withholds these keys from background replication, because their writer sends them and waits for acks.
+
+        The caller must later `discard` or `release` them.
+        """
         with self._lock:
             for key in keys:
                 if key in self._latest:
@@ -82,7 +85,7 @@ class Outbox:
                 self._full_batches.append(rest)
 
     def release(self, keys: Iterable[bytes]) -> None:
-        """Queues the claimed ones among these keys again."""
+        """Queues for background replication again those of the keys that `claim` has withheld from it."""
         with self._lock:
             for key in keys:
                 if key in self._claimed:
@@ -90,14 +93,14 @@ class Outbox:
                     self.add(key)
 
     def discard(self, keys: Collection[bytes]) -> None:
-        """Removes keys, claimed or not, whose entries the caller is about to send to all peers."""
+        """Removes keys from the replication queue, because the caller is about to send their entries to all peers."""
         with self._lock:
             for key in keys:
                 self._claimed.pop(key, None)
                 self._latest.pop(key, None)
 
     def requeue(self, keys: Collection[bytes]) -> None:
-        """Queues keys again that were taken or discarded, but have not reached the peers."""
+        """Puts keys back into the replication queue that were taken out of it, but have not reached the peers."""
         if self._wake is None:
             return
         with self._lock:
@@ -107,9 +110,10 @@ class Outbox:
                 self._full_batches.append([*keys])
 
     def take(self) -> list[bytes]:
-        """Removes and returns a batch, which may be empty: in turn the latest batch and the newest full one.
+        """Removes and returns a batch of keys to send to peers, which may be empty.
 
-        So other writes overtake a bulk load, even those that have got into its batches.
+        Alternates between the batch that is being filled and the newest full one. So other writes overtake a bulk load,
+        even those that have got into its batches.
         """
         with self._lock:
             if self._full_batches and (self._took_latest or not self._latest):
@@ -120,7 +124,7 @@ class Outbox:
             return keys
 
     def take_all(self) -> list[bytes]:
-        """Removes and returns all keys, including claimed ones, oldest first."""
+        """Removes and returns all keys that wait for replication, oldest first, even those withheld by `claim`."""
         with self._lock:
             batches = [*self._full_batches, self._claimed, self._latest]
             self._full_batches.clear()
@@ -129,15 +133,15 @@ class Outbox:
 
     @property
     def has_keys(self) -> bool:
-        """Whether `take` would return any key."""
+        """Whether any written keys wait for background replication."""
         return bool(self._latest or self._full_batches)
 
     @property
     def has_backlog(self) -> bool:
-        """Whether full batches are queued, as during a bulk load."""
+        """Whether full batches of keys wait for replication, as during a bulk load."""
         return bool(self._full_batches)
 
     def __iter__(self) -> Iterator[bytes]:
-        """Yields all keys that are queued now, latest batch first."""
+        """Yields all keys that wait for replication now, latest batch first."""
         with self._lock:
             return chain([*self._latest], [*self._claimed], *reversed(self._full_batches))

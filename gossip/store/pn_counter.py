@@ -21,10 +21,10 @@ Invariants:
 - Bound shards: the plain entry owns a counter's TTL (see `gossip.store.ttl`). A shard that was added to a live plain
   entry is *bound* to it, unless an HTTP client gave the shard its own TTL. A bound shard counts exactly as long as the
   plain entry lives. Its stored expiry follows the plain entry's, for the sweep and for nodes of earlier releases.
-- Rebasing: a revision of the plain entry supersedes no shard. Instead, each node *rebases* the shard: the shard gets
-  the revision as its base, is bound to it, and its timestamp grows by one per revision. So all nodes make the same
-  entry, the shards of a node keep their order, and the entry beats the tombstone that an earlier release makes for the
-  shard.
+- Rebasing: a *revision* of the plain entry, which is the same value after a TTL change, supersedes no shard. Instead,
+  each node *rebases* the shard: the shard gets the revision as its base, is bound to it, and its timestamp grows by one
+  per revision. So all nodes make the same entry, the shards of a node keep their order, and the entry beats the
+  tombstone that an earlier release makes for the shard.
 
 To add a type of counter, add its type tag and a line to `COMBINE`. The function also combines a node's increment with
 that node's shard, so the order must not matter. A plain value that is not an integer counts as 0.
@@ -66,7 +66,8 @@ COMBINE: dict[bytes, Callable[[Iterable[int]], int]] = {COUNTER: sum}
 """The function that combines the amounts of a counter's shards into its total, by the counter's type tag."""
 
 _PREFIX = re.compile(rb"\0(.)[0-9a-f]{16}:(?=.)", re.DOTALL)
-"""Matches what precedes the counter's key in a shard's internal key: a zero byte, the type tag and the node ID."""
+"""Matches what precedes the counter's key in the internal key of one node's shard of the counter: a zero byte, a byte
+for the counter's type, and the node ID."""
 _PREFIX_BYTES = 19
 MAX_COUNTER_KEY_BYTES = MAX_KEY_BYTES - _PREFIX_BYTES
 """Maximum length of the key of a counter or rate limit, so that the internal keys of its shards are still valid."""
@@ -75,18 +76,23 @@ MAX_DECODED = 1_000
 """Number of recently changed counters whose shards are cached in decoded form."""
 
 MAX_SHARED = 10_000
-"""Number of distinct lists of shard prefixes that are interned, so that counters with the same nodes share one list."""
+"""Number of distinct lists of key prefixes, one prefix per node that has incremented a counter, that are interned. So
+counters with the same nodes share one list."""
 
 
 _SHARD_VALUE = re.compile(rb"(-?[0-9]{1,100}) ([0-9]{1,20})-([0-9a-f]{16})")
-"""Matches the value of a shard's entry: the amount, then the timestamp and origin of the plain entry it adds to."""
+"""Matches the stored value of one node's share of a counter: the amount, then the timestamp and node ID of the write
+that the amount adds to."""
 _INTEGER = re.compile(rb"[+-]?[0-9]{1,100}")
 _GOLDEN_RATIO = 0x9E37_79B9_7F4A_7C15
 """The multiplier of Fibonacci hashing, which spreads a timestamp over 64 bits."""
 
 
 class Base(NamedTuple):
-    """Identifies the plain entry that a counter shard adds to. Only the shards with the greatest base count."""
+    """Identifies the write that a counter shard (one node's increments) adds to: an entry under the counter's own key.
+
+    Only the shards that add to the newest such write count, so a write or a delete restarts the counter.
+    """
 
     stamp: int
     origin: int
@@ -95,12 +101,12 @@ class Base(NamedTuple):
 
     @property
     def write_id(self) -> WriteId:
-        """The (timestamp, origin) of the plain entry that the shard adds to."""
+        """The (timestamp, node ID) of the write or delete that a node's increments of a counter add to."""
         return self.stamp, self.origin
 
 
 _NO_BASE = Base(stamp=0, origin=0, tag=b"")
-"""The base of a counter that has neither a plain entry nor shards."""
+"""Stands for the write that a counter adds to, if the counter's key has neither an entry nor increments."""
 
 
 class CounterShard(NamedTuple):
@@ -111,22 +117,23 @@ class CounterShard(NamedTuple):
     expiry: int
     """When the shard stops counting, in microseconds since the Unix epoch; 0 for never."""
     write: WriteId
-    """The (timestamp, origin) of the shard's own entry."""
+    """The (timestamp, node ID) of the entry in which this share of the counter is stored."""
     is_cached: bool = False
     """Whether the shard adds to a cache entry. It then counts only while that entry exists, and is evicted with it."""
     no_evict: bool = False
     """Whether a Redis client began the counter, so that `FLUSHDB` deletes it (see `NO_EVICT`)."""
     is_bound: bool = False
-    """Whether the shard has the TTL of the entry that it adds to, instead of its own. True for shards of cache
-    entries."""
+    """Whether this share of the counter has the TTL of the value that it adds to, instead of its own. Always True if
+    that value is a cache entry."""
     revision: int = 0
-    """The revision number of the entry that the shard adds to, if the shard is bound to that entry's TTL; else 0."""
+    """The revision number (count of TTL changes) of the value that this counter shard adds to, if the shard shares that
+    value's TTL; else 0."""
     rebases: bool = False
-    """Whether the shard's node keeps shards across TTL changes. Nodes of releases up to 0.5 drop them instead."""
+    """Whether the node keeps this share of the counter across TTL changes. Releases up to 0.5 drop it instead."""
 
     @property
     def original_write(self) -> WriteId:
-        """The (timestamp, node ID) of the shard's last increment, without the microseconds that rebasing has added."""
+        """The (timestamp, node ID) of the counter shard's last increment, as it was before any TTL change."""
         stamp, node_id = self.write
         return stamp - self.revision, node_id
 
@@ -178,14 +185,15 @@ def decode_shard(key: bytes, entry: Entry) -> CounterShard | None:
 
 
 def superseded_shard(shard: Entry, plain: Entry) -> Entry:
-    """Returns the tombstone that replaces a shard's entry after the newer write `plain` has restarted the counter."""
+    """Returns the tombstone for one node's `shard` of a counter that a newer write, `plain`, has restarted."""
     return Entry(stamp=max(shard.stamp, plain.stamp), origin=MAX_ORIGIN, value=None)
 
 
 def follow_ttl_change(shard: CounterShard, plain: Entry, now: int) -> CounterShard | None:
     """Returns a counter shard updated for a TTL change of its counter; None if the shard needs no update.
 
-    `plain` is the unexpired entry under the counter's own key after the change.
+    `plain` is the unexpired entry under the counter's own key after the change. `now` is in microseconds since the Unix
+    epoch.
     """
     if shard.base.write_id != plain.write_id:
         return _rebase(shard, plain, now)
@@ -195,12 +203,17 @@ def follow_ttl_change(shard: CounterShard, plain: Entry, now: int) -> CounterSha
 
 
 def _rebase(shard: CounterShard, plain: Entry, now: int) -> CounterShard | None:
-    """Returns the shard moved onto the entry `plain`; None unless `plain` is a revision of the shard's base."""
+    """Returns a counter shard changed to add to `plain`, the entry under the counter's own key after a TTL change.
+
+    Returns None unless `plain` comes from TTL changes of the entry that the shard has added to so far. `now` is in
+    microseconds since the Unix epoch.
+    """
     revision = revision_of(plain.attributes)
     if not revision or (not shard.is_bound and 0 < shard.expiry <= now):
         return None
     distance = revisions_between(shard.base.write_id, plain.write_id, revision)
-    if not distance and not shard.is_bound:  # a bound shard has expired with its base, so no anchor revives it
+    # A shard that shared an expired value's TTL has expired too, so a new TTL for the counter must not revive it.
+    if not distance and not shard.is_bound:
         distance = revisions_between(anchor_base(shard.base.write_id), plain.write_id, revision)
     if not distance:
         return None
@@ -210,7 +223,7 @@ def _rebase(shard: CounterShard, plain: Entry, now: int) -> CounterShard | None:
 
 
 def _bind(shard: CounterShard, plain: Entry) -> CounterShard:
-    """Returns the shard with the expiry, revision number and evictability of `plain`, the entry that it adds to."""
+    """Returns a counter shard with the expiry, TTL-change count and evictability of `plain`, the entry it adds to."""
     attributes = plain.attributes
     is_cached = flags_of(attributes) is not None
     return shard._replace(
@@ -219,10 +232,11 @@ def _bind(shard: CounterShard, plain: Entry) -> CounterShard:
 
 
 def _expires_early(stored: int, wanted: int, now: int) -> bool:
-    """Returns whether a shard's `stored` expiry must be extended to its counter's `wanted` expiry. 0 means never.
+    """Returns whether a counter shard's `stored` expiry must grow to its counter's `wanted` expiry. 0 means never.
 
-    The stored expiry may lag by up to an eighth of the TTL, within the second in which the sweep removes both entries.
-    Otherwise a counter whose TTL is extended at each increment would cost a message per node and increment.
+    All times are in microseconds since the Unix epoch. The stored expiry may lag by up to an eighth of the TTL, within
+    the second in which the sweep removes both entries. Otherwise a counter whose TTL is extended at each increment
+    would cost a message per node and increment.
     """
     if not stored or 0 < wanted <= stored:
         return False
@@ -230,18 +244,19 @@ def _expires_early(stored: int, wanted: int, now: int) -> bool:
 
 
 class CounterShards:
-    """The shards of all counters. The store's lock guards changes; reading needs no lock.
+    """The shards (per-node shares) of all counters. The store's lock guards changes; reading needs no lock.
 
     In all methods, `plain` is the stored entry under the counter's own key, if there is one.
     """
 
     def __init__(self, node_id: int, clock: HybridClock, find: Callable[[bytes], Entry | None]) -> None:
-        """Creates an empty index of shards. `find` looks up the stored entry of an internal key."""
+        """Creates an empty index of counter shards. `find` looks up the stored entry of an internal key."""
         self.counter_keys: dict[bytes, tuple[bytes, ...]] = {}
-        """Maps each counter's key to the prefixes of its shards' internal keys. Every read and write checks this
-        dict."""
+        """Maps each counter's key to one prefix per node that has a share of it. Prefix plus counter key is the
+        internal key of that share. Every read and write checks this dict."""
         self.own_id = node_id
-        """The ID in the internal keys of this node's shards. It is the node ID, until the node drops stale entries."""
+        """The ID in the internal keys of this node's counter shards. It is the node ID, but is drawn anew when the node
+        drops its old entries after a long time out of sync."""
         self._node_id = node_id
         self._clock = clock
         self._find = find
@@ -271,7 +286,7 @@ class CounterShards:
         return found
 
     def change(self, name: bytes, key: bytes, shard: CounterShard) -> None:
-        """Sets a shard of the counter `name` in memory only. The counter buffer writes the shard's entry later."""
+        """Sets a shard of the counter `name` in memory only. Its entry is written later, under `key`."""
         if name not in self._decoded:
             self._decoded[name] = self.shards_of(name)
         self._decoded[name][key] = shard
@@ -285,9 +300,9 @@ class CounterShards:
             self._decoded = {}
 
     def on_change(self, key: bytes, entry: Entry | None) -> bytes:
-        """Updates the index after an internal key's entry was stored or removed.
+        """Updates the index of counter shards after an internal key's entry was stored or removed.
 
-        Returns the counter's key, or empty.
+        Returns the key of the counter that the entry is a shard of; empty if it belongs to no counter.
         """
         name = client_key(key)
         shard = decode_shard(key, entry) if name and entry else None
@@ -316,10 +331,11 @@ class CounterShards:
         return self._shared[prefixes]
 
     def read(self, key: bytes, plain: Entry | None) -> Entry | None:
-        """Returns the entry that clients see for a counter: its total, or just the plain value if no shard counts.
+        """Returns the entry that clients see for the counter `key`: the total of its start value and all nodes' shards.
 
-        The timestamp is that of the latest increment. The origin is a hash over all counting shards, so that the
-        version changes whenever the shards do, but not when the TTL does.
+        `plain` is the entry under the counter's own key, which holds the start value. The returned timestamp is that of
+        the latest increment. In place of a node ID, the entry has a hash over all counting shards, so that the version
+        changes whenever the shards do, but not when the TTL does.
         """
         now = self._clock.wall()
         base, shards = self.live_shards(key, plain, now)
@@ -353,8 +369,10 @@ class CounterShards:
     ) -> tuple[CounterShard, int] | None:
         """Returns (this node's shard, the counter's total) as they would be after adding `amount`. Stores nothing.
 
-        If `expiry` is None, the shard lasts as long as the rest of the counter. Returns None if the key has a value
-        that is not an integer, or is a counter of another type.
+        `plain` is the entry under the counter's `key`, and `own_key` is the internal key of this node's shard (its
+        share). `expiry` is in microseconds since the Unix epoch; with None, the shard lasts as long as the rest of the
+        counter. `no_evict` marks a counter that a Redis client began. Returns None if the key has a value that is not
+        an integer, or is a counter of another type.
         """
         now, tag = self._clock.wall(), own_key[1:2]
         combine = COMBINE[tag]
@@ -369,7 +387,8 @@ class CounterShards:
             expiry, is_bound, revision = expiry_of(start.attributes), True, revision_of(start.attributes)
         elif expiry is None:
             expiry = _last_expiry_of(counting, start)
-            # The plain entry may not have arrived yet. Another node's shard that is bound to it shows its TTL as well.
+            # The counter's start value may not have arrived yet. Another node's shard that shares its TTL shows that
+            # TTL as well.
             for other in counting:
                 if other.is_bound and other.expiry == expiry:
                     is_bound, revision = True, other.revision
@@ -377,7 +396,7 @@ class CounterShards:
         if own := shards.get(own_key):
             counting.remove(own)
             amount = combine((own.amount, amount))
-        if not base.tag:  # this is the first shard that adds to the base
+        if not base.tag:  # this is the first increment since the counter's key was last written or deleted
             base = base._replace(tag=tag)
         write, rebases = (self._clock.issue(), self._node_id), True
         shard = CounterShard(amount, base, expiry, write, is_cached, no_evict, is_bound, revision, rebases)
@@ -386,20 +405,23 @@ class CounterShards:
         return shard, combine([shard.amount for shard in counting]) if counting else 0
 
     def make_entry(self, key: bytes, _: Entry | None) -> Entry | None:
-        """Returns the entry for a shard that has changed in memory; None if a write has superseded the shard since."""
+        """Returns the entry for a counter shard changed in memory; None if a write has since reset the counter."""
         shard = self.shards_of(client_key(key)).get(key)
         return encode_shard(shard) if shard else None
 
     def superseded_keys(self, key: bytes, plain: Entry, limit: int) -> list[bytes]:
-        """Returns up to `limit` internal keys of the counter's shards that add to an older write than `plain`."""
+        """Returns the internal keys of up to `limit` per-node shards of the counter `key` that no longer count.
+
+        They add to an older write than `plain`, the entry under the counter's own key.
+        """
         shards = self.shards_of(key)
         return [shard_key for shard_key, shard in shards.items() if shard.base.write_id < plain.write_id][:limit]
 
     def is_ahead(self, key: bytes, shard: CounterShard, plain: Entry | None) -> bool:
-        """Returns whether a peer's shard adds to a revision of the counter's plain entry that has not arrived here yet.
+        """Returns whether a peer's shard of the counter `key` depends on a TTL change that has not arrived here yet.
 
-        Such a shard must wait for the revision. Its greater base would otherwise hide the shards that this node can't
-        rebase yet.
+        `plain` is the stored entry under the counter's own key. Such a shard must wait for the TTL change. Otherwise it
+        would seem to add to a newer write, and the other nodes' shards would stop counting.
         """
         bases = [other.base.write_id for other in self.shards_of(key).values()]
         if not shard.revision or not (plain or bases):
@@ -410,7 +432,11 @@ class CounterShards:
         )
 
     def live_shards(self, key: bytes, plain: Entry | None, now: int) -> tuple[Base, dict[bytes, CounterShard]]:
-        """Returns the counter's greatest base, and the unexpired shards with that base, by their internal keys."""
+        """Returns the newest write that the counter `key` adds to, and the unexpired per-node shards that add to it.
+
+        The shards are given by their internal keys. `plain` is the stored entry under the counter's own key. `now` is
+        in microseconds since the Unix epoch.
+        """
         shards = self.shards_of(key).copy()
         if plain is None:
             base = max([shard.base for shard in shards.values()], default=_NO_BASE)
@@ -423,7 +449,7 @@ class CounterShards:
         write, is_live = plain.write_id, has_value(plain, now)
         base = Base(plain.stamp, plain.origin, tag=b"")
         for shard_key, shard in shards.items():
-            # A lock-free reader may see a revised plain entry before the stored shards are rebased onto it.
+            # A lock-free reader may see a counter's value after a TTL change, before its stored shards have followed.
             if is_live and shard.base.write_id < write:
                 shards[shard_key] = shard = _rebase(shard, plain, now) or shard
             if shard.base > base:
@@ -437,9 +463,9 @@ class CounterShards:
 
 
 def _last_expiry_of(shards: list[CounterShard], start: Entry | None) -> int:
-    """Returns when the last of the shards expires; 0 for never.
+    """Returns when the last of a counter's shards expires, in microseconds since the Unix epoch; 0 for never.
 
-    Bound shards expire with the live plain entry `start`.
+    `start` is the unexpired value that the shards add to, if any. Shards without their own TTL expire with it.
     """
     bound_expiry = expiry_of(start.attributes) if start else 0
     expiries = [bound_expiry if start and shard.is_bound else shard.expiry for shard in shards]
@@ -447,19 +473,28 @@ def _last_expiry_of(shards: list[CounterShard], start: Entry | None) -> int:
 
 
 def _live_base(plain: Entry | None, base: Base, now: int) -> Entry | None:
-    """Returns the entry `plain` if it is the entry that `base` names and has an unexpired value; otherwise None."""
+    """Returns `plain`, the entry under a counter's own key, if it holds the counter's start value; otherwise None.
+
+    It does if it is `base`, the write that the increments add to, and is unexpired at the timestamp `now`.
+    """
     return plain if plain and plain.write_id == base.write_id and has_value(plain, now) else None
 
 
 def is_orphan(shard: CounterShard, plain: Entry | None) -> bool:
-    """Returns whether a counter shard adds to a cache entry that was evicted, or that has not arrived yet."""
+    """Returns whether a counter shard adds to a cache entry that was evicted, or that has not arrived yet.
+
+    `plain` is the stored entry under the counter's own key.
+    """
     if not shard.is_cached or (plain and plain.write_id > shard.base.write_id):
         return False
     return plain is None or plain.write_id < shard.base.write_id or (plain.value is None and not is_from_expiry(plain))
 
 
 def _as_shard(plain: Entry, base: Base) -> CounterShard:
-    """Returns a counter's plain value as one more shard to sum up. A value that is not an integer counts as 0."""
+    """Returns a counter's start value, the entry `plain`, as one more shard to sum up with those of the nodes.
+
+    `base` identifies the write of that value. A value that is not an integer counts as 0.
+    """
     amount = int(plain.value or b"") if _INTEGER.fullmatch(plain.value or b"") else 0
     attributes = plain.attributes
     expiry, no_evict = expiry_of(attributes), has_no_evict(attributes)

@@ -31,7 +31,7 @@ MAX_WINDOW_SECONDS = 86_400
 """The longest window of a rate limit: one day."""
 
 _KEY = re.compile(rb"\0#[0-9a-f]{16}:(([1-9][0-9]{0,4}):.+)", re.DOTALL)
-"""Matches the internal key of a node's hits. Group 1 is the limit's name, and group 2 is its window in seconds."""
+"""Matches the internal key of a node's rate-limit hits. Group 1 is the limit's name, group 2 its window in seconds."""
 MAX_LIMIT_BYTES = MAX_COUNTER_KEY_BYTES - len(b"%d:" % MAX_WINDOW_SECONDS)
 """Maximum length of the key that a client may give a rate limit."""
 
@@ -62,7 +62,7 @@ NO_HITS = NodeHits(window=0, current=0, previous=0)
 def encode_hits(hits: NodeHits, micros: int) -> tuple[bytes, bytes]:
     """Returns the (value, attributes) of the entry for a node's hits. It expires when the hits no longer count.
 
-    `micros` is the length of the rate limit's window.
+    `micros` is the length of the rate limit's window, in microseconds.
     """
     return b"%d %d %d" % hits, encode_attributes((hits.window + 2) * micros)
 
@@ -70,7 +70,7 @@ def encode_hits(hits: NodeHits, micros: int) -> tuple[bytes, bytes]:
 def decode_hits(entry: Entry | None, micros: int) -> NodeHits:
     """Returns the hits in an entry; `NO_HITS` if it is missing, malformed, or names a window after its timestamp.
 
-    `micros` is the length of the rate limit's window.
+    `micros` is the length of the rate limit's window, in microseconds. `NO_HITS` has all counts at 0.
     """
     match = _HITS.fullmatch(entry.value or b"") if entry else None
     if not entry or not match or int(match[1]) * micros > entry.stamp:
@@ -93,17 +93,18 @@ class SharedHits:
         """Number of nodes that have a stored entry for this rate limit."""
 
     def advance(self, window: int) -> None:
-        """Moves on to the given window, if it is later than the current window. There must be no unwritten hits."""
+        """Moves a rate limit on to the window with this number, if that is later. All buffered hits must be stored."""
         if window > self.window:
             self.previous = self.current if window == self.window + 1 else 0
             self.current = 0
             self.window = window
 
     def count(self, quota: int, micros: int, cost: int, now: int) -> tuple[bool, int, int]:
-        """Counts a request if it fits into `quota` per window of `micros`.
+        """Counts a request as `cost` hits if it fits into `quota` hits per window of `micros` microseconds.
 
-        A cost of 0 is checked like 1, but not counted. Returns (is allowed, remaining quota, seconds until more quota
-        is available). After a refusal, the seconds are those until the same request would be allowed.
+        `now` is in microseconds since the Unix epoch. A cost of 0 is checked like 1, but not counted. Returns (is
+        allowed, remaining quota, seconds until more quota is available). After a refusal, the seconds are those until
+        the same request would be allowed.
         """
         left = (self.window + 1) * micros - now  # microseconds until the current window ends
         used = self.current

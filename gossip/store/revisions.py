@@ -1,9 +1,9 @@
 """Revisions: entries that replace a write with the same value, without being a newer write (see `gossip.store.ttl`).
 
-Entries are ordered by timestamp, then origin. Read together as one integer, these two are an entry's *position*. A
-revision has the position right after the entry that it revises: the same timestamp, and the origin plus one. Node IDs
-have 64 random bits, so no write lies in between. An attribute holds the revision number, which says how many positions
-back the original write is.
+TTL changes make revisions. Entries are ordered by timestamp, then origin (the writer's node ID). Read together as one
+integer, these two are an entry's *position*. A revision has the position right after the entry that it revises: the
+same timestamp, and the origin plus one. Node IDs have 64 random bits, so no write lies in between. An attribute holds
+the revision number, which says how many positions back the original write is.
 
 Invariants, which hold on nodes of all releases:
 
@@ -18,32 +18,40 @@ ANCHOR_VALUE = b"0"
 """The value of an anchor, which is the entry that holds the TTL of a counter that began on a key without a value."""
 
 MAX_DISTANCE = 1_000_000
-"""Maximum number of revisions over which a counter shard is rebased at once. Each adds a microsecond to its stamp."""
+"""Maximum number of TTL changes that a counter shard (one node's share) catches up with at once. Each adds a
+microsecond to the shard's timestamp."""
 
 _POSITIONS_PER_STAMP = MAX_ORIGIN + 1
 
 
 def next_revision(write: WriteId) -> WriteId:
-    """Returns the (timestamp, origin) for the next revision of the entry with the given (timestamp, origin)."""
+    """Returns the (timestamp, node ID) right after `write`, for the same entry after a TTL change.
+
+    The changed entry then beats the original in a merge, but loses to every newer write.
+    """
     return divmod(_position(write) + 1, _POSITIONS_PER_STAMP)
 
 
 def anchor_base(absent: WriteId) -> WriteId:
-    """Returns the (timestamp, origin) that a counter's anchor revises, if the counter began on the tombstone `absent`.
+    """Returns the (timestamp, node ID) just before the placeholder entry that holds a new counter's TTL.
 
-    The result is above all revisions of the deleted or expired entry, so the new counter never mixes with the old
+    The counter began on a key without a value, whose tombstone has the (timestamp, node ID) `absent`. The returned pair
+    is above any that TTL changes can give the deleted or expired entry, so the new counter never mixes with the old
     value.
     """
     return divmod(_position(absent) + MAX_REVISION + 1, _POSITIONS_PER_STAMP)
 
 
 def revisions_between(earlier: WriteId, later: WriteId, number: int) -> int:
-    """Returns how many revisions lead from `earlier` to `later`, whose revision number is `number`; 0 if unrelated."""
+    """Returns how many TTL changes lead from the entry `earlier` to the entry `later`; 0 if they are unrelated.
+
+    Both are given as (timestamp, node ID). `number` is the count of TTL changes that `later` records in total.
+    """
     distance = _position(later) - _position(earlier)
     return distance if 0 < distance <= min(number, MAX_DISTANCE) else 0
 
 
 def _position(write: WriteId) -> int:
-    """Returns an entry's timestamp and origin as one integer, in the order of last write wins."""
+    """Returns an entry's timestamp and node ID as one integer, in the order of last write wins."""
     stamp, origin = write
     return (stamp if stamp > SEED_TIME else REVISED_SEED_TIME) * _POSITIONS_PER_STAMP + origin

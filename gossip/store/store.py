@@ -71,7 +71,7 @@ class Store:
         self.tombstones = Tombstones(table.limits)
         self._counters = counters = CounterBuffer(table)
         self.counter_keys = counters.shards.counter_keys
-        """The keys of all counters. `get` sums a counter's shards; `get_stored` and `get_all_stored` don't."""
+        """The keys of all counters. Only `get` returns a counter's total, because each node's share is stored apart."""
         self._lru = LruIndex(table)
         self.capacity = Capacity(table, self.tombstones, self._lru, self.counter_keys)
         self.expiry = Expiry(table, self.tombstones, self.capacity, counters)
@@ -86,13 +86,14 @@ class Store:
         self._register_listeners()
 
     def _register_listeners(self) -> None:
-        """Subscribes each feature to the changes of the table that it follows. Callbacks run in the listed order."""
+        """Subscribes expiry, eviction, counters and the rest to entry changes. Callbacks run in the listed order."""
         listeners = self._table.listeners
         listeners.tombstone += [self.tombstones.on_change]
         listeners.expiry += [self.expiry.queue.move]
         listeners.last_use += [self._lru.on_change]
         listeners.internal += [self.cache.on_internal_change, self._counters.on_internal_change]
-        # Counters come last, because reconciling a counter changes further entries, which watchers must see later.
+        # Counters come last, because updating a counter's shards changes further entries, which watchers must see
+        # later.
         listeners.change += [self._listing.on_change, self.changes.on_change, self._counters.on_change]
         listeners.drop += [self.changes.on_drop]
         listeners.catch_up += [self.clock_repair.repair_key, self.cache.remove_if_flushed]
@@ -107,7 +108,7 @@ class Store:
 
     @property
     def key_count(self) -> int:
-        """Number of keys that have a value. An expired key counts until the next sweep."""
+        """Number of keys that have a value. An expired key counts until the background sweep removes it."""
         return self._table.entries - self.tombstones.count - self._counters.surplus_entries
 
     @property
@@ -133,7 +134,10 @@ class Store:
         return None if entry is None or self.cache.is_flushed(entry) else entry
 
     def get_all_stored(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
-        """Returns (key, stored entry) for each key with an unflushed entry, even a tombstone or an expired value."""
+        """Returns (key, stored entry) for each key with an entry, even a tombstone or an expired value.
+
+        Entries that a cache flush has deleted are left out.
+        """
         if not self.cache.is_flushing:
             return self._table.find_all(keys)
         return [(key, entry) for key, entry in self._table.find_all(keys) if not self.cache.is_flushed(entry)]
@@ -199,7 +203,8 @@ class Store:
     ) -> tuple[Entry, bool]:
         """Writes a value with its attributes. Returns the new entry, and whether the key had no value before.
 
-        Raises StoreFull, StoreDraining or ConditionFailed; the store is then unchanged.
+        `attributes` is encoded metadata, such as the expiry. `condition` gets the key's current entry, and must return
+        True. Raises StoreFull, StoreDraining or ConditionFailed; the store is then unchanged.
         """
         table = self._table
         with self.lock:
@@ -225,12 +230,14 @@ class Store:
     def seed(self, items: Mapping[bytes, tuple[bytes, bytes]]) -> None:
         """Stores the initial values, given as key -> (value, attributes). Call this once, while the store is empty.
 
-        Raises StoreFull. Tombstones of seeded keys are kept forever, because each starting node has the seeds again.
+        Raises StoreFull. Tombstones of seeded keys are kept forever, because each starting node loads these values
+        again.
         """
         with self.lock:
             self._check_writable(items)
             for key, (value, attributes) in items.items():
-                # An expiry counts only within 30 years of the timestamp, so a seed with a TTL needs the later stamp.
+                # An expiry counts only within 30 years of the timestamp, so an initial value with a TTL needs the later
+                # stamp.
                 stamp = REVISED_SEED_TIME if expiry_of(attributes) else SEED_TIME
                 entry = Entry(stamp=stamp, origin=0, value=value, attributes=attributes)
                 self._table.set(key, entry._replace(origin=fingerprint(key, entry)))
@@ -265,11 +272,12 @@ class Store:
         tag: bytes = COUNTER,
         accepts: Callable[[int], bool] | None = None,
     ) -> int:
-        """Adds an amount to this node's shard of a counter, and returns the counter's new total.
+        """Adds an amount to this node's shard (its share) of a counter, and returns the counter's new total.
 
-        The shard gets the attributes; without an expiry, it lasts as long as the counter. `tag` is the counter's type
-        tag (see `gossip.store.pn_counter`). Raises StoreFull, StoreDraining, ConditionFailed, NotANumber if the key has
-        a value that is not an integer, and OutOfRange if `accepts` returns False for the new total.
+        The shard gets the attributes; without an expiry, it lasts as long as the counter. `tag` is the counter's type,
+        as one byte. `condition` gets the key's current entry, and must return True. Raises StoreFull, StoreDraining,
+        ConditionFailed, NotAnInteger if the key has a value that is not an integer, and OutOfRange if `accepts` returns
+        False for the new total.
         """
         table, shards = self._table, self._counters.shards
         with self.lock:
@@ -388,7 +396,7 @@ class Store:
                 raise StoreDraining
             now = self.clock.issue()
             is_flushed = self.cache.flush(until=now)
-        while not is_flushed:  # a peer of a release without the eviction watermark needs a tombstone for each key
+        while not is_flushed:  # a peer of an old release can't flush by time, and needs a tombstone for each key
             with self.lock:
                 keys = self._lru.by_use.until(now, LOCK_BATCH_SIZE)
             self.delete(keys)
@@ -397,7 +405,10 @@ class Store:
         self.changes.notify()
 
     def _check_condition(self, keys: Collection[bytes], condition: Condition | None) -> dict[bytes, Entry | None]:
-        """Returns the entry that clients see for each key that is about to be written. Raises ConditionFailed."""
+        """Returns the entry that clients see for each key that is about to be written.
+
+        Raises ConditionFailed unless the caller's `condition`, if any, holds for each of these entries.
+        """
         self._table.catch_up(keys)
         visible = {key: self._visible(key, self._table.find(key)) for key in keys}
         if condition and not all(map(condition, visible.values())):
@@ -413,11 +424,11 @@ class Store:
     # Internal entries of other packages
 
     def attach(self, extension: Extension) -> None:
-        """Registers the owner of a kind of internal entries. Call this once, while the store is empty."""
+        """Registers pub/sub as the owner of its internal entries. Call this once, while the store is empty."""
         self._table.attach(extension)
 
     def write_internal(self, key: bytes, value: bytes, attributes: bytes) -> None:
-        """Writes an extension's entry, even while the node drains.
+        """Writes an internal entry outside the map, such as a pub/sub message, even while the node drains.
 
         The caller holds `lock`, and replicates the entry.
         """
@@ -454,6 +465,7 @@ class Store:
         """Advances the clock past a peer's latest timestamp, unless that timestamp is too far in the future.
 
         So a node that restarts with a slower clock writes above its own earlier timestamps from its first contact on.
+        `latest` is in microseconds since the Unix epoch.
         """
         with self.lock:
             if latest <= self._table.max_time:
@@ -473,7 +485,8 @@ class Store:
     def drop_before(self, time_limit: int, own_time_limit: int) -> int:
         """Drops entries stamped up to `time_limit` as if they had never arrived. Returns the number of dropped entries.
 
-        For entries that this node wrote, `own_time_limit` applies instead. Watchers must then read the map again.
+        For entries that this node wrote, `own_time_limit` applies instead. Both are in microseconds since the Unix
+        epoch. Clients that watch keys must then read the map again.
         """
         dropped = self._maintenance.drop_before(time_limit, own_time_limit)
         if dropped:

@@ -1,4 +1,4 @@
-"""The background thread that expires values, promotes recently read cache entries, and frees memory."""
+"""The background thread that expires values, replicates reads for LRU eviction, and frees memory."""
 
 import itertools
 import logging
@@ -14,10 +14,13 @@ log = logging.getLogger("gossipcar.sweeper")
 
 
 class Sweeper:
-    """A thread that sweeps the store at each whole second, and runs LRU promotion as often as the evictor asks."""
+    """A thread that removes expired and evicted entries at each whole second.
+
+    It also replicates the reads of cache entries near eviction, so that peers keep them.
+    """
 
     RELEASE_EVERY = 10
-    """Number of sweeps between two attempts to return free memory to the operating system."""
+    """Number of expiry sweeps, one per second, between two attempts to return free memory to the operating system."""
 
     def __init__(self, store: Store, each_second: Callable[[], None] = lambda: None) -> None:
         """Creates the thread without starting it. The thread calls `each_second` after each sweep."""

@@ -1,7 +1,7 @@
 """The table: a lock-guarded dict from keys to entries, with its size totals and its Merkle tree.
 
 There is one small dict for each leaf of the Merkle tree, so listing a leaf needs no second index of the keys. The table
-knows no feature of the store. Features follow its changes through `Listeners`.
+knows none of the store's features, such as expiry, eviction and counters. They follow its changes through `Listeners`.
 
 Invariants:
 
@@ -37,7 +37,7 @@ MAX_DIRTY_KEYS = 100
 """Number of changed keys that may wait to be hashed into the Merkle tree. Hashing them takes 0.3 ms."""
 
 LARGE_VALUE_BYTES = 4096
-"""Size from which a changed entry counts towards `MAX_DIRTY_BYTES`."""
+"""Bytes from which a changed entry counts towards the limit on bytes that wait to be hashed into the Merkle tree."""
 
 MAX_DIRTY_BYTES = 4 * 1024 * 1024
 """Bytes of large entries that may wait to be hashed into the Merkle tree. Hashing them takes 10 ms."""
@@ -88,19 +88,20 @@ class StoreLimits(NamedTuple):
 
 
 class Extension(Protocol):
-    """The owner of internal entries that are not part of the map and have a memory quota of their own."""
+    """The owner of internal entries that are not part of the map and have their own memory quota, such as pub/sub."""
 
     tags: tuple[bytes, ...]
-    """The type tags of the extension's keys. A type tag is the second byte of an internal key."""
+    """The one-byte tags that mark internal keys as this owner's, such as pub/sub's. The tag is a key's second byte."""
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """Notes a change of an extension's entry, under the lock.
+        """Notes that one of this owner's internal entries, such as a pub/sub message, has changed. Runs under the lock.
 
-        Returns the change in quota-exempt (bytes, entries).
+        Returns the change in the (bytes, entries) that fit into the owner's own quota, and so don't count against the
+        store's limits.
         """
 
     def after_change(self) -> None:
-        """Does the extension's follow-up work after a merge or a sweep, once the store's lock is released."""
+        """Does follow-up work after entries have changed, such as notifying the pub/sub broker, without the lock."""
 
 
 ChangeListener = Callable[[bytes, Entry | None, Entry | None], None]
@@ -109,25 +110,27 @@ ChangeListener = Callable[[bytes, Entry | None, Entry | None], None]
 
 @dataclass(slots=True)
 class Listeners:
-    """The callbacks through which features follow the table. All but `unlocked` are called with the lock held.
+    """The callbacks by which expiry, eviction, counters and others learn of changed entries.
 
-    `Table.set` calls the first five lists in the order in which they stand here.
+    All but `unlocked` are called with the lock held. `Table.set` calls the first five lists in the order in which they
+    stand here.
     """
 
     tombstone: list[ChangeListener] = field(default_factory=list)
     """Callbacks for each change in which the old or the new entry is a tombstone."""
     expiry: list[Callable[[bytes, int, int], None]] = field(default_factory=list)
-    """Callbacks that get (key, old expiry, new expiry) when a value's expiry time changes. 0 means no expiry."""
+    """Callbacks that get (key, old expiry, new expiry) when a value's expiry time changes. The times are in
+    microseconds since the Unix epoch; 0 means no expiry."""
     last_use: list[Callable[[bytes, Entry | None, Entry | None, int, int, int], None]] = field(default_factory=list)
     """Callbacks for changes of cache entries: (key, old entry, new entry, old last use, new last use, bytes grown)."""
     internal: list[ChangeListener] = field(default_factory=list)
-    """Callbacks for each change of an internal key that no extension owns."""
+    """Callbacks for each change of an internal key, such as a counter shard's, except for pub/sub's keys."""
     change: list[ChangeListener] = field(default_factory=list)
-    """Callbacks for each change of any key that no extension owns."""
+    """Callbacks for each change of any key, except for pub/sub's internal keys."""
     drop: list[Callable[[bytes, Entry], None]] = field(default_factory=list)
     """Callbacks that get (key, old entry) after `Table.drop` has removed an entry."""
     catch_up: list[Callable[[bytes], None]] = field(default_factory=list)
-    """Callbacks that apply a running background pass to one key, because that key is about to be written."""
+    """Callbacks that apply a running cache flush or timestamp correction to one key that is about to be written."""
     unlocked: list[Callable[[], None]] = field(default_factory=list)
     """Callbacks for the follow-up work of a change, which run once the lock is released."""
 
@@ -137,7 +140,7 @@ class Table:
 
     def __init__(self, node_id: int, clock: HybridClock, limits: StoreLimits) -> None:
         self.node_id = node_id
-        """This node's ID, which is the origin of each entry written here."""
+        """This node's ID, which is recorded as the writer in each entry written here."""
         self.clock = clock
         self.limits = limits
         self.max_entries, self.max_bytes = limits.entries, limits.store_bytes
@@ -148,15 +151,16 @@ class Table:
         self.total_bytes = 0
         """Bytes of the keys, values and attributes of all stored entries."""
         self.extension_entries = 0
-        """Number of the extension's values that exceed its own quota, and so are included in `entries`."""
+        """Number of pub/sub's internal entries that exceed its own quota, and so count among the table's entries."""
         self.extension_bytes = 0
-        """Bytes of the extension's values that exceed its own quota, and so are included in `total_bytes`."""
+        """Bytes of pub/sub's internal entries that exceed its own quota, and so count among the table's bytes."""
         self.outbox = Outbox(self.lock)
         """The keys that were written here and have not been sent to peers yet."""
         self.recent: deque[bytes] = deque(maxlen=RECENT_WRITES)
         """The keys last written here, oldest first. At shutdown, there is no time to search the table for them."""
         self.running_passes: set[object] = set()
-        """The owners of background passes that are rewriting the whole table batch by batch (see `catch_up`)."""
+        """The objects that are rewriting the whole table batch by batch: for a cache flush, or to correct
+        timestamps."""
         self.merkle_tree = MerkleTree()
         self.hashed_changes = 0
         """Number of changed keys that were hashed into the Merkle tree since the start."""
@@ -169,7 +173,7 @@ class Table:
         """Bytes of the large entries, old and new, that the next update of the Merkle tree must hash."""
 
     def attach(self, extension: Extension) -> None:
-        """Registers the extension, which is notified of each change of its entries from now on."""
+        """Registers the owner of internal entries outside the map (pub/sub), to be notified when they change."""
         self._extension = extension
         self.listeners.unlocked.append(extension.after_change)
 
@@ -214,7 +218,10 @@ class Table:
 
     @property
     def max_time(self) -> int:
-        """The latest timestamp that peers accept now: the wall clock plus the allowed clock skew."""
+        """The latest timestamp that peers accept now: the wall clock plus the allowed clock skew.
+
+        It is in microseconds since the Unix epoch.
+        """
         return self.clock.wall() + self.limits.skew_micros
 
     # Size
@@ -296,7 +303,10 @@ class Table:
             listener(key, old, new)
 
     def _notify_extension(self, extension: Extension, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Passes a change to the extension, and takes the quota-exempt bytes and entries out of the table's totals."""
+        """Reports a changed internal entry to its owner, `extension`, which is pub/sub.
+
+        Takes the bytes and entries that fit into the owner's own quota out of the table's totals.
+        """
         exempt_bytes, exempt_entries = extension.on_change(key, old, new)
         self.total_bytes -= exempt_bytes
         self.entries -= exempt_entries
@@ -333,7 +343,7 @@ class Table:
             listener(key, old)
 
     def catch_up(self, keys: Iterable[bytes]) -> None:
-        """Applies the running background passes to these keys now, because the keys are about to be written."""
+        """Applies a running cache flush or timestamp correction to these keys now, as they are about to be written."""
         if self.running_passes:
             for key in keys:
                 for listener in self.listeners.catch_up:

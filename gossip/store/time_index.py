@@ -24,7 +24,7 @@ MAX_BLOCK_LENGTH = 1_000
 
 
 class _Block:
-    """A sorted run of keys, as parallel lists. `read_times` stays empty until one of the keys gets a read time."""
+    """A sorted run of keys, as parallel lists. `read_times` stays empty until a client's read of a key is noted."""
 
     __slots__ = ("keys", "read_times", "times")
 
@@ -35,26 +35,26 @@ class _Block:
 
 
 class TimeIndex:
-    """Keys ordered by a time in microseconds. A key may also carry a read time, which doesn't affect the order."""
+    """Keys ordered by a time in microseconds. A key may also carry its last read, which doesn't affect the order."""
 
     def __init__(self) -> None:
         self._blocks: list[_Block] = []
         self._last_items: list[tuple[int, bytes]] = []
-        """The last (time, key) of each block, for finding a key's block by bisection."""
+        """The last (time, key) of each block, or sorted run of keys, for finding a key's block by bisection."""
         self._unsorted: dict[bytes, int] = {}
         self._first_unsorted = NEVER
-        """A lower bound for the times of the keys that wait to be sorted in."""
+        """A lower bound for the times, in microseconds, of the keys that wait to be sorted in."""
 
     def add(self, key: bytes, time: int) -> None:
-        """Adds a key with its time. Does nothing if the time is 0."""
+        """Adds a key to the index at a time in microseconds, such as its expiry. Does nothing if the time is 0."""
         self.move(key, 0, time)
 
     def discard(self, key: bytes, time: int) -> None:
-        """Removes a key and its read time, if the key is in the index with exactly this time."""
+        """Removes a key, if the index has it at exactly this time in microseconds."""
         self.move(key, time, 0)
 
     def move(self, key: bytes, old_time: int, new_time: int) -> None:
-        """Changes a key's time, and forgets its read time.
+        """Moves a key in the index from one time to another, in microseconds, and forgets when the key was last read.
 
         An old time of 0 adds the key; a new time of 0 removes it.
         """
@@ -77,7 +77,10 @@ class TimeIndex:
                 self.sort()
 
     def set_read_time(self, key: bytes, time: int, read_time: int) -> None:
-        """Attaches a read time to the key that is indexed at `time`. Call `sort` first, or the key may be missed."""
+        """Notes that the key indexed at `time` was last read at `read_time`. Both are in microseconds.
+
+        Call `sort` first, or the key may be missed.
+        """
         if found := self._find(key, time):
             _, block, position = found
             if not block.read_times:
@@ -85,7 +88,7 @@ class TimeIndex:
             block.read_times[position] = read_time
 
     def read_time_of(self, key: bytes, time: int) -> int:
-        """Returns the read time attached to the key that is indexed at `time`; 0 if the key has none."""
+        """Returns when the key indexed at `time` was last read, both in microseconds; 0 if no read is noted."""
         if found := self._find(key, time):
             _, block, position = found
             if block.read_times:
@@ -93,7 +96,10 @@ class TimeIndex:
         return 0
 
     def read_items(self, after: tuple[int, bytes], until: int, limit: int) -> list[tuple[int, bytes]]:
-        """Returns up to `limit` sorted (time, key) items with a read time, from past `after` up to the time `until`."""
+        """Returns up to `limit` sorted (time, key) pairs of the keys that clients have read.
+
+        They begin past the pair `after`, and end at the time `until`. Times are in microseconds.
+        """
         found: list[tuple[int, bytes]] = []
         for block in self._blocks[bisect_right(self._last_items, after) :]:
             start, end = bisect_left(block.times, after[0]), bisect_right(block.times, until)
@@ -107,7 +113,10 @@ class TimeIndex:
         return found
 
     def has_until(self, time: int) -> bool:
-        """Returns whether a key may have a time at or before `time`. False is certain, True is not. Needs no lock."""
+        """Returns whether any key may be indexed at or before `time`, in microseconds.
+
+        False is certain, True is not. Needs no lock.
+        """
         if self._first_unsorted <= time:
             return True
         for block in self._blocks[:1]:  # slices are copies, so another thread can't empty the lists in between
@@ -116,7 +125,7 @@ class TimeIndex:
         return False
 
     def has(self, time: int) -> bool:
-        """Returns whether any key has exactly this time."""
+        """Returns whether any key is indexed at exactly this time, in microseconds."""
         self.sort()
         for block in self._blocks[bisect_left(self._last_items, (time, b"")) :][:1]:
             return block.times[bisect_left(block.times, time)] == time
@@ -124,12 +133,12 @@ class TimeIndex:
 
     @property
     def first(self) -> int:
-        """The earliest time of any key; 0 if the index is empty."""
+        """The earliest time at which a key is indexed, in microseconds; 0 if the index is empty."""
         self.sort()
         return self._blocks[0].times[0] if self._blocks else 0
 
     def time_at(self, rank: int) -> int:
-        """Returns the time of the `rank`-th earliest key, counting from 1; 0 if there is no such key."""
+        """Returns the time in microseconds of the `rank`-th earliest key, counting from 1; 0 if there is none."""
         self.sort()
         for block in self._blocks:
             if 0 < rank <= len(block.times):
@@ -138,7 +147,7 @@ class TimeIndex:
         return 0
 
     def until(self, time: int, limit: int) -> list[bytes]:
-        """Returns up to `limit` keys whose time is at or before `time`, the earliest first."""
+        """Returns up to `limit` keys whose time is at or before `time`, in microseconds, the earliest first."""
         self.sort()
         found: list[bytes] = []
         for block in self._blocks:
@@ -149,7 +158,7 @@ class TimeIndex:
         return found
 
     def take_until(self, time: int, limit: int) -> list[bytes]:
-        """Removes and returns up to `limit` keys whose time is at or before `time`, the earliest first."""
+        """Removes and returns up to `limit` keys indexed at or before `time`, in microseconds, the earliest first."""
         found = self.until(time, limit)
         left = len(found)
         while left:
@@ -160,7 +169,7 @@ class TimeIndex:
         return found
 
     def sort(self) -> None:
-        """Sorts all recently added keys into the blocks."""
+        """Sorts all recently added keys into the index."""
         if self._unsorted:
             items = sorted(zip(self._unsorted.values(), self._unsorted, strict=True))
             # Times mostly grow, so most items come after all sorted keys and can be appended in bulk.
@@ -233,15 +242,24 @@ class ExpiryQueue(TimeIndex):
 
     @property
     def first_due(self) -> int:
-        """The time at which the earliest key is due, which is a whole second; 0 if the queue is empty."""
+        """When the earliest key is due to expire or be dropped; 0 if the queue is empty.
+
+        The time is in microseconds since the Unix epoch, rounded up to a whole second.
+        """
         return (self.first + MICROS - 1) // MICROS * MICROS
 
     def is_due(self, now: int) -> bool:
-        """Returns whether any key may be due at the time `now`. Needs no lock."""
+        """Returns whether any key may be due to expire or be dropped. Needs no lock.
+
+        `now` is in microseconds since the Unix epoch.
+        """
         return self.has_until(now // MICROS * MICROS)
 
     def take(self, now: int, limit: int) -> list[bytes]:
-        """Removes and returns up to `limit` keys that are due, the earliest first."""
+        """Removes and returns up to `limit` keys that are due to expire or be dropped, the earliest first.
+
+        `now` is in microseconds since the Unix epoch.
+        """
         return self.take_until(now // MICROS * MICROS, limit)
 
 

@@ -46,30 +46,33 @@ from gossip.store.table import StoreLimits
 from gossip.store.time_index import ExpiryQueue
 
 TOMBSTONE_QUOTA = 16
-"""Tombstones may use 1/16 of the store's limits for their whole lifetime. Deletes within 1/16 are also never shed."""
+"""Tombstones may use 1/16 of the store's limits for their whole lifetime. Even a full store keeps the tombstones of
+deletes within that share."""
 
 LEFTOVER_QUOTA = 32
-"""Tombstones of expired and evicted keys are never shed while they use at most 1/32 of the store's limits."""
+"""A full store keeps the tombstones of expired and evicted keys while they use at most 1/32 of its limits."""
 
 LEGACY_FACTOR = 8
 """Factor by which the tombstone quota grows after contact with a node of release 0.2.0, to half of the store."""
 
 WATERMARK_MICROS = 330 * MICROS
-"""A pool's watermark replicates as a tombstone that expires this many microseconds after the watermark, when the GC
-watermark has caught up. This is part of the protocol: peers compute the pool's watermark from that expiry."""
+"""A full store drops tombstones early up to some time, its watermark. It tells peers by an internal tombstone that
+expires this many microseconds after the watermark, when regular tombstone GC has caught up. This is part of the
+protocol: peers compute the watermark from that expiry."""
 
 
 class Pool:
     """One kind of tombstones, either deletes or leftovers of expiry and eviction.
 
-    A full store sheds the oldest first.
+    A full store drops them early, the oldest first.
     """
 
     def __init__(self, watermark_key: bytes, limits: StoreLimits, quota: int) -> None:
         self.watermark_key = watermark_key
-        """The internal key under which the pool's watermark is stored and replicated."""
+        """The internal key that stores and replicates the time up to which this kind of tombstones is dropped early."""
         self.watermark = 0
-        """The pool's tombstones are shed (dropped early) if their delete or expiry was at or before this timestamp."""
+        """Tombstones of this kind are dropped early if their delete or expiry was at or before this time, in
+        microseconds since the Unix epoch."""
         self.count = 0
         self.size = 0
         """Bytes of the keys and attributes of the pool's tombstones."""
@@ -78,22 +81,28 @@ class Pool:
         self._reserved_count, self._reserved_size = limits.entries // quota, limits.store_bytes // quota
 
     def exceeds_reserve(self, shed_count: int = 0, shed_size: int = 0) -> bool:
-        """Returns whether the pool would exceed its never-shed reserve even without these tombstones and bytes."""
+        """Returns whether this kind of tombstones exceeds the reserve that even a full store keeps.
+
+        `shed_count` tombstones of `shed_size` bytes in total are taken as dropped already.
+        """
         return self.count - shed_count > self._reserved_count or self.size - shed_size > self._reserved_size
 
     @property
     def has_shed(self) -> bool:
-        """Whether tombstones that the pool's watermark has passed may still be stored. Needs no lock."""
+        """Whether tombstones that a full store has marked to be dropped early may still be stored. Needs no lock."""
         return self.by_age.has_until(self.watermark)
 
 
 def encode_watermark(time: int) -> bytes:
-    """Returns the attributes of the tombstone that replicates `time` as the watermark of a tombstone pool."""
+    """Returns the attributes of the internal tombstone that tells peers to drop tombstones up to `time` early.
+
+    `time` is in microseconds since the Unix epoch.
+    """
     return encode_attributes(time + WATERMARK_MICROS)
 
 
 def _is_delete(key: bytes, tombstone: Entry) -> bool:
-    """Returns whether a tombstone belongs to the pool of deletes, and not to the leftovers of expiry and eviction.
+    """Returns whether a tombstone stems from a delete, and not from expiry, eviction or an internal key.
 
     An expired value that is not a cache entry also counts as a delete if it had replaced a value without a TTL.
     """
@@ -112,29 +121,31 @@ class Tombstones:
         self.lifetime = limits.tombstone_micros
         """Microseconds for which a tombstone is kept, unless tombstones exceed their quota."""
         self.min_lifetime = min(limits.min_tombstone_micros, self.lifetime)
-        """Microseconds for which a tombstone is kept even above the quota, unless a full store sheds it."""
+        """Microseconds for which a tombstone is kept even above the quota, unless a full store needs its space."""
         self._max_count, self._max_size = limits.entries // TOMBSTONE_QUOTA, limits.store_bytes // TOMBSTONE_QUOTA
         self.count = 0
         self.size = 0
         """Bytes of the keys and attributes of all tombstones."""
         self.gc_watermark = 0
-        """The tombstone GC watermark: tombstones up to this timestamp, a whole second, were dropped for their age."""
+        """Tombstones up to this time were dropped for their age. It is a whole second, in microseconds since the Unix
+        epoch."""
         self.seeded_keys: Collection[bytes] = ()
-        """The keys that have a seed value. Their tombstones are kept forever, or a starting node would restore the
-        seed."""
+        """The keys that each node starts with an initial value for. Their tombstones are kept forever, or a starting
+        node would restore that value."""
         self.legacy_until = 0
-        """Wall-clock time until which tombstones are not dropped early, because a node of release 0.2.0 may return."""
+        """Wall-clock time, in microseconds since the Unix epoch, until which tombstones are not dropped early, because
+        a node of release 0.2.0 may return."""
         self.leftovers = Pool(b"\0-leftovers", limits, LEFTOVER_QUOTA)
         """Tombstones of expired and evicted values, and of internal keys."""
         self.deletes = Pool(b"\0-deletes", limits, TOMBSTONE_QUOTA)
         self.pools = self.leftovers, self.deletes
-        """Both pools of tombstones, in the order in which a full store sheds them."""
+        """The two kinds of tombstones, in the order in which a full store drops them early."""
         self._by_watermark_key = {pool.watermark_key: pool for pool in self.pools}
         self._by_need = ExpiryQueue()
         """The keys of tombstones that hide only expiring values, ordered by when the last such value expires."""
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Updates the pools after a key's tombstone was stored, replaced or removed."""
+        """Updates the totals and indexes of tombstones after a key's tombstone was stored, replaced or removed."""
         if old and old.value is None:
             self._discard(key, old)
         if new and new.value is None:
@@ -156,7 +167,10 @@ class Tombstones:
             self._by_watermark_key[key].watermark = 0
 
     def _count(self, key: bytes, tombstone: Entry, change: int) -> Pool:
-        """Adds a tombstone to the totals if `change` is 1, or subtracts it if `change` is -1. Returns its pool."""
+        """Adds a tombstone to the totals if `change` is 1, or subtracts it if `change` is -1.
+
+        Returns the tombstone's pool: the group of deletes, or of expired and evicted keys.
+        """
         pool = self.pool_of(key, tombstone)
         growth = change * entry_size(key, tombstone)
         self.count += change
@@ -166,13 +180,16 @@ class Tombstones:
         return pool
 
     def is_collectable(self, tombstone: Entry, now: int) -> bool:
-        """Returns whether tombstone GC drops this tombstone at the time `now`, and ignores it if a peer sends it."""
+        """Returns whether tombstone GC drops this tombstone at the time `now`, and ignores it if a peer sends it.
+
+        `now` is in microseconds since the Unix epoch.
+        """
         if absent_since(tombstone) <= self._collect_until(now):
             return True
         return now >= self.legacy_until and 0 < needed_until(tombstone) <= now
 
     def is_watermark_key(self, key: bytes) -> bool:
-        """Returns whether `key` is the internal key under which a pool's watermark is replicated."""
+        """Returns whether `key` is an internal key that tells peers up to when tombstones are dropped early."""
         return key in self._by_watermark_key
 
     def pool_of(self, key: bytes, tombstone: Entry) -> Pool:
@@ -180,11 +197,14 @@ class Tombstones:
         return self.deletes if _is_delete(key, tombstone) else self.leftovers
 
     def is_shed_leftover(self, key: bytes, tombstone: Entry) -> bool:
-        """Returns whether the tombstone stems from expiry or eviction, and is so old that peers may have shed it."""
+        """Returns whether the tombstone is from expiry or eviction, and so old that full peers may have dropped it."""
         return absent_since(tombstone) <= self.leftovers.watermark and not _is_delete(key, tombstone)
 
     def is_due(self, now: int) -> bool:
-        """Returns whether there may be tombstones to drop, for their age or because they are shed. Needs no lock."""
+        """Returns whether there may be tombstones to drop, for their age or to free space. Needs no lock.
+
+        `now` is in microseconds since the Unix epoch.
+        """
         oldest = self._collect_until(now)
         for pool in self.pools:
             if pool.by_age.is_due(oldest) or pool.has_shed:
@@ -192,17 +212,22 @@ class Tombstones:
         return now >= self.legacy_until and self._by_need.is_due(now)
 
     def take(self, now: int, limit: int) -> list[bytes]:
-        """Returns the keys of up to `limit` tombstones that are due for GC. The caller must drop these tombstones."""
+        """Returns the keys of up to `limit` tombstones that are due for GC. The caller must drop these tombstones.
+
+        `now` is in microseconds since the Unix epoch.
+        """
         oldest = self._collect_until(now)
         found = self.leftovers.by_age.take(oldest, limit) or self.deletes.by_age.take(oldest, limit)
-        if found:  # the watermark tells partitioned peers that they may have missed deletes
+        # The time up to which tombstones are dropped tells partitioned peers that they may have missed deletes.
+        if found:
             self.gc_watermark = max(self.gc_watermark, (now - self.lifetime) // MICROS * MICROS)
         return found or (self._by_need.take(now, limit) if now >= self.legacy_until else [])
 
     def advance_gc_watermark(self, now: int) -> bool:
-        """Raises the GC watermark to follow shed tombstones, or by one second of tombstones if they exceed the quota.
+        """Raises the GC watermark, the time up to which tombstones are dropped. Returns whether it rose.
 
-        Returns whether the watermark rose.
+        It follows the tombstones that a full store has dropped early, or passes one more second's tombstones if they
+        exceed their quota. `now` is in microseconds since the Unix epoch.
         """
         shed_until = self._clamp(max(pool.watermark for pool in self.pools) + MICROS - 1, now)
         if shed_until > self.gc_watermark:
@@ -218,21 +243,34 @@ class Tombstones:
         return True
 
     def adopt(self, gc_watermark: int, legacy_until: int, now: int) -> None:
-        """Adopts a peer's GC watermark and legacy deadline where they are later, capped in case its clock is wrong."""
+        """Adopts two times of a peer where they are later than this node's, capped in case the peer's clock is wrong.
+
+        Tombstones up to `gc_watermark` are dropped. Until `legacy_until`, tombstones are kept longer, for nodes of
+        release 0.2.0. All times are in microseconds since the Unix epoch.
+        """
         self.legacy_until = max(self.legacy_until, min(legacy_until, now + self.lifetime))
         self.gc_watermark = max(self.gc_watermark, self._clamp(gc_watermark, now))
 
     def collected_early(self, gc_watermark: int, now: int) -> list[bytes]:
-        """Returns the keys of the tombstones that this GC watermark would drop before the end of their lifetime."""
+        """Returns the keys of the tombstones that a GC up to the time `gc_watermark` would drop early.
+
+        Early means before the end of their lifetime. Both times are in microseconds since the Unix epoch.
+        """
         gc_watermark = self._clamp(gc_watermark, now)
         if gc_watermark <= max(self.gc_watermark, now - self.lifetime):
-            return []  # the next sweep drops all tombstones up to this watermark anyway
+            return []  # the next sweep drops all tombstones up to this time anyway
         return [key for pool in self.pools for key in pool.by_age.until(gc_watermark, pool.count)]
 
     def _clamp(self, gc_watermark: int, now: int) -> int:
-        """Returns a GC watermark rounded down to a second, and capped so that tombstones get their minimum lifetime."""
+        """Returns `gc_watermark`, the time up to which tombstones are dropped, rounded down to a second and capped.
+
+        The cap gives tombstones their minimum lifetime. Times are in microseconds since the Unix epoch.
+        """
         return min(gc_watermark, now - self.min_lifetime) // MICROS * MICROS
 
     def _collect_until(self, now: int) -> int:
-        """Returns the timestamp up to which tombstones are dropped for their age at the time `now`."""
+        """Returns the timestamp up to which tombstones are dropped for their age at the time `now`.
+
+        Both are in microseconds since the Unix epoch.
+        """
         return max(min(self.gc_watermark, now - self.min_lifetime), now - self.lifetime)

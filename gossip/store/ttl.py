@@ -6,13 +6,14 @@ Invariants:
 
 - Not a write: a TTL change never takes a new timestamp, and never changes the value.
 - Extend in place: a later expiry is set in place, because greater attributes win among entries of the same write. Any
-  other TTL change is a revision (see `gossip.store.revisions`). An equal TTL changes nothing.
-- One TTL per counter: a counter has the TTL of its plain entry, and its shards follow (see `gossip.store.pn_counter`).
-  A counter without a live plain entry gets an *anchor*, a plain entry with the value 0. Nodes that create an anchor
-  concurrently create the same entry.
+  other TTL change is a *revision*: a copy of the entry that is ordered right after it (see `gossip.store.revisions`).
+  An equal TTL changes nothing.
+- One TTL per counter: a counter has the TTL of its plain entry, the entry under its own key, and its per-node shards
+  follow (see `gossip.store.pn_counter`). A counter without a live plain entry gets an *anchor*, a plain entry with the
+  value 0. Nodes that create an anchor concurrently create the same entry.
 - Last use stays: a cache entry keeps its last use, so that a flush or an eviction on another node still removes it. A
   value that becomes a cache entry counts as used now.
-- Shadowed expiry: a revision records when the revised entry would have expired, because a partitioned node may still
+- Replaced expiry: a revision records when the revised entry would have expired, because a partitioned node may still
   have that entry. After a first TTL that time is never, so the key leaves a tombstone as a delete does.
 """
 
@@ -43,10 +44,11 @@ from gossip.store.revisions import ANCHOR_VALUE, anchor_base, next_revision
 from gossip.store.table import Table
 
 LEAD_MICROS = MICROS // 10
-"""Microseconds ahead of the wall clock at which the rebased counter shard of a node of release 0.5 or older is stamped.
+"""Microseconds by which a TTL change dates a counter shard ahead, if the shard's node runs release 0.5 or older.
 
-This exceeds the usual replication lag and clock skew. Such a node drops its whole shard when a revision arrives. If it
-has just incremented, only a later timestamp gives it the shard back, without these last increments.
+A shard is one node's share of a counter. The lead exceeds the usual replication lag and clock skew. Such a node drops
+its whole shard when the TTL change arrives. If it has just incremented, only a later timestamp gives it the shard back,
+without these last increments.
 """
 
 
@@ -64,7 +66,9 @@ class TtlChanger:
     def plan(self, key: bytes, visible: Entry, change: Callable[[Entry], bytes], now: int) -> Entry | None:
         """Returns the entry that gives a key the attributes that `change` returns; None if the key has them already.
 
-        `visible` is the entry that a client saw at the time `now`, or just after. Stores nothing. Raises BaseMissing.
+        `visible` is the entry that a client saw at the time `now`, or just after. Stores nothing. `now` is in
+        microseconds since the Unix epoch. Raises BaseMissing if the key is a counter whose start value has not arrived
+        yet.
         """
         current, _ = split_attributes(visible.attributes)
         wanted, _ = split_attributes(change(visible._replace(attributes=current)))
@@ -79,14 +83,16 @@ class TtlChanger:
         if plain and plain.write_id == base.write_id and has_value(plain, now):
             if not unbound:
                 return self._change_plain(plain, wanted)
-            # Only a revision binds shards to the TTL. Partitioned nodes may still have these shards without an expiry.
+            # Counter shards with their own expiry take on the new TTL only if the entry is replaced, not changed in
+            # place. Partitioned nodes may still have these shards without an expiry.
             return self._revise(plain, wanted, shadowed_expiry=NEVER)
-        if len(unbound) < len(shards):  # a bound shard proves that a value exists, which an anchor would replace
+        # A counter shard that shares a value's TTL proves that the value exists, so no placeholder may replace it.
+        if len(unbound) < len(shards):
             raise BaseMissing
         return self._anchor(base.write_id, wanted)
 
     def apply(self, key: bytes, entry: Entry) -> None:
-        """Stores the entry that `plan` has returned, and replicates it with the counter shards that changed with it.
+        """Stores a key's entry with changed attributes, and replicates it with the counter shards that changed with it.
 
         Nodes of releases up to 0.5 need the shards, because they don't apply a TTL change to shards themselves.
         """
@@ -106,7 +112,10 @@ class TtlChanger:
             table.outbox.add(shard_key)
 
     def _change_plain(self, plain: Entry, wanted: bytes) -> Entry:
-        """Returns a live entry with the `wanted` attributes: changed in place if that wins a merge, else a revision."""
+        """Returns the unexpired entry `plain` with the `wanted` attributes, such that it wins merges against `plain`.
+
+        The attributes change in place if that is enough. Otherwise the entry is also ordered right after `plain`.
+        """
         old_expiry, expiry = expiry_of(plain.attributes), expiry_of(wanted)
         _, history = split_attributes(plain.attributes)
         changed = plain._replace(attributes=wanted + history)
@@ -115,12 +124,17 @@ class TtlChanger:
         if lives_as_long and wins and last_use(changed) == last_use(plain):
             return changed
         shadowed_expiry = last_expiry(plain)
-        if 0 < expiry < old_expiry:  # a partitioned node may still extend the TTL of the revised entry
+        # A partitioned node may still extend the TTL of the entry that this change replaces.
+        if 0 < expiry < old_expiry:
             shadowed_expiry = max(shadowed_expiry, self._table.clock.wall() + RENEWAL_GRACE_MICROS)
         return self._revise(plain, wanted, shadowed_expiry)
 
     def _revise(self, plain: Entry, wanted: bytes, shadowed_expiry: int) -> Entry:
-        """Returns the next revision of a live entry, with the same value and the `wanted` attributes."""
+        """Returns a copy of the entry `plain` with the `wanted` attributes, which beats `plain` but no newer write.
+
+        The copy records `shadowed_expiry`: until when a partitioned node may still have the replaced entry, in
+        microseconds since the Unix epoch.
+        """
         number = min(revision_of(plain.attributes) + 1, MAX_REVISION)
         entry = Entry(*next_revision(plain.write_id), value=plain.value, attributes=wanted + encode_revision(number))
         attributes = entry.attributes
@@ -131,7 +145,10 @@ class TtlChanger:
         return entry._replace(attributes=inherit_expiry(attributes, plain, shadowed_expiry))
 
     def _anchor(self, base: WriteId, wanted: bytes) -> Entry:
-        """Returns the anchor: the entry that holds the TTL of a counter whose `base` entry has no value."""
+        """Returns a placeholder entry with the value 0, which holds the `wanted` attributes (the TTL) of a counter.
+
+        The counter began on a key without a value. `base` is the (timestamp, node ID) that its increments add to.
+        """
         attributes = replace_last_use(wanted, self._table.clock.issue()) + encode_revision(1)
         attributes = inherit_expiry(attributes, old=None, expiry=NEVER)
         return Entry(*next_revision(anchor_base(base)), value=ANCHOR_VALUE, attributes=attributes)
