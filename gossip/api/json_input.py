@@ -8,6 +8,7 @@ import base64
 import json
 import logging
 import math
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import accumulate
@@ -46,6 +47,12 @@ MIN_EXPIRY, MAX_EXPIRY = 10**15, 10**17
 A time that a client gives in seconds, milliseconds or nanoseconds by mistake is outside this range.
 """
 
+parse_lock = threading.Lock()
+"""Lets one thread at a time parse the JSON of a bulk write.
+
+Parsing 1 MB may take 30 MB of memory, and because of the GIL two threads would not be faster than one.
+"""
+
 log = logging.getLogger("gossipcar.json")
 
 
@@ -61,14 +68,14 @@ def parse_items(
     `expiry_after` converts an entry's `ttl` in seconds to an expiry time. Entries without a `ttl` get `default_expiry`.
     If `default_expiry` is 0, they keep their own `expiry` field, even if that time has passed.
     """
-    _check_structure(body, max_items)
+    check_structure(body, max_items)
     try:
         items = json.loads(body.decode("utf-8-sig"), parse_int=_parse_int)
     except ValueError as error:
         raise HttpError(422, f"this is not valid JSON in UTF-8: {explain_json_error(body, error)}") from None
     _check_form(items)
     parsed = {
-        validate_key(key.encode(errors="surrogatepass")): _parse_item(
+        validate_key(key.encode(errors="surrogatepass")): parse_item(
             key, item, max_value_bytes, expiry_after, default_expiry
         )
         for key, item in items.items()
@@ -122,7 +129,7 @@ def _is_deep(brackets: bytes) -> bool:
     return max(depths, default=0) > _MAX_DEPTH
 
 
-def _check_structure(body: bytes, max_items: int) -> None:
+def check_structure(body: bytes, max_items: int) -> None:
     """Raises HttpError if a JSON text is nested too deeply, or has too many strings or brackets. Does not parse it."""
     too_many = HttpError(413, f"the JSON has too many values; write up to {max_items} keys in one request")
     if _unescape(body).count(b'"') > _QUOTES_PER_ITEM * max_items:
@@ -147,9 +154,10 @@ def _check_form(items: object) -> None:
         raise HttpError(422, f"this is a single entry or event; {ONE_OBJECT}")
 
 
-def _parse_item(
+def parse_item(
     key: str, item: object, max_value_bytes: int, expiry_after: Callable[[float | None], int], default_expiry: int
 ) -> tuple[bytes, bytes]:
+    """Returns (value, encoded attributes) for the JSON of one entry, as `parse_items` does. Raises HttpError."""
     if not isinstance(item, dict) or (item.get("value") is None) == (item.get("base64") is None):
         raise HttpError(422, f"the value of {key[:100]!r} must be an object such as {_ITEM}")
     value = _parse_base64(key, item["base64"]) if item.get("value") is None else _parse_text(key, item["value"])

@@ -2,7 +2,6 @@
 `/map/<key>`.
 """
 
-import threading
 from collections.abc import Collection, Mapping
 
 from gossip.api.conditions import has_condition, is_not_modified, write_condition
@@ -16,7 +15,7 @@ from gossip.api.encoding import (
     validate_content_type,
     value_response,
 )
-from gossip.api.json_input import MAX_ITEMS, parse_items
+from gossip.api.json_input import MAX_ITEMS, parse_items, parse_lock
 from gossip.api.negotiation import asks_for_json
 from gossip.api.parameters import parse_path_key, parse_query, parse_seconds
 from gossip.api.services import ApiServices
@@ -43,12 +42,6 @@ MAX_JSON_VALUES = 16 * 2**20
 
 _CREATED = Response(201)
 _OVERWRITTEN = Response(204)
-
-_json_parse_lock = threading.Lock()
-"""Lets one thread at a time parse the JSON of a bulk write.
-
-Parsing 1 MB may take 30 MB of memory, and because of the GIL two threads would not be faster than one.
-"""
 
 
 def read_values(services: ApiServices, request: Request) -> Response:
@@ -136,7 +129,7 @@ def write_many(services: ApiServices, request: Request) -> Response:
     store = services.store
     expiry = expiry_after(store, parse_seconds(parameters["ttl"])) if "ttl" in parameters else 0
     body = request.body
-    with _json_parse_lock:
+    with parse_lock:
         items = parse_items(body, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), expiry)
     del body
     if not 1 <= len(items) <= MAX_ITEMS:

@@ -172,6 +172,8 @@ def _paths() -> dict[str, Spec]:
         "/take": {"post": _take_value()},
         "/limit": {"post": _limit_rate()},
         "/keys": {"get": _list_keys(), "delete": _delete_prefix()},
+        "/export": {"post": _export_records()},
+        "/import": {"post": _import_records()},
         "/watch": {"get": _watch()},
         "/publish": {"post": _publish()},
         "/subscribe": {"get": _subscribe()},
@@ -289,6 +291,25 @@ def _delete_prefix() -> Spec:
         202: _response("the keys are deleted at this node, but too few peers have confirmed it", content, acks),
     }
     return _operation("deletePrefix", "Delete the keys that begin with a text", [*parameters, *WAIT], responses, 422)
+
+
+def _export_records() -> Spec:
+    responses = {200: _response("a page of records, as JSON Lines; empty after the last key", {OCTET_STREAM: BYTES})}
+    body = {**BODY, "required": False, "description": "the last key of the previous page; empty for the first page"}
+    summary = "Read values with all their attributes, to copy the map"
+    return _operation("exportRecords", summary, [], responses, 411, 413, 415, 422, body=body)
+
+
+def _import_records() -> Spec:
+    line = _parameter("line", {**COUNT, "maximum": 10**15 - 1, "default": 1}, "number of the first line, for errors")
+    content, acks = {JSON: _ref("Imported")}, {"Gossip-Confirmed": _header(COUNT, False)}
+    responses = {
+        200: _response("how many records were written, and how many had expired", content, acks),
+        202: _response("the records are written at this node, but too few peers have confirmed it", content, acks),
+    }
+    body = {**BODY, "required": False, "description": "up to 1,000 records of `/export`, as JSON Lines"}
+    summary = "Write exported records, all or none"
+    return _operation("importRecords", summary, [line, *WAIT], responses, 422, *_BODY_ERRORS, body=body)
 
 
 def _watch() -> Spec:
@@ -459,6 +480,7 @@ def _schemas() -> Spec:
         "Page": _object(page, optional=("entries",)),
         "Deleted": _object({"deleted": COUNT, "next": _or_null(KEY)}),
         "Written": _object({"created": COUNT, "overwritten": COUNT}),
+        "Imported": _object({"imported": COUNT, "expired": COUNT}),
         "Flag": _object(flag, optional=flag),
         "Flags": _object({"flags": _array(_ref("Flag"))}),
         "Peers": _object(peers),

@@ -29,6 +29,7 @@ from gossip.api.pubsub import message_limit, publish, publisher_must_wait, subsc
 from gossip.api.rate_limit import limit_rate
 from gossip.api.services import ApiServices
 from gossip.api.status import alive, peers, ready, stats, status_page
+from gossip.api.transfer import cursor_limit, export_records, import_records, records_limit
 from gossip.api.updates import add_to_counter, is_bulk, is_update, renew_value, take_value, takes_large_value
 from gossip.api.watch import watch
 from gossip.api.writes import json_limit, value_limit
@@ -110,6 +111,8 @@ CLIENT_ROUTES = (
     Route("POST", "/limit", limit_rate),
     Route("GET", "/keys", list_keys, blocks=True, reads_map=True),
     Route("DELETE", "/keys", delete_prefix, blocks=True, reads_map=True),
+    Route("POST", "/export", export_records, blocks=True, body=cursor_limit, reads_map=True),
+    Route("POST", "/import", import_records, blocks=True, body=records_limit, reads_map=True),
     Route("GET", "/watch", watch, blocks=True),
     Route("POST", "/publish", publish, blocks_now=publisher_must_wait, body=message_limit),
     Route("GET", "/subscribe", subscribe, blocks=True),

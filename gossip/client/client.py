@@ -109,6 +109,8 @@ class Client(Closing):
     publish = _method(Operations.publish)
     stats = _method(Operations.stats)
     peers = _method(Operations.peers)
+    import_records = _method(Operations.import_records)
+    export_records = _iterator(Operations.export_records)
     keys = _iterator(Operations.keys)
     entries = _iterator(Operations.entries)
 

@@ -67,6 +67,8 @@ class HttpRequest(NamedTuple):
     extra_seconds: float = 0.0
     """Extra seconds to wait for the response, on top of the client's timeout, while the node waits for acks from
     peers."""
+    needs_acks: bool = True
+    """Whether too few acks (status 202) raise NotConfirmed. Otherwise the caller gets the response."""
 
 
 class HttpResponse(NamedTuple):
@@ -108,12 +110,12 @@ class HttpResponse(NamedTuple):
         except ValueError:
             raise NotReachable(NOT_A_NODE) from None
 
-    def check(self) -> HttpResponse:
+    def check(self, needs_acks: bool = True) -> HttpResponse:
         """Returns this response if it is a success, a 404 for absent keys, or a 429 from a rate limit.
 
-        Raises NotConfirmed for status 202 (too few acks), and RequestRefused for any other error status.
+        Raises RequestRefused for any other error status. With `needs_acks`, raises NotConfirmed for status 202.
         """
-        if self.status == 202:
+        if self.status == 202 and needs_acks:
             raise NotConfirmed(self.confirmed or 0)
         # A 429 with a RateLimit header is a normal result of `limit`. A 429 without it comes from a proxy, and is an
         # error.
@@ -274,12 +276,12 @@ class Connections:
         try:
             if idle := self._take_idle():
                 try:
-                    return (await self._send_on(idle, request)).check()
+                    return (await self._send_on(idle, request)).check(request.needs_acks)
                 except ConnectionError:
                     # The node closed the idle connection just as it was reused. Retry only idempotent requests.
                     if request.method == "POST" or request.headers.keys() & {"If-Match", "If-None-Match"}:
                         raise
-            return (await self._send_on(await self._open(), request)).check()
+            return (await self._send_on(await self._open(), request)).check(request.needs_acks)
         except OSError as error:
             raise self._not_reachable(error) from error
 

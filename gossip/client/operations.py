@@ -20,6 +20,7 @@ from .results import (
     ConditionFailed,
     Entry,
     GossipcarError,
+    Imported,
     ManyWritten,
     RateLimit,
     Written,
@@ -65,6 +66,7 @@ class Operations:
         *,
         wait: int | str | None = None,
         timeout: float | None = None,
+        needs_acks: bool = True,
         **parameters: object,
     ) -> HttpResponse:
         """Sends a request, leaving out headers and query parameters that are None, and returns the response.
@@ -76,7 +78,7 @@ class Operations:
             # The order of the arguments of `min` makes a NaN timeout count as _MAX_WAIT_SECONDS.
             seconds = 1.0 if timeout is None else max(0.0, min(_MAX_WAIT_SECONDS, timeout))
         query = target(path, **parameters, wait=wait, timeout=timeout)
-        request = HttpRequest(method, query, body, _without_none(headers), extra_seconds=seconds)
+        request = HttpRequest(method, query, body, _without_none(headers), extra_seconds=seconds, needs_acks=needs_acks)
         return await self._connections.send(request)
 
     async def get(self, key: str) -> bytes | None:
@@ -364,6 +366,31 @@ class Operations:
         async for page in self._pages("GET", prefix=prefix, values=1):
             for key in page["keys"]:
                 yield key, parse_entry(page["entries"][key])
+
+    async def export_records(self) -> AsyncIterator[bytes]:
+        """Iterates over the whole map in pages of records: a line of JSON for each key, with all its attributes.
+
+        Pass each page to `import_records` of another node's client to copy the map.
+        """
+        after = b""
+        while page := (await self._request("POST", "/export", after)).body:
+            last_record = page.removesuffix(b"\n").rpartition(b"\n")[2]
+            after = json.loads(last_record)["key"].encode()
+            yield page
+
+    async def import_records(
+        self, records: bytes, *, first_line: int = 1, wait: int | str | None = None, wait_timeout: float | None = None
+    ) -> Imported:
+        """Writes up to 1,000 records of `export_records`: all of them, or none if the node refuses.
+
+        Errors count the lines from `first_line`. `wait` and `wait_timeout` wait for acks from peers, as in `put`, but
+        too few acks raise no error: check `is_acked` in the result.
+        """
+        response = await self._request(
+            "POST", "/import", records, wait=wait, timeout=wait_timeout, needs_acks=False, line=first_line
+        )
+        counts = response.json()
+        return Imported(counts["imported"], counts["expired"], is_acked=response.status != 202)
 
     async def _pages(self, method: str, **parameters: Any) -> AsyncIterator[dict[str, Any]]:
         """Yields each page of a paginated request to `/keys`, as parsed JSON."""

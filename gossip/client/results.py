@@ -89,6 +89,15 @@ class ManyWritten(NamedTuple):
     """Number of peers that acked the writes, or None if the call had no `wait` argument."""
 
 
+class Imported(NamedTuple):
+    """The result of `import_records`: how many records were written, and how many were skipped as expired."""
+
+    imported: int
+    expired: int
+    is_acked: bool
+    """False if the call had a `wait` argument, and too few peers acked the records in time."""
+
+
 class RateLimit(NamedTuple):
     """The result of `limit`, the rate limit check for one request. The object is truthy if the request is allowed."""
 

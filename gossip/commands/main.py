@@ -23,6 +23,7 @@ from gossip.commands import (
     WrongUsage,
     client_commands,
     fail,
+    transfer,
 )
 from gossip.units import to_seconds
 
@@ -220,6 +221,32 @@ def _parser(with_node_settings: bool) -> _Parser:
         help="count the request as N; with 0, only ask whether another is allowed",
     )
 
+    export = add_client(
+        "export",
+        transfer.run_export,
+        "Write the whole map to a file, as JSON Lines. Each value keeps its expiry, flags and content type.",
+    )
+    _add_file(export, "standard output")
+
+    importing = add_client(
+        "import",
+        transfer.run_import,
+        "Write the keys of an export to the map. They replace values with the same keys; other keys stay. A damaged "
+        "export ends the import with status 4.",
+        f"the map was full and evicted values, or {_TOO_FEW_PEERS}",
+    )
+    _add_file(importing, "standard input")
+    importing.add_argument(
+        "--wait", metavar="N|majority|all", type=_peer_count, default="all", help="peers to wait for, all by default"
+    )
+    importing.add_argument(
+        "--timeout",
+        metavar="SECONDS",
+        type=_seconds,
+        default=transfer.ACK_SECONDS,
+        help=f"time limit for the acks of each 1,000 keys, {transfer.ACK_SECONDS:g} by default",
+    )
+
     add_client("peers", client_commands.run_peers, "Print the state of the node's peers, as JSON.")
     add_client("stats", client_commands.run_stats, "Print statistics of the node.")
 
@@ -233,6 +260,12 @@ def _parser(with_node_settings: bool) -> _Parser:
 
         add_flags(doctor)
     return parser
+
+
+def _add_file(command: _Parser, stream: str) -> None:
+    command.add_argument(
+        "file", metavar="FILE", nargs="?", default=transfer.STANDARD_STREAM, help=f"the export; {stream} by default"
+    )
 
 
 def _add_ttl(command: _Parser) -> None:

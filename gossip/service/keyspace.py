@@ -136,6 +136,10 @@ class Keyspace:
         """Whether a key is a counter (a PN-counter CRDT), whose value is the sum of one shard per node."""
         return key in self._store.counter_keys
 
+    def is_flushable(self, key: bytes) -> bool:
+        """Whether a Redis or memcached client wrote a key's value, so that `flush` deletes it."""
+        return self._store.is_flushable(key)
+
     def touch(self, key: bytes) -> None:
         """Marks a key as recently used, which delays its LRU eviction."""
         self._store.touch(key)
