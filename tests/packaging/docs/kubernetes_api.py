@@ -136,6 +136,9 @@ class KubernetesApi:
             return _NOT_FOUND
         if part == "log":
             return self._read_log(name)
+        if part == "scale":
+            self.objects[kind, name] = merge(self.objects[kind, name], json.loads(body))
+            return {"kind": "Scale", "apiVersion": "autoscaling/v1", **json.loads(body)}
         if method == "DELETE":
             return self.objects.pop((kind, name))
         if method == "PATCH":

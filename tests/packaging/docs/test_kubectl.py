@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from gossip.client import Client
 from gossip.commands.demo.nodes import free_ports
 from tests.packaging.docs.kubernetes_api import KubernetesApi
 from tests.packaging.docs.markdown import RUNBOOK, SECURITY, Example, examples
@@ -26,6 +27,12 @@ PODS = ("POD", "shop-2", "shop-3")
 KUBECTL = """\
 #!/bin/sh
 # There are no containers, so `exec` runs the command here, with the environment of the first pod's node.
+if [ "$1 $2" = "exec -i" ]; then
+    shift 2
+    set -- exec "$@"
+elif [ "$1" = exec ]; then
+    exec < /dev/null  # without -i, the container gets no input
+fi
 if [ "$1 $2 $3 $4 $5" = "exec POD -c gossipcar --" ]; then
     shift 5
     cd {root} && exec env {environ} "$@"
@@ -166,11 +173,26 @@ def test_runbook(cluster: Cluster) -> None:
 def test_upgrade_and_rollback(cluster: Cluster) -> None:
     page = examples(RUNBOOK)
     (upgrade,) = [at for at, example in enumerate(page) if "set image" in example.command]
-    for example in page[upgrade:-1]:
+    (undo,) = [at for at, example in enumerate(page) if "rollout undo" in example.command]
+    for example in page[upgrade:undo]:
         cluster.run(example)
     assert cluster.container["image"] == "IMAGE"
-    cluster.run(page[-1])
+    cluster.run(page[undo])
     assert cluster.container["image"] == "gossipcar:old"
+
+
+def test_copy_a_map(cluster: Cluster) -> None:
+    page = examples(RUNBOOK)
+    (export,) = [at for at, example in enumerate(page) if "gossipcar.py export" in example.command]
+    assert cluster.nodes[0].put("session", b"ann") == 201
+    for example in page[export:]:
+        if "gossipcar.py import" in example.command:
+            with Client(cluster.nodes[0].url, timeout=10) as client:
+                assert client.delete("session", wait="all", wait_timeout=10)
+        cluster.run(example)
+    assert [node.get("session") for node in cluster.nodes] == [b"session=ann\n"] * 3
+    assert not (cluster.folder / "map.jsonl").exists()
+    assert cluster.api.objects["Deployment", "shop"]["spec"]["replicas"] == 3
 
 
 def test_security(cluster: Cluster) -> None:
