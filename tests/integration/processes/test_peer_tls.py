@@ -180,7 +180,7 @@ def test_unfinished_handshakes_block_peers_for_seconds_and_health_never(
     authority: Authority, node: RunningNode
 ) -> None:
     with ExitStack() as stack:
-        for _ in range(70):
+        for _ in range(140):
             stack.enter_context(socket.create_connection(("127.0.0.1", node.peer_port), timeout=10))
         assert requests.get(f"{node.health_url}/healthz", timeout=10).text == "alive\n"
         assert not is_served(node, client_context(authority))
