@@ -5,13 +5,18 @@ Each application is source code with a `{settings}` placeholder, which a test fi
 
 import subprocess
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
+from functools import partial
 
 import requests
 
 from gossip.commands.demo.nodes import free_ports
 from tests.support.cluster import peers_flag
 from tests.support.nodes import RunningNode, wait_until
+
+OUTAGE_SECONDS = 1.5
+"""Seconds for which a killed sidecar stays down while requests wait for it."""
 
 SERVE = """
 from werkzeug.serving import make_server
@@ -74,15 +79,17 @@ class Pods:
 
     def __init__(self, port_flag: str, *flags: str) -> None:
         """`port_flag` is the flag for the port that the applications use, such as `--redis-port`."""
-        ports = free_ports(4)
-        self._places = [*zip(ports[:2], ports[2:], strict=True)]
+        ports = free_ports(6)
+        self._client_ports = ports[4:]
+        self._places = [*zip(ports[:2], ports[2:4], strict=True)]
         self._peers = peers_flag([peer_port for peer_port, _ in self._places])
         self._port_flag, self._flags = port_flag, flags
         self.nodes = [self._run(0), self._run(1)]
 
     def _run(self, number: int) -> RunningNode:
         peer_port, port = self._places[number]
-        return RunningNode(self._peers, f"{self._port_flag}={port}", *self._flags, peer_port=peer_port)
+        flags = self._peers, f"{self._port_flag}={port}", *self._flags
+        return RunningNode(*flags, client_port=self._client_ports[number], peer_port=peer_port)
 
     def restart_node(self, number: int) -> None:
         """Stops a node as Kubernetes does, and starts it again."""
@@ -90,6 +97,18 @@ class Pods:
         self.nodes[number].process.wait(30)
         self.nodes[number].kill()
         self.nodes[number] = self._run(number)
+
+    def during_crash(self, *calls):
+        """Kills the first node with SIGKILL, makes the calls while it is down, and starts it again.
+
+        Returns the result of each call. The node stays down until all calls have returned, or for OUTAGE_SECONDS.
+        """
+        self.nodes[0].kill()
+        with ThreadPoolExecutor(len(calls)) as threads:
+            results = [threads.submit(call) for call in calls]
+            wait(results, timeout=OUTAGE_SECONDS)
+            self.nodes[0] = self._run(0)
+            return [result.result() for result in results]
 
     def kill(self) -> None:
         for node in self.nodes:
@@ -128,3 +147,11 @@ def log_in(url: str, name: str) -> Mapping[str, str]:
 def user(url: str, cookies: Mapping[str, str]) -> str:
     """Returns the name of the user whom an application finds in the session of these cookies, or `anonymous`."""
     return requests.get(f"{url}/user", cookies=dict(cookies), timeout=10).text
+
+
+def assert_crash_goes_unnoticed(pods: Pods, urls: list[str]) -> None:
+    """Asserts that one user stays logged in, and another can log in, while the sidecar of the first URL is down."""
+    cookies = log_in(urls[0], "ann")
+    name, new_cookies = pods.during_crash(partial(user, urls[0], cookies), partial(log_in, urls[0], "bob"))
+    assert name == "ann"
+    assert [user(url, each) for url in urls for each in (cookies, new_cookies)] == ["ann", "bob"] * 2

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.compat.applications import Pods, log_in, user
+from tests.compat.applications import Pods, assert_crash_goes_unnoticed, log_in, user
 from tests.compat.memcached.applications import PROGRAMS, application
 
 
@@ -37,6 +37,18 @@ def test_users_stay_logged_in_while_sidecars_restart(pods: Pods, framework: str)
     for number in (0, 1):
         pods.restart_node(number)
         assert [user(url, cookies) for url in urls] == ["ann", "ann"]
+
+
+@pytest.mark.parametrize("framework", ["Flask", "Express"])
+def test_requests_wait_for_a_killed_sidecar(pods: Pods, framework: str) -> None:
+    assert_crash_goes_unnoticed(pods, pods.urls[framework])
+
+
+def test_django_logs_out_only_users_who_come_while_the_sidecar_is_down(pods: Pods) -> None:
+    url = pods.urls["Django"][0]
+    active, idle = log_in(url, "ann"), log_in(url, "bob")
+    assert pods.during_crash(lambda: user(url, active)) == ["anonymous"]
+    assert user(url, idle) == "bob"
 
 
 def test_pods_share_cached_pages(pods: Pods) -> None:

@@ -1,5 +1,7 @@
 """Applications in two pods, with the settings in `docs/redis-memcached.md` and no code for Gossipcar."""
 
+import asyncio
+import select
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -9,7 +11,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.compat.applications import Pods, log_in, user
+from tests.compat.applications import Pods, assert_crash_goes_unnoticed, log_in, user
 from tests.compat.memcached.test_django import run_django_tests
 from tests.compat.redis.applications import application, settings
 from tests.packaging.docs.test_recipes import Application
@@ -47,10 +49,26 @@ def test_users_stay_logged_in_while_sidecars_restart(pods: Pods, packages: Path,
             assert [user(url, cookies) for url in urls] == ["ann", "ann"]
 
 
+@pytest.mark.parametrize("framework", ["Django", "Flask", "Express"])
+def test_requests_wait_for_a_killed_sidecar(pods: Pods, packages: Path, framework: str) -> None:
+    with ExitStack() as stack:
+        urls = [stack.enter_context(application(framework, node, packages)) for node in pods.nodes]
+        assert_crash_goes_unnoticed(pods, urls)
+
+
+def test_php_lacks_the_session_only_while_the_sidecar_is_down(pods: Pods, packages: Path) -> None:
+    with application("PHP", pods.nodes[0], packages) as url:
+        cookies = log_in(url, "ann")
+        (page,) = pods.during_crash(lambda: user(url, cookies))
+        assert page.endswith("anonymous")
+        assert user(url, cookies) == "ann"
+
+
 def test_pods_share_cached_pages(pods: Pods, packages: Path) -> None:
     with ExitStack() as stack:
         urls = [stack.enter_context(application("Flask", node, packages)) for node in pods.nodes]
-        assert len({requests.get(f"{url}/report", timeout=10).text for url in urls * 2}) == 1
+        (report,) = {requests.get(f"{url}/report", timeout=10).text for url in urls * 2}
+        assert pods.during_crash(lambda: requests.get(f"{urls[0]}/report", timeout=10).text) == [report]
 
 
 LISTEN = """
@@ -74,6 +92,17 @@ def test_socket_io_reaches_clients_of_all_pods(pods: Pods, packages: Path) -> No
         wait_until(lambda: [requests.get(f"{url}/count", timeout=10).text for url in urls] == ["2", "2"])
         requests.get(f"{urls[0]}/hello", timeout=10)
         assert [listener.stdout.readline() for listener in listeners] == ["hello\n"] * 2
+
+        pods.during_crash(lambda: requests.get(f"{urls[0]}/delayed", timeout=10))
+        assert [listener.stdout.readline() for listener in listeners] == ["delayed\n"] * 2
+
+        def event_arrives() -> bool:
+            requests.get(f"{urls[1]}/again", timeout=10)
+            readable, _, _ = select.select([listeners[0].stdout], [], [], 0.1)
+            return bool(readable)
+
+        wait_until(event_arrives, what="the new subscription")
+        assert listeners[0].stdout.readline() == "again\n"
 
 
 CHANNELS = """
@@ -102,6 +131,30 @@ def test_channels_reach_consumers_of_all_pods(pods: Pods) -> None:
     assert here["asyncio"].run(talk()) == {"type": "chat", "text": "hello"}
 
 
+def test_channels_send_and_receive_after_a_killed_sidecar(pods: Pods) -> None:
+    here, there = ({}, {})
+    for node, names in zip(pods.nodes, (here, there), strict=True):
+        exec(CHANNELS.format(settings=settings("Django", "python", node)), names)
+
+    async def talk() -> None:
+        loop = asyncio.get_running_loop()
+        crashing, other = here["layer"](), there["layer"]()
+        crashing_channel, other_channel = await crashing.new_channel(), await other.new_channel()
+
+        def send() -> None:
+            asyncio.run_coroutine_threadsafe(crashing.send(other_channel, {"text": "delayed"}), loop).result(30)
+
+        await asyncio.to_thread(pods.during_crash, send)
+        assert await other.receive(other_channel) == {"text": "delayed"}
+        received = asyncio.create_task(crashing.receive(crashing_channel))
+        while not received.done():  # messages are lost until the consumer has subscribed again
+            await other.send(crashing_channel, {"text": "again"})
+            await asyncio.wait([received], timeout=0.1)
+        assert received.result() == {"text": "again"}
+
+    asyncio.run(asyncio.wait_for(talk(), 30))
+
+
 def test_rate_limits_in_express(pods: Pods, packages: Path) -> None:
     """The documented store for express-rate-limit enforces one limit across both pods."""
     ask = """
@@ -121,6 +174,8 @@ app.listen(0, "127.0.0.1", function () { console.log(JSON.stringify(this.address
         statuses = [requests.get(url, timeout=10).status_code for url in urls * 10]
         assert statuses[:5] == [200] * 5
         assert statuses[5:].count(200) <= 2, "some, while a busy pod doesn't know yet; five without a shared limit"
+        assert pods.during_crash(lambda: requests.get(urls[0], timeout=10).status_code) == [500]
+        wait_until(lambda: requests.get(urls[0], timeout=10).status_code == 429, what="the limit after the restart")
 
 
 DJANGO_SETTINGS = """

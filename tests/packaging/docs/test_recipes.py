@@ -5,11 +5,13 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from gossip.client import Client
+from tests.compat.applications import Pods
 from tests.packaging.docs.markdown import GUIDE
 from tests.support.cluster import cluster
 from tests.support.nodes import ROOT, RunningNode, wait_until
@@ -205,6 +207,44 @@ def test_rate_limits(language: str, node: RunningNode, other_pod: Client) -> Non
         assert [application.call("may_log_in", user) for _ in range(6)] == [True] * 5 + [False]
         assert application.call("may_log_in", "bob") is True
         wait_until(lambda: not other_pod.limit(f"login/{user}", max=5, per=60, cost=0))
+
+
+def test_recipes_go_on_after_a_killed_sidecar(language: str) -> None:
+    """Presence, cache invalidation and live updates run in the background, so they must resume by themselves."""
+    rests = {
+        "python": {
+            "Presence": "from queue import Queue\nThread(target=serve, args=(iter(Queue().get, 0), 'ann')).start()",
+            "Cache invalidation": "cache['price'] = 1\ndef seen(): return 'price' not in cache\n"
+            "def fill(): cache['price'] = 1",
+            "Live updates": "texts = []\nclass Browser: send = texts.append\nconnections.add(Browser())\n"
+            "def seen(): return bool(texts)",
+        },
+        "js": {
+            "Presence": "connected({ on() {} }, 'ann');",
+            "Cache invalidation": "const fill = () => void cache.set('price', 1), seen = () => !cache.has('price');",
+            "Live updates": "let text; connected({ on() {}, send: (got) => (text = got) }); const seen = () => !!text;",
+        },
+    }[language]
+    with ExitStack() as stack:
+        pods = Pods("--redis-port")
+        stack.callback(pods.kill)
+        other_pod = stack.enter_context(Client(pods.nodes[1].url, timeout=10))
+        presence, cache, updates = (
+            stack.enter_context(Application(language, pods.nodes[0], title, rest + CALLS[language]))
+            for title, rest in rests.items()
+        )
+        wait_until(lambda: presence.call("online") == ["ann"])
+        cache.call("changed", "price")
+        wait_until(lambda: cache.call("seen"))
+        assert updates.call("seen") is False
+        cache.call("fill")
+
+        pods.during_crash(lambda: other_pod.put("changed/price", "while the sidecar is down"))
+
+        other_pod.delete_prefix("presence/")
+        wait_until(lambda: presence.call("online") == ["ann"], what="a renewal")
+        wait_until(lambda: cache.call("seen"), what="the missed invalidation")
+        wait_until(lambda: other_pod.publish("chat", "hello") or updates.call("seen"), what="a message")
 
 
 def test_every_recipe_is_tested() -> None:
