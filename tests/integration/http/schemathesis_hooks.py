@@ -24,6 +24,9 @@ def before_call(context: schemathesis.HookContext, case: Any, kwargs: dict[str, 
         case.query.pop("cost", None)
     elif case.path == "/map" and case.method == "POST":
         complete_items(case)
+    elif case.path == "/import" and case.method == "POST":
+        # A schema can't describe JSON Lines, so the random bytes are replaced by a record.
+        case.body, case.media_type = b'{"key": "imported", "value": "1"}\n', "application/octet-stream"
     if random.random() < 0.5:
         for parameters, name in ((case.path_parameters, "key"), (case.query, "k")):
             if name in parameters:
