@@ -197,10 +197,10 @@ def test_copy_a_map(cluster: Cluster) -> None:
 
 def test_security(cluster: Cluster) -> None:
     """Nodes can use the secret and the certificate that the page creates, and pods get the secret."""
-    render_example(cluster.folder, with_components("sidecar", "secured"))
+    render_example(cluster.folder, with_components("sidecar", "secret"))
     printed = {example.command: cluster.run(example) for example in examples(SECURITY)}
     locked = parse(printed["kubectl apply -k ."])
-    assert only("NetworkPolicy", locked)["metadata"]["name"] == "gossipcar-peers"
+    assert "NetworkPolicy" not in {document["kind"] for document in locked}, "a policy could open other ports"
     assert only("Deployment", locked)["spec"]["template"]["spec"]["volumes"][0]["secret"] == {
         "secretName": "gossipcar-peers"
     }

@@ -105,6 +105,7 @@ senders = st.builds(
     eviction_watermark=st.none() | st.builds(EvictionWatermark, u64, u64),
     name=st.text(st.characters(exclude_categories=["Cs"]), max_size=60),
     version=st.sampled_from(["", "0.5.0"]),
+    host=st.just("") | st.just("fd00::1") | st.ip_addresses(v=4).map(str),
 )
 
 key_digests = st.builds(

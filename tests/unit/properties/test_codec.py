@@ -37,7 +37,7 @@ def test_random_bytes_after_a_valid_start_are_safe(data: bytes) -> None:
     decoded(b"GC\x01\x00" + data)
 
 
-@given(st.lists(st.tuples(st.integers(0, 9), st.binary(max_size=200)), max_size=4))
+@given(st.lists(st.tuples(st.integers(0, 13), st.binary(max_size=200)), max_size=4))
 def test_random_sections_are_safe(sections: list[tuple[int, bytes]]) -> None:
     head = b"GC\x01\x00" + bytes(HEAD_BYTES - 4)
     decoded(head + b"".join(struct.pack(">BI", tag, len(content)) + content for tag, content in sections))
