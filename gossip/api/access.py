@@ -76,7 +76,7 @@ class AccessControl:
         """Wraps the router `route`.
 
         `hosts` are the lower-case host names that are served besides localhost. `origins` are the web origins that CORS
-        allows. `tokens` returns the currently valid tokens, or an empty tuple if clients need no token.
+        allows. `tokens` returns the currently valid bearer tokens, or an empty tuple if clients need no token.
         """
         self._route = route
         self._hosts = {"localhost", *hosts}
@@ -90,9 +90,7 @@ class AccessControl:
         )
 
     def version(self) -> object:
-        """Returns the valid tokens. When the result changes, access decisions that the server has cached are
-        outdated.
-        """
+        """Returns the valid bearer tokens, as a version: when they change, cached access decisions are outdated."""
         return self._tokens()
 
     def __call__(self, head: RequestHead) -> Endpoint:
@@ -108,7 +106,8 @@ class AccessControl:
     def _intercept(self, head: RequestHead, origin: str) -> Endpoint | None:
         """Returns the endpoint for a refused request, a CORS preflight, or the status page without a token.
 
-        Returns None if the request passes all checks and should be routed normally.
+        `origin` is the request's Origin header. Returns None if the request passes all checks and should be routed
+        normally.
         """
         if not self._serves_host(head.headers.get(b"host")):
             return failing_endpoint(421, self._wrong_host)
@@ -164,7 +163,7 @@ def _has_token(head: RequestHead, tokens: Collection[bytes]) -> bool:
 
 
 class _TokenCheckedFeed:
-    """Wraps a stream's feed, and ends the stream as soon as the token of its request is no longer valid."""
+    """Wraps the source of a streamed response, and ends the stream once its request's bearer token is invalid."""
 
     def __init__(self, feed: Feed, head: RequestHead, tokens: Callable[[], tuple[bytes, ...]]) -> None:
         self._feed = feed
@@ -194,7 +193,10 @@ class _TokenCheckedFeed:
 
 
 def _with_token_check(endpoint: Endpoint, tokens: Callable[[], tuple[bytes, ...]]) -> Endpoint:
-    """Returns a copy of an endpoint whose streamed responses end when the request's token is removed."""
+    """Returns a copy of an endpoint whose streamed responses end when the request's token is removed.
+
+    `tokens` returns the currently valid bearer tokens.
+    """
 
     def answer(request: Request) -> Response:
         try:

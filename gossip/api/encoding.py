@@ -76,7 +76,7 @@ def max_json_bytes(keys: Iterable[bytes] = (), entries: Iterable[tuple[bytes, En
 
 
 def entry_to_json(entry: Entry) -> dict[str, Any]:
-    """Returns the JSON object for an entry that has a value."""
+    """Returns the JSON object with an entry's value and metadata. The entry must not be a tombstone."""
     value = entry.value or b""
     try:
         content = {"value": value.decode()}

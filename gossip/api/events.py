@@ -53,19 +53,21 @@ class EventEncoder:
         self._store = store
         self._changes = store.changes
         self._until = 0
-        """The sequence number of the last change that watchers get in the streaming thread's current turn."""
+        """The sequence number of the last map change that watchers get in the streaming thread's current pass."""
         self._pages: BoundedDict[tuple[int, KeyFilter], tuple[bytes, int] | None] = BoundedDict(_CACHED_PAGES)
-        """Cached pages: (sequence number before the page, filter) -> (encoded events, last sequence number covered).
+        """Cached batches of events for watchers.
 
-        The value is None if the change log no longer reaches back to the page.
+        Maps (sequence number before the batch, key filter) to (encoded events, last sequence number covered), or to
+        None if the store's change log no longer reaches back that far.
         """
         self._encoded: dict[int, bytes] = {}
         """Cached encoded events, by the sequence number of their change."""
         self._encoded_bytes = 0
 
     def start_turn(self) -> None:
-        """Starts a turn of the streaming thread: makes all changes so far available to watchers, and clears the
-        caches.
+        """Makes all map changes so far available to watchers, and clears the caches of encoded events.
+
+        The streaming thread calls this method before each pass over its clients.
         """
         self._store.flush_counters()
         self._until = self._changes.wake_after_latest()
@@ -77,11 +79,11 @@ class EventEncoder:
         return int(match[2]) if match and match[1] == f"{self._store.node_id:016x}" else None
 
     def since(self, number: int | None, filter: KeyFilter) -> tuple[bytes, int]:
-        """Returns the next page of encoded events after the change `number`, and the last sequence number that it
-        covers.
+        """Returns the next server-sent events for the keys in `filter`, and the last sequence number that they cover.
 
-        The page is empty if nothing has changed. It is a `reset` event if `number` is None or too old for the change
-        log.
+        `number` is the sequence number of the last change that the client has seen. The bytes are empty if nothing has
+        changed. If `number` is None or too old for the change log, they are a `reset` event, which tells the client to
+        read its keys again.
         """
         while number is not None:
             if (number, filter) not in self._pages:
@@ -96,16 +98,18 @@ class EventEncoder:
         return self.encode(self._until, "reset", {}), self._until
 
     def keepalive(self, number: int | None) -> bytes:
-        """Returns a server-sent events comment as a keep-alive, with the event ID of the change `number` unless it is
-        None.
+        """Returns a server-sent events comment that keeps an idle stream open.
+
+        Unless `number` is None, it includes an event ID from which a client resumes after the change with that sequence
+        number.
         """
         return b": connected\n" + (b"" if number is None else b"id: %b\n" % self._id(number)) + b"\n"
 
     def _encode_page(self, number: int, filter: KeyFilter) -> tuple[bytes, int] | None:
-        """Returns a page of events after the change `number`, and the last sequence number that the page covers.
+        """Encodes a batch of server-sent events for the changes after sequence number `number` that match `filter`.
 
-        Returns None if the change log no longer reaches back to `number`. Of several changes of one key in a page, only
-        the last becomes an event.
+        Returns the events and the last sequence number that they cover; None if the change log no longer reaches back
+        to `number`. Of several changes of one key in a batch, only the last becomes an event.
         """
         changes = self._changes.since(number, self._until, _PAGE_CHANGES)
         if changes is None:
@@ -151,8 +155,9 @@ class EventEncoder:
         return self._encoded[number]
 
     def encode(self, number: int, event: str, data: dict[str, object]) -> bytes:
-        """Returns one server-sent event with JSON data. A client that resumes with its ID continues after change
-        `number`.
+        """Returns one server-sent event of the type `event`, with `data` as JSON.
+
+        A client that resumes with the event's ID continues after the change with the sequence number `number`.
         """
         return b"id: %b\nevent: %b\ndata: %b\n\n" % (self._id(number), event.encode(), json.dumps(data).encode())
 

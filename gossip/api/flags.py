@@ -34,7 +34,7 @@ MAX_FLAGS_BYTES = 16 * 2**20
 """Maximum size in bytes of the JSON of all flags, which the node keeps in memory. About 150,000 flags fit."""
 
 _STREAMS = [{"type": "sse", "endpoint": {"requestUri": EVENTS_PATH}}]
-"""The OFREP `eventStreams` field, which tells OpenFeature providers where to listen for changes of flags."""
+"""The OFREP `eventStreams` field, which tells OpenFeature client libraries where to listen for changes of flags."""
 
 _BOOLEANS = {"on": True, "off": False}
 """Words that count as boolean flag values, in addition to JSON's `true` and `false`."""
@@ -57,7 +57,7 @@ class _Evaluation(NamedTuple):
 
 
 class _Snapshot(NamedTuple):
-    """An evaluation of all flags, with the `id` of the store that was read and the monotonic time of the read."""
+    """An evaluation of all feature flags, with the store's `id()` and the time of the read in monotonic seconds."""
 
     store_id: int
     read_at: float
@@ -65,7 +65,7 @@ class _Snapshot(NamedTuple):
 
 
 _latest: _Snapshot | None = None
-"""The most recent evaluation of all flags, which concurrent requests share. Guarded by `_evaluation_lock`."""
+"""The most recent evaluation of all feature flags, shared by concurrent requests under `_evaluation_lock`."""
 
 
 class _EvaluationError(Exception):
@@ -83,14 +83,14 @@ def context_limit(_: ApiServices) -> BodyLimit:
 
 
 def is_large_flag(services: ApiServices, request: Request) -> bool:
-    """Returns whether a flag's value or the request's context is so large that the evaluation needs a worker thread."""
+    """Returns whether a feature flag's value or the request body is so large that parsing needs a worker thread."""
     entry = services.keyspace.peek(parse_path_key(_encoded_key(request)))
     has_large_context = (request.head.framing.length or 0) > _EVENT_LOOP_BYTES
     return has_large_context or (entry is not None and len(entry.value or b"") > _EVENT_LOOP_BYTES)
 
 
 def evaluate_flag(services: ApiServices, request: Request) -> Response:
-    """Returns the OFREP evaluation of the flag that the path names, or 404 if the flag does not exist."""
+    """Returns the value of the feature flag in the path, in OpenFeature's format (OFREP); 404 if there is none."""
     name = request.head.path[len(FLAGS_PATH) + 1 :].decode("latin-1")
     try:
         key = parse_path_key(_encoded_key(request))
@@ -113,7 +113,7 @@ def evaluate_flag(services: ApiServices, request: Request) -> Response:
 
 
 def evaluate_flags(services: ApiServices, request: Request) -> Response:
-    """Returns the OFREP evaluation of all flags, or 304 if the client's ETag is still current."""
+    """Returns all feature flags in OpenFeature's format (OFREP), or 304 if the client's ETag is still current."""
     store, arrival = services.store, services.monotonic()
 
     def read() -> _Evaluation:
@@ -140,11 +140,12 @@ def evaluate_flags(services: ApiServices, request: Request) -> Response:
     return Response(200, (content,), JSON, headers)
 
 
-# The latest result is cached, because providers poll all flags although the flags seldom change.
+# The latest response is cached, because OpenFeature clients poll all feature flags, which seldom change.
 @lru_cache(maxsize=1)
 def _evaluate_all(flags: tuple[tuple[bytes, Entry], ...]) -> _Evaluation:
-    """Returns the OFREP JSON for a tuple of (key, entry) flags, and its ETag. Raises _EvaluationError if it is too
-    long.
+    """Returns the OpenFeature (OFREP) JSON for feature flags, given as (key, entry), and its ETag.
+
+    Raises _EvaluationError if the JSON is too long.
     """
     chunks: list[bytes] = []
     size = 0
@@ -167,7 +168,7 @@ def _evaluate_all(flags: tuple[tuple[bytes, Entry], ...]) -> _Evaluation:
 
 
 class _FlagWatcher(Watcher):
-    """A feed that sends an OpenFeature provider one `refetchEvaluation` event whenever flags have changed."""
+    """An event stream that tells an OpenFeature client to fetch the feature flags again whenever they change."""
 
     def next_chunk(self, now: float) -> bytes:
         chunk = super().next_chunk(now)
@@ -210,9 +211,9 @@ def _check_context(request: Request) -> None:
 
 
 def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
-    """Returns the OFREP result for one flag, whose stored value is read as `on` or `off`, as JSON, or else as a string.
+    """Returns one feature flag in OpenFeature's result format (OFREP).
 
-    Raises _EvaluationError if the value is not text.
+    The stored value is read as `on` or `off`, as JSON, or else as a string. Raises _EvaluationError if it is not text.
     """
     try:
         text = to_utf8(entry.value or b"").decode()
@@ -230,7 +231,7 @@ def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
             value = text if "\n" in line else line
     # A flag set to JSON null means "use the application's default", which OFREP expresses by omitting the value.
     content = {"reason": "DEFAULT"} if value is None else {"value": value, "reason": "STATIC"}
-    # The result always names a variant, because some OpenFeature providers require one.
+    # Some OpenFeature client libraries require a `variant`, a name for the flag's value, so there always is one.
     return {"key": _name(key), **content, "variant": "default"}
 
 

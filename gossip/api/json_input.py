@@ -26,7 +26,7 @@ MAX_ITEMS = 1_000
 """Maximum number of keys in one bulk write. A write of this size blocks other writes for about 10 ms."""
 
 _QUOTES_PER_ITEM, _BRACKETS_PER_ITEM = 64, 32
-"""Quote characters and brackets that a bulk write may have for each allowed key: several times what an entry needs."""
+"""Limits on the JSON of a bulk write: quote characters and brackets per allowed key, several times the usual need."""
 
 _MAX_DEPTH = 20
 
@@ -63,10 +63,12 @@ def parse_items(
     default_expiry: int = 0,
     max_items: int = MAX_ITEMS,
 ) -> dict[bytes, tuple[bytes, bytes]]:
-    """Parses the JSON object of a bulk write. Returns (value, encoded attributes) by key. Raises HttpError.
+    """Parses the JSON object of a bulk write. Returns (value, encoded expiry and content type) by key.
 
-    `expiry_after` converts an entry's `ttl` in seconds to an expiry time. Entries without a `ttl` get `default_expiry`.
-    If `default_expiry` is 0, they keep their own `expiry` field, even if that time has passed.
+    `expiry_after` converts an entry's `ttl` in seconds to an expiry time, in microseconds since the Unix epoch. Entries
+    without a `ttl` get `default_expiry`. If `default_expiry` is 0, they keep their own `expiry` field, even if that
+    time has passed. Raises HttpError, also for a value over `max_value_bytes`, or for too much JSON for `max_items`
+    keys.
     """
     check_structure(body, max_items)
     try:
@@ -124,13 +126,16 @@ def _unescape(text: bytes) -> bytes:
 
 
 def _is_deep(brackets: bytes) -> bool:
-    """Returns whether brackets nest deeper than `_MAX_DEPTH`. Parsing deep JSON overflows the stack of some Pythons."""
+    """Returns whether the brackets of a JSON text nest so deeply that parsing could overflow the stack."""
     depths = accumulate(1 if bracket in b"[{" else -1 for bracket in brackets)
     return max(depths, default=0) > _MAX_DEPTH
 
 
 def check_structure(body: bytes, max_items: int) -> None:
-    """Raises HttpError if a JSON text is nested too deeply, or has too many strings or brackets. Does not parse it."""
+    """Raises HttpError if a JSON text is nested too deeply, or has too many strings or brackets for `max_items` keys.
+
+    Does not parse the text.
+    """
     too_many = HttpError(413, f"the JSON has too many values; write up to {max_items} keys in one request")
     if _unescape(body).count(b'"') > _QUOTES_PER_ITEM * max_items:
         raise too_many
@@ -157,7 +162,11 @@ def _check_form(items: object) -> None:
 def parse_item(
     key: str, item: object, max_value_bytes: int, expiry_after: Callable[[float | None], int], default_expiry: int
 ) -> tuple[bytes, bytes]:
-    """Returns (value, encoded attributes) for the JSON of one entry, as `parse_items` does. Raises HttpError."""
+    """Returns (value, encoded expiry and content type) for `item`, the JSON object of one key. Raises HttpError.
+
+    `expiry_after` converts the object's `ttl` in seconds to an expiry time, in microseconds since the Unix epoch.
+    Without a `ttl`, the expiry is `default_expiry`, or if that is 0, the object's own `expiry` field.
+    """
     if not isinstance(item, dict) or (item.get("value") is None) == (item.get("base64") is None):
         raise HttpError(422, f"the value of {key[:100]!r} must be an object such as {_ITEM}")
     value = _parse_base64(key, item["base64"]) if item.get("value") is None else _parse_text(key, item["value"])

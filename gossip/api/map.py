@@ -34,8 +34,8 @@ SMALL_VALUE_BYTES = 1024
 _FEW_KEYS = COALESCE_BYTES // SMALL_VALUE_BYTES
 """The maximum number of keys in a read for which small values are copied into the response lines.
 
-A response for more keys only references the stored values, so it needs no memory budget. If a slow reader held budget
-for such a response, all large request bodies would have to wait.
+A response for more keys only references the stored values, so it needs none of the server's memory budget for bodies in
+flight. If a slow reader held budget for such a response, all large request bodies would have to wait.
 """
 MAX_JSON_VALUES = 16 * 2**20
 """Maximum total size in bytes of the values in one JSON response, which is built in memory before it is sent."""
@@ -151,7 +151,7 @@ def read_value(services: ApiServices, request: Request) -> Response:
         return ABSENT
     headers = request.head.headers
     if has_condition(headers) or b"if-modified-since" in headers:
-        # A value changes without a new date when a counter's shard expires, or when the seed file is edited.
+        # Last-Modified misses two changes: one node's share of a counter expiring, and an edit of the initial values.
         has_date = not keyspace.is_counter(key) and entry.stamp > REVISED_SEED_TIME
         if is_not_modified(headers, entry, has_date):
             return Response(304, headers=entry_headers(entry))
@@ -176,7 +176,10 @@ def _path_key(request: Request) -> bytes:
 def _write(
     services: ApiServices, request: Request, key: bytes, parameters: Mapping[str, str], content_type: bytes = b""
 ) -> Response:
-    """Stores the request body under `key` if the request's condition holds. Returns a response with the new ETag."""
+    """Stores the request body under `key` if the request's `If-…` headers hold. The response has the new ETag.
+
+    `parameters` are the query parameters, such as `ttl` and `wait`.
+    """
     store, write = services.store, Write(services, parameters)
     if store.draining:
         raise write_error(store, StoreDraining())

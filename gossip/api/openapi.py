@@ -370,7 +370,10 @@ def _evaluate_flags() -> Spec:
 def _operation(
     id: str, summary: str, parameters: list[Spec], responses: dict[int, Spec], *errors: int, body: Spec | None = None
 ) -> Spec:
-    """Returns an OpenAPI operation. `errors` are the statuses that it can return in addition to `_COMMON_ERRORS`."""
+    """Returns an OpenAPI operation with the operationId `id`, and with `body` as its request body.
+
+    `errors` are the HTTP error statuses that it can return, besides the ones that every operation can return.
+    """
     refs = {status: {"$ref": f"#/components/responses/{status}"} for status in sorted((*_COMMON_ERRORS, *errors))}
     return {
         "operationId": id,
@@ -392,7 +395,8 @@ def _write(
 ) -> Spec:
     """Returns the OpenAPI operation for a write, with the parameters for conditions and for waiting for acks.
 
-    `done` maps each success status to its description.
+    `done` maps each success status to its description, and `errors` are further error statuses. `content` and `headers`
+    describe the body and the headers of a successful response.
     """
 
     def response(meaning: str, has_waited: bool) -> Spec:
@@ -493,7 +497,10 @@ def _ref(schema: str) -> Spec:
 
 
 def _object(properties: Spec, optional: Collection[str] = ()) -> Spec:
-    """Returns the schema of a JSON object with the given properties. It allows others, which later releases may add."""
+    """Returns the schema of a JSON object with `properties`, which are required unless named in `optional`.
+
+    The schema allows other properties, which later releases may add.
+    """
     required = [name for name in properties if name not in optional]
     return {"type": "object", "properties": properties, **({"required": required} if required else {})}
 

@@ -16,7 +16,7 @@ from gossip.store.entry import MAX_KEY_BYTES
 T = TypeVar("T")
 
 _CACHED_BYTES = 128 * 1024
-"""Maximum total length in bytes of the raw queries in the cache. The parsed results take up to 100 times as much."""
+"""Maximum total bytes of the URL query strings in the parse cache. Their parsed forms take up to 100 times as much."""
 
 _PERCENT = ord("%")
 """The percent sign as an integer, for which `in` searches bytes several times as fast as for `b"%"`."""
@@ -36,9 +36,9 @@ class Query(NamedTuple):
     """A parsed query string: the keys that it names, and its other parameters."""
 
     keys: tuple[bytes, ...]
-    """All values of the parameter `k`, in order, as UTF-8 bytes."""
+    """The map keys that the URL names: all values of the query parameter `k`, in order, as UTF-8 bytes."""
     parameters: dict[str, str]
-    """All parameters except `k`, decoded, by name. If a name is repeated, its last value counts."""
+    """All URL query parameters except `k` (the map keys), decoded, by name. A repeated name has its last value."""
 
 
 class ParseCache(dict[bytes, T]):

@@ -32,7 +32,7 @@ _BATCH_SECONDS = 0.005
 """Minimum seconds between two chunks for one subscriber, so that a burst of messages is batched into few sends."""
 
 _NAME_BYTES = SUBSCRIPTION_BYTES + 100
-"""Estimated memory overhead in bytes of one subscribed channel or pattern, in the broker and in the feed together."""
+"""Estimated memory overhead in bytes of one subscribed channel or pattern, in the broker and the HTTP stream."""
 
 _TOO_LONG = "the message is too long (limit {} bytes); write it to the map, and publish its key"
 _TOO_MANY = (
@@ -127,13 +127,14 @@ def _parse_names(query: bytes, parameter: str) -> tuple[bytes, ...]:
 
 
 class Subscription:
-    """The feed of one subscriber's stream: queues the broker's messages, and yields them as server-sent events."""
+    """One HTTP pub/sub subscriber: queues the broker's messages, and yields them as server-sent events."""
 
     def __init__(
         self, services: ApiServices, names: list[tuple[bytes, bool]], encode: Callable[[tuple[Publication, ...]], bytes]
     ) -> None:
-        """Creates the feed for the subscriptions `names`, given as (name, is_pattern). `encode` turns messages into
-        events.
+        """Prepares a stream for the channels and patterns in `names`, given as (name, is_pattern).
+
+        `encode` turns pub/sub messages into server-sent events.
         """
         self._broker = services.broker
         self._bootstrap = services.bootstrap
@@ -143,19 +144,19 @@ class Subscription:
         self._encode = encode
         self.queue = SendQueue()
         self._is_connected = False
-        """Whether the client has been sent the `connected` comment. Messages that arrive earlier are dropped."""
+        """Whether the subscriber was sent `: connected`, its stream's first line. Earlier messages are dropped."""
         self._is_too_slow = False
         self._is_awake = False
         """Whether the streaming thread is already due to call `next_chunk`, so that a new message need not wake it."""
         self._keepalive_at = 0.0
-        """The monotonic time at which to send a keep-alive comment, unless a message is sent earlier."""
+        """When to send a keep-alive comment unless a message is sent earlier, in monotonic seconds."""
         self._next_at = 0.0
-        """The monotonic time at which the next batch of messages is due to be sent."""
+        """When the subscriber's next batch of pub/sub messages is due, in monotonic seconds."""
         self.ended = False
 
     @property
     def deadline(self) -> float:
-        """The monotonic time at which the next batch of messages, or else the next keep-alive comment, is due."""
+        """When the next batch of messages, or else the next keep-alive comment, is due, in monotonic seconds."""
         return self._next_at if self._is_awake else self._keepalive_at
 
     def subscribe(self) -> None:
@@ -170,12 +171,13 @@ class Subscription:
     def next_chunk(self, now: float) -> bytes:
         """Returns the next events for the subscriber, a keep-alive comment, or empty bytes.
 
-        Nothing is sent until the node's bootstrap is complete, because the bootstrap also copies old messages.
+        `now` is in monotonic seconds. Nothing is sent until the node's bootstrap is complete, because the bootstrap
+        also copies old messages.
         """
         if not self._is_connected:
             return self._connect(now)
         if now >= self._next_at:
-            # The flag is cleared before the queue is read, so that a message that arrives meanwhile wakes the thread.
+            # Cleared before the queue is read, so that a message that arrives meanwhile wakes the streaming thread.
             self._is_awake = False
         if self._is_too_slow:
             log.warning("subscriber disconnected, because too many messages were waiting for it")

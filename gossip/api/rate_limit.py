@@ -41,7 +41,10 @@ def limit_rate(services: ApiServices, request: Request) -> Response:
 
 @lru_cache(maxsize=128)
 def _parse_policy(quota: str, seconds: str, cost: str) -> tuple[int, int, int, tuple[str, str]]:
-    """Validates the parameters `max`, `per` and `cost`. Returns them as integers, and the RateLimit-Policy header."""
+    """Validates a rate limit's query parameters. Returns them as integers, and the RateLimit-Policy header.
+
+    The limit is `quota` requests (`max` in the URL) per `seconds` (`per`). This request counts as `cost` requests.
+    """
     if not _NUMBER.fullmatch(quota) or not int(quota):
         raise HttpError(422, "max must be a whole number of up to 15 digits, at least 1, for example max=5")
     if not _NUMBER.fullmatch(seconds) or not 1 <= int(seconds) <= MAX_WINDOW_SECONDS:

@@ -56,7 +56,8 @@ _RANGE_FROM_START = re.compile(rb"bytes[ =](?:0-([0-9]{1,18})|\*)/([0-9]{1,18})"
 class Route(NamedTuple):
     """One row of a port's routing table: a method and a path, their handler, and the conditions for running it.
 
-    The fields `blocks` and `reads_map` are either constant, or a function of the request head.
+    The fields `blocks` (needs a worker thread) and `reads_map` (must wait for the bootstrap) are either constant, or a
+    function of the request head.
     """
 
     method: str
@@ -228,7 +229,7 @@ def _blocks_now(route: Route, services: ApiServices) -> Callable[[Request], bool
         return None
 
     def blocks_now(request: Request) -> bool:
-        # A request for keys may have to wait for a running long transaction, which the event loop must not do.
+        # A slow transaction on another thread may have reserved the request's keys, and the event loop must not wait.
         if uses_keys and long_transactions:
             return True
         try:
@@ -246,9 +247,9 @@ def _applies(rule: bool | Callable[[RequestHead], bool], head: RequestHead) -> b
 
 
 def _after_bootstrap(services: ApiServices, endpoint: Endpoint) -> Endpoint:
-    """Returns a copy of an endpoint that first waits until the node serves reads, and answers 503 on a timeout.
+    """Returns a copy of an endpoint that first waits for the node's bootstrap, and answers 503 on a timeout.
 
-    The copy also works after the bootstrap, which matters because the server may keep it in the request cache.
+    The copy also works after the bootstrap, which matters because the server may cache it for repeated requests.
     """
 
     def answer(request: Request) -> Response:

@@ -19,7 +19,10 @@ The ratio allows for JSON escapes. A larger file could exhaust the memory before
 
 
 def read_seeds(settings: Settings) -> dict[bytes, tuple[bytes, bytes]]:
-    """Returns each unexpired value in SEED_FILE with its attributes. Raises SettingError if the file is unusable."""
+    """Reads the node's initial values from SEED_FILE. Returns (value, encoded expiry and content type) by key.
+
+    Skips expired values. Raises SettingError if the file is unusable.
+    """
     if not settings.seed_file:
         return {}
     limit = _SEED_FILE_RATIO * settings.max_store_bytes + _SEED_FILE_BYTES
@@ -43,5 +46,5 @@ def _without_expired(seeds: dict[bytes, tuple[bytes, bytes]]) -> dict[bytes, tup
 
 
 def _refuse_ttl(ttl: float | None) -> int:
-    """Raises HttpError for a `ttl` in the seed file: nodes start at different times, so their expiries would differ."""
+    """Raises HttpError for a `ttl` in the file of initial values, because each node would compute another expiry."""
     raise HttpError(422, "values to start with cannot have a ttl")

@@ -42,10 +42,10 @@ from gossip.store.entry import (
 from gossip.store.errors import WriteRefused
 
 PAGE_BYTES = 256 * 1024
-"""A page of an export ends with the record at which its keys and values reach this many bytes."""
+"""A response of `POST /export` ends with the entry at which its keys and values reach this many bytes."""
 
 _RECORD_OVERHEAD_BYTES = 512 * 1024
-"""Upper bound for the bytes of a record without its value: the longest key, fully escaped, and the attributes."""
+"""Upper bound in bytes for one JSON line of an export without its value: the longest key, escaped, and metadata."""
 
 _SWITCHES = ("evictable", "flushable", "counter")
 _MAX_NUMBERS = {"flags": 2**32 - 1, "leaseFlags": 255}
@@ -54,7 +54,7 @@ _LINE_NUMBER = re.compile("[0-9]{1,15}")
 
 
 class _Record(NamedTuple):
-    """A parsed line of an import."""
+    """One parsed JSON line of a `POST /import` body, which describes one key and its value."""
 
     key: bytes
     item: Item
@@ -62,20 +62,20 @@ class _Record(NamedTuple):
 
 
 def cursor_limit(_: ApiServices) -> BodyLimit:
-    """Returns the size limit for the body of `POST /export`, which is a key."""
+    """Returns the size limit for the body of `POST /export`, the key after which the export continues."""
     return BodyLimit(MAX_KEY_BYTES, "the body is too long (limit {} bytes); send the last key of the previous page")
 
 
 def records_limit(services: ApiServices) -> BodyLimit:
-    """Returns the size limit for the body of `POST /import`. The record of the largest key and value fits."""
+    """Returns the size limit for the body of `POST /import`. The JSON line of the largest key and value fits."""
     limit = 2 * services.store.limits.value_bytes + _RECORD_OVERHEAD_BYTES
     return BodyLimit(limit, "the records are too long (limit {} bytes); raise MAX_VALUE_BYTES on all nodes")
 
 
 def export_records(services: ApiServices, request: Request) -> Response:
-    """Returns a page of records, for the keys that sort after the request body. An empty page ends the export.
+    """Returns a page of JSON lines, one per key, for the keys that sort after the key in the request body.
 
-    The cursor is in the body, because a key can be longer than a URL.
+    An empty page ends the export. The cursor is in the body, because a key can be longer than a URL.
     """
     keyspace, after = services.keyspace, request.body
 
@@ -93,7 +93,7 @@ def export_records(services: ApiServices, request: Request) -> Response:
 
 
 def _encode_record(keyspace: Keyspace, key: bytes, entry: Entry) -> bytes:
-    """Returns the line of JSON for a key. Attributes that are 0, empty or false are left out."""
+    """Returns the JSON line that exports a key. Metadata fields that are 0, empty or false are left out."""
     flags = flags_of(entry.attributes)
     attributes = {
         "expiry": effective_expiry(entry),
@@ -118,9 +118,10 @@ def _encode_value(value: bytes) -> dict[str, str]:
 
 
 def import_records(services: ApiServices, request: Request) -> Response:
-    """Writes all records in the body, or none. Skips expired records. Returns both numbers as JSON.
+    """Writes the keys in the body, one JSON line each: all or none. Skips keys that have expired.
 
-    An error names the line of the wrong record. The parameter `line` is the number of the body's first line.
+    Returns the numbers of written and skipped keys as JSON. An error names the wrong line; the query parameter `line`
+    is the number of the body's first line.
     """
     parameters = parse_query(request.head.query).parameters
     write, first_line = Write(services, parameters), parameters.get("line", "1")
@@ -134,8 +135,8 @@ def import_records(services: ApiServices, request: Request) -> Response:
         write.keyspace.put_all({record.key: record.item for record in live})
     except WriteRefused as error:
         raise write_error(services.store, error) from None
-    # A counter is written as its total, to which all nodes can add, and which takes less capacity than a shard. Only a
-    # negative total needs a shard, because memcached's `incr` refuses a negative number that is not a counter.
+    # A counter is imported as an ordinary number, to which all nodes can add, and which is smaller than a PN-counter.
+    # Only a negative total becomes a PN-counter, because memcached's `incr` refuses other negative numbers.
     for record in live:
         if record.is_counter and record.item.value.startswith(b"-"):
             with suppress(WriteRefused):
@@ -146,7 +147,10 @@ def import_records(services: ApiServices, request: Request) -> Response:
 
 
 def _parse_records(services: ApiServices, body: bytes, first_line: int) -> list[_Record]:
-    """Parses each line that is not blank. Raises HttpError, with the number of the wrong line."""
+    """Parses the JSON lines of an import, one per key, and skips blank lines.
+
+    Raises HttpError with the number of the wrong line, counting the body's first line as `first_line`.
+    """
     lines = body.removesuffix(b"\n").split(b"\n", MAX_ITEMS)
     if len(lines) > MAX_ITEMS:
         raise HttpError(413, f"send up to {MAX_ITEMS} lines in one request")
@@ -183,7 +187,7 @@ def _parse_record(services: ApiServices, line: bytes) -> _Record:
 
 
 def _check_fields(fields: Mapping[str, Any]) -> None:
-    """Raises HttpError 422 for an unknown field of a record, and for a switch or flags with a wrong value."""
+    """Raises HttpError 422 if an imported JSON line has an unknown field, or an invalid boolean or memcached flags."""
     for name, value in fields.items():
         if name not in _FIELDS:
             raise HttpError(422, f"the field {name[:100]!a} is unknown; use {', '.join(sorted(_FIELDS))}")

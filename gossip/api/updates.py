@@ -22,7 +22,7 @@ _AMOUNT = re.compile(r"-?[0-9]{1,18}")
 
 
 def is_update(head: RequestHead) -> bool:
-    """Returns whether a `POST /map` request adds to a counter or renews a value, and so is no bulk write."""
+    """Returns whether a `POST /map` request adds to a counter or renews a TTL, and so is no bulk write."""
     return has_parameter(head.query, "add") or has_parameter(head.query, "renew")
 
 
@@ -87,9 +87,9 @@ def renew(services: ApiServices, request: Request, parameter: str) -> Response:
 
 
 def takes_large_value(services: ApiServices, request: Request) -> bool:
-    """Returns whether `POST /take` would return a large value, and so needs a worker thread to reserve memory budget.
+    """Returns whether `POST /take` (get and delete) would return a large value, and so needs a worker thread.
 
-    A taken value has left the store, so the response alone keeps it in memory.
+    The deleted value has left the store, so the response must first reserve memory for it, which may block.
     """
     entries = map(services.keyspace.peek, parse_query(request.head.query).keys)
     return any(entry and len(entry.value or b"") > SMALL_BODY_BYTES for entry in entries)

@@ -37,17 +37,16 @@ STREAM_MESSAGES = StreamMessages(
 
 
 class Watcher:
-    """The feed of one client that watches keys: yields the changes that match the client's filter as server-sent
-    events.
-    """
+    """The event stream of one client that watches keys: yields matching changes as server-sent events."""
 
     def __init__(
         self, events: EventEncoder, filter: KeyFilter, last: int | None, poll_until: float | None, bootstrap: Bootstrap
     ) -> None:
-        """Creates a feed that continues after the change with the sequence number `last`.
+        """Creates a stream of the map changes that match `filter`, starting after the sequence number `last`.
 
-        If `last` is None, the client's position is unknown, and the feed begins with a `reset` event. `poll_until` is
-        the monotonic time at which a long poll ends without events, or None for an endless stream.
+        If `last` is None, the stream begins with a `reset` event, which tells the client to read its keys again.
+        `poll_until` is when a long poll ends without events, in monotonic seconds, or None for an endless stream. No
+        events are sent until `bootstrap` is complete.
         """
         self.events = events
         self._filter = filter
@@ -55,7 +54,7 @@ class Watcher:
         """The sequence number of the last change that the client has been brought up to; None if it is unknown."""
         self._polls = poll_until is not None
         self._keepalive_at = poll_until or 0.0
-        """The monotonic time at which to send a keep-alive comment, unless an event is sent earlier."""
+        """When to send a keep-alive comment unless an event is sent earlier, in monotonic seconds."""
         self._bootstrap = bootstrap
         self.deadline = self._keepalive_at
         self.ended = False
@@ -63,8 +62,8 @@ class Watcher:
     def next_chunk(self, now: float) -> bytes:
         """Returns the watcher's new events. A new or long idle watcher gets a comment with the event ID to resume from.
 
-        No events are sent until the node's bootstrap is complete, because a `reset` event makes clients read the whole
-        map.
+        `now` is in monotonic seconds. No events are sent until the node's bootstrap is complete, because a `reset`
+        event makes clients read the whole map.
         """
         encoded, is_bootstrapping = b"", self._bootstrap.read_delay_reason() is not None
         if not is_bootstrapping:

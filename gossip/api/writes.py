@@ -52,13 +52,19 @@ def write_error(store: Store, error: WriteRefused) -> HttpError:
 
 
 def parse_attributes(store: Store, parameters: Mapping[str, str], content_type: bytes = b"") -> bytes:
-    """Returns the attributes of a value written now, with the expiry that `ttl` asks for. Raises HttpError 422."""
+    """Returns the encoded metadata of a value written now: its content type and its expiry.
+
+    The expiry comes from the query parameter `ttl`, in seconds. Raises HttpError 422.
+    """
     expiry = expiry_after(store, parse_seconds(parameters["ttl"])) if "ttl" in parameters else 0
     return encode_attributes(expiry, content_type)
 
 
 def expiry_after(store: Store, ttl: float | None, parameter: str = "ttl") -> int:
-    """Returns the expiry of a value written now, in microseconds since the Unix epoch. Raises HttpError 422."""
+    """Returns the time `ttl` seconds from now, in microseconds since the Unix epoch.
+
+    Raises HttpError 422 for an invalid `ttl`; the message calls it by the name `parameter`.
+    """
     if ttl is None or not 0 < ttl <= MAX_TTL_SECONDS:
         allowed = f"a positive number of seconds, up to {MAX_TTL_SECONDS}"
         raise HttpError(422, f"{parameter} must be {allowed}, for example {parameter}=30")
@@ -69,7 +75,7 @@ class Write:
     """An HTTP request that writes: the keyspace to write to, and the wait for acks that `wait=` asks for."""
 
     def __init__(self, services: ApiServices, parameters: Mapping[str, str]) -> None:
-        """Parses the query parameters `wait` and `timeout`. Raises HttpError 422."""
+        """Parses the URL parameters `wait` (how many peers must ack) and `timeout` (seconds). Raises HttpError 422."""
         self.keyspace = services.keyspace
         self._wait: _AckWait | None = None
         if "wait" not in parameters:
@@ -114,7 +120,10 @@ class _AckWait:
         self._metrics = metrics
 
     def start(self, on_done: Callable[[], object] | None = None) -> float:
-        """Sends the write to the peers, and returns the deadline for their acks on the monotonic clock."""
+        """Sends the write to the peers, and returns the deadline for their acks, in monotonic seconds.
+
+        `on_done` is called on the replicator thread if the wait ends before the deadline.
+        """
         self._write = self._record.start(self._wanted, time.monotonic() + self._seconds, on_done)
         return self._write.deadline
 

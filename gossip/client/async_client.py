@@ -157,7 +157,10 @@ class AsyncClient(Operations):
     """
 
     def __init__(self, url: str | None = None, timeout: float | None = None, token: str | None = None) -> None:
-        """Creates a client without connecting. `url`, `timeout` (seconds) and `token` mean the same as for `Client`."""
+        """Creates a client of the node at `url`, by default on localhost, without connecting.
+
+        `timeout` is in seconds per request. `token` is the bearer token, if the node requires one.
+        """
         super().__init__(Connections(_connect, asyncio.sleep, url, timeout, token, PerLoop))
 
     async def __aenter__(self) -> "AsyncClient":
@@ -173,12 +176,19 @@ class AsyncClient(Operations):
             self._connections.close()
 
     def keep(self, key: str, value: bytes | str, *, ttl: float) -> "AsyncKept":
-        """Returns an async context manager that writes a value, keeps renewing its TTL, and deletes it on exit."""
+        """Returns an async context manager that writes a value, keeps renewing its TTL, and deletes it on exit.
+
+        `ttl` is in seconds. If the process dies, the value expires after that time.
+        """
         return AsyncKept(self, key, value, ttl)
 
     @asynccontextmanager
     async def follow(self, prefix: str, callback: Callback | None = None) -> AsyncIterator[MirroredKeys]:
-        """Yields to an `async with` block a read-only dict of the keys with `prefix`, kept up to date by a task."""
+        """Yields to an `async with` block a read-only dict of the keys with `prefix`, kept up to date by a task.
+
+        `callback(key, value)` is called for each key of the initial load and for each change, with None for a removed
+        key.
+        """
         async with self.watch(prefix=prefix) as watch:
             keys = MirroredKeys(asyncio.run, self, watch, prefix, callback)
             await keys.read()
@@ -259,7 +269,7 @@ class AsyncKept(KeptKey):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Stops renewing the key and deletes it, unless another client has overwritten it."""
+        """Stops renewing the key's TTL and deletes the key, unless another client has overwritten it."""
         await self._cleanup.get().aclose()
 
     async def _stop(self, closed: asyncio.Event, task: "asyncio.Task[None]") -> None:

@@ -1,4 +1,4 @@
-"""The client's long-running features: watches, pub/sub subscriptions, local mirrors of keys, and TTL renewal.
+"""The client's long-running features: watches, pub/sub subscriptions, client-side copies of keys, and TTL renewal.
 
 Both clients share this logic: `client.py` runs it in threads, and `async_client.py` in asyncio tasks.
 """
@@ -23,20 +23,26 @@ PAUSES = (0.1, 0.3, 1.0, 3.0)
 """Backoff of an event stream: seconds to wait before each successive attempt to reconnect. The last value repeats."""
 
 RETRY_SECONDS = 1.0
-"""Seconds before a mirror retries reading its keys, or a kept key retries its renewal, after a failed request."""
+"""Seconds before a failed background request is retried: a reload of locally copied keys, or a TTL renewal."""
 
 RENEWALS = 3
-"""Number of times per TTL that `keep` renews its key, so that the key survives a failed renewal."""
+"""Number of renewals per TTL for a key that `Client.keep` keeps alive, so that the key survives a failed renewal."""
 
 _FORKS_SILENTLY = "uwsgi" in sys.modules
-"""Whether the process runs under uWSGI, which forks without running Python's fork hooks. If so, each lookup in a mirror
-must check that this process has its own update thread, which takes five times as long as the lookup."""
+"""Whether the process runs under uWSGI, which forks without running Python's fork hooks.
+
+If so, each lookup in a mirror (a client-side copy of keys) must check that this process has its own update thread,
+which takes five times as long as the lookup.
+"""
 
 Callback = Callable[[str, bytes | None], object]
-"""The callback of `follow`: gets a key and its new value, or None if the key was deleted or has expired."""
+"""The type of the callback with which `Client.follow` reports a changed key to the application.
+
+It gets the key and its new value, or None if the key was deleted or has expired.
+"""
 
 _followers = WeakSet[PerProcess[object]]()
-"""The `follower` (update thread) of every live mirror, so that the fork hook can restart them in the child process."""
+"""The update thread of each mirror (a client-side copy of keys), so that a forked child can restart them."""
 
 
 def _no_link() -> None:
@@ -50,8 +56,10 @@ class EventStream:
     """
 
     to_item: Callable[[Event], Any] = staticmethod(lambda event: event)
-    """Converts an event to the item that the iterator yields. Watches yield the event itself; subscriptions override
-    this."""
+    """Converts a server-sent event to the object that the iterator yields.
+
+    A watch of keys yields the event itself; a pub/sub subscription yields a `Message`.
+    """
 
     def __init__(
         self,
@@ -190,9 +198,10 @@ class MirroredKeys(Mapping[str, bytes]):
         prefix: str,
         callback: Callback | None,
     ) -> None:
-        """Creates an empty mirror.
+        """Creates an empty mirror, a client-side copy of the keys that start with `prefix`.
 
-        `run` runs a coroutine to completion in the calling thread; the update thread uses it.
+        `operations` loads the keys, and `watch` streams their changes, for each of which `callback(key, value)` is
+        called. `run` runs a coroutine to completion in the calling thread; the update thread uses it.
         """
         self._run = run
         self._operations = operations
@@ -205,11 +214,12 @@ class MirroredKeys(Mapping[str, bytes]):
         """Changed keys for which the user's callback has not returned yet. A child forked meanwhile repeats the
         callback."""
         self._complete = False
-        """Whether the mirror is up to date: all keys were loaded, and every later event was applied. False forces a
-        reload."""
+        """Whether this client-side copy has loaded its keys and applied every later change. False forces a reload."""
         self.follower = PerProcess[object](self._follow_again)
-        """The thread or task that applies watch events to the mirror in this process. `get()` starts a thread if there
-        is none."""
+        """The thread or task that applies the node's changes to this client-side copy of keys, one per process.
+
+        `get()` starts a thread if there is none.
+        """
         _followers.add(self.follower)
 
     def __setstate__(self, state: dict[str, Any]) -> None:
@@ -219,7 +229,7 @@ class MirroredKeys(Mapping[str, bytes]):
 
     @property
     def stale(self) -> bool:
-        """Whether the mirror may be missing changes, because its watch is disconnected or a reload is pending."""
+        """Whether this client-side copy may lack changes, because its stream is disconnected or a reload is pending."""
         self.follower.get()
         return not (self._complete and self._watch.connected)
 
@@ -239,27 +249,27 @@ class MirroredKeys(Mapping[str, bytes]):
         return self.copy().items()
 
     def copy(self) -> dict[str, bytes]:
-        """Returns a snapshot of the mirrored keys and values as a plain dict."""
+        """Returns a snapshot of this client-side copy's keys and values as a plain dict."""
         return self._current().copy()
 
     def _current(self) -> dict[str, bytes]:
-        """Returns the mirror's live dict, after starting this process's update thread if it has none (after a fork)."""
+        """Returns the dict of locally copied keys. After a fork, first starts the thread that keeps it up to date."""
         self.follower.get()
         return self._values
 
     def _follow_again(self) -> threading.Thread:
-        # Force a reload, because the parent may have forked in the middle of applying an event.
+        # Reload the client-side copy of the keys, because the parent may have forked while it applied a change.
         self._complete = False
         return self.follow_in_thread()
 
     def follow_in_thread(self) -> threading.Thread:
-        """Starts and returns a daemon thread that keeps the mirror up to date."""
+        """Starts and returns a daemon thread that keeps this client-side copy of keys up to date."""
         thread = threading.Thread(target=lambda: self._run(self.follow()), name=f"follow {self._prefix}", daemon=True)
         thread.start()
         return thread
 
     async def follow(self) -> None:
-        """Updates the mirror until its watch is closed: applies each event, and reloads all keys when needed."""
+        """Applies the node's change events to this client-side copy until the stream is closed. Reloads when needed."""
         while not self._watch.closed:
             try:
                 if not self._complete:
@@ -271,7 +281,7 @@ class MirroredKeys(Mapping[str, bytes]):
                 await self._watch.pause(RETRY_SECONDS)
 
     async def read(self) -> None:
-        """Loads all keys with the prefix from the node, and removes mirrored keys that no longer exist."""
+        """Loads all keys with the prefix from the node into this client-side copy, and drops keys that are gone."""
         found = {key: entry async for key, entry in self._operations.entries(self._prefix)}
         for key in (self._values.keys() | self._unreported) - found.keys():
             self._set(key, None)
@@ -290,7 +300,7 @@ class MirroredKeys(Mapping[str, bytes]):
         self._set(event.key, entry)
 
     def _set(self, key: str, entry: Entry | None) -> None:
-        """Updates one mirrored key, or removes it if `entry` is None.
+        """Updates one key in this client-side copy, or removes it if `entry` is None.
 
         Calls the user's callback if the value has changed.
         """
@@ -312,7 +322,7 @@ class MirroredKeys(Mapping[str, bytes]):
             try:
                 self._callback(key, value)
             except Exception:
-                # A bug in the application's callback must not stop the mirror, so the exception is only logged.
+                # A bug in the application's callback must not stop the updates, so the exception is only logged.
                 # `logging` is imported here, because importing it at the top would slow down the command line tool.
                 import logging
 
@@ -321,7 +331,7 @@ class MirroredKeys(Mapping[str, bytes]):
 
 
 def _follow_in_fork() -> None:
-    """Starts a new update thread for each mirror in a forked child, because threads don't survive a fork."""
+    """Restarts the update thread of each client-side copy of keys in a forked child, because threads don't survive."""
     for follower in [*_followers]:
         follower.get()
 
@@ -332,7 +342,7 @@ if hasattr(os, "register_at_fork"):
 
 
 class KeptKey:
-    """Base class for `keep`: writes a key, renews its TTL, and deletes it.
+    """Base class for a key that lives as long as a `with` block: writes the key, renews its TTL, and deletes it.
 
     After the first write, each request is conditional, so that another client's value is never overwritten or deleted.
     """
@@ -360,7 +370,7 @@ class KeptKey:
         self._etag = written.etag
 
     async def _renew(self) -> None:
-        """Renews the key from the background loop, ignoring client errors.
+        """Renews the key's TTL from the background loop, ignoring client errors.
 
         After a failed request, schedules an early retry.
         """

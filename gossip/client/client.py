@@ -22,7 +22,7 @@ T = TypeVar("T")
 P = ParamSpec("P")
 
 MAX_LINE_BYTES = 64 * 1024
-"""Maximum length of a status line, header line or chunk size line in a response."""
+"""Maximum length in bytes of a status line, header line or chunk size line in a response."""
 
 
 def _method(
@@ -85,7 +85,8 @@ class Client(Closing):
     def __init__(self, url: str | None = None, timeout: float | None = None, token: str | None = None) -> None:
         """Creates a client, which connects on its first request. Raises ValueError for an invalid argument.
 
-        Nodes that set CLIENT_TOKEN_FILE require a `token`.
+        `url` defaults to the node on localhost, and `timeout` is in seconds per request. Nodes that set
+        CLIENT_TOKEN_FILE require a bearer `token`.
         """
         self._connections = Connections(_connect, _sleep, url, timeout, token)
         self._operations = Operations(self._connections)
@@ -236,7 +237,7 @@ class Mirror(MirroredKeys, Closing):
         self.follower.set(self.follow_in_thread())
 
     def close(self) -> None:
-        """Stops updating the mirror. Its current values stay readable."""
+        """Stops updating this client-side copy of keys. Its current values stay readable."""
         self._watch.close()
 
 
@@ -254,7 +255,7 @@ class Kept(KeptKey, Closing):
         self._cleanup.get().callback(self._stop, closed, thread)
 
     def close(self) -> None:
-        """Stops renewing the key and deletes it, unless another client has overwritten it.
+        """Stops renewing the key's TTL and deletes the key, unless another client has overwritten it.
 
         Does nothing in a forked child.
         """

@@ -113,7 +113,8 @@ class HttpResponse(NamedTuple):
     def check(self, needs_acks: bool = True) -> HttpResponse:
         """Returns this response if it is a success, a 404 for absent keys, or a 429 from a rate limit.
 
-        Raises RequestRefused for any other error status. With `needs_acks`, raises NotConfirmed for status 202.
+        Raises RequestRefused for any other error status. With `needs_acks`, raises NotConfirmed for status 202, which
+        means that too few peers acked the write.
         """
         if self.status == 202 and needs_acks:
             raise NotConfirmed(self.confirmed or 0)
@@ -245,8 +246,9 @@ class Connections:
     ) -> None:
         """Creates an empty pool. Raises ValueError for an invalid URL, token or timeout.
 
-        Without a URL, the first request looks for a node at DEFAULT_URLS. `per_owner` is the class that keeps idle
-        connections apart: `PerProcess` for each process, or `PerLoop` for each event loop.
+        `connect` and `sleep` are the blocking or the asyncio functions, `timeout` is in seconds, and `token` is a
+        bearer token. Without a URL, the first request looks for a node on localhost. `per_owner` is the class that
+        keeps idle connections apart: `PerProcess` for each process, or `PerLoop` for each event loop.
         """
         if token is not None and not re.fullmatch("[!-~]+", token):
             raise ValueError("a token is printable ASCII characters without spaces")
@@ -320,7 +322,7 @@ class Connections:
         return Connection(stream, f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
 
     async def _find_node(self) -> tuple[str, int]:
-        """Returns the (host, port) of the first of DEFAULT_URLS at which a node answers, and remembers it.
+        """Returns the (host, port) of the node on localhost, at port 80 or else 8080, and remembers it.
 
         Each URL is probed first, because port 80 may belong to another program. Raises NotReachable.
         """

@@ -33,18 +33,22 @@ _T = TypeVar("_T")
 
 _JSON = "application/json"
 _MAX_QUERY_BYTES = 7500
-"""Maximum length of the keys in one query string; more keys are split over several requests. By default, a node accepts
-8,192 bytes of path and query."""
+"""Maximum length in bytes of the keys in one query string; more keys are split over several requests.
+
+By default, a node accepts 8,192 bytes of path and query.
+"""
 
 _DELETED_AT_ONCE = 2000
 """Number of keys that `delete_prefix` deletes per request, so that each request stays well within the timeout."""
 
 _MAX_WAIT_SECONDS = 30.0
-"""The longest `wait_timeout` that a node accepts, in seconds. The node rejects a longer one immediately."""
+"""The most seconds that a write may ask a node to wait for acks from peers. The node rejects more immediately."""
 
 _CLAIM = "claim/"
-"""Prefix of the claim keys of `get_or_compute`. The client that creates `claim/<key>` is the one that computes the
-value."""
+"""Prefix of the lock keys with which `get_or_compute` prevents a cache stampede.
+
+The client that creates `claim/<key>` is the one that computes the missing value.
+"""
 _CLAIM_POLL_SECONDS = 0.05
 """Seconds between polls while `get_or_compute` waits for another client to compute the value."""
 
@@ -71,11 +75,12 @@ class Operations:
     ) -> HttpResponse:
         """Sends a request, leaving out headers and query parameters that are None, and returns the response.
 
-        With `wait`, the client's timeout is extended by `timeout`, the seconds for which the node may wait for acks.
+        `wait` says how many peers must ack a write. The client's timeout is then extended by `timeout`, the seconds for
+        which the node may wait for acks. With `needs_acks`, too few acks raise NotConfirmed.
         """
         seconds = 0.0
         if wait is not None:
-            # The order of the arguments of `min` makes a NaN timeout count as _MAX_WAIT_SECONDS.
+            # The order of the arguments of `min` makes a NaN timeout count as the longest wait that a node accepts.
             seconds = 1.0 if timeout is None else max(0.0, min(_MAX_WAIT_SECONDS, timeout))
         query = target(path, **parameters, wait=wait, timeout=timeout)
         request = HttpRequest(method, query, body, _without_none(headers), extra_seconds=seconds, needs_acks=needs_acks)
@@ -156,8 +161,8 @@ class Operations:
     ) -> ManyWritten:
         """Writes up to 1,000 values: all of them, or none if the node refuses.
 
-        `ttl` (seconds) and `content_type` apply to each value. `wait` and `wait_timeout` wait for acks from peers, as
-        in `put`.
+        `ttl` (seconds) and `content_type` apply to each value. With `wait` (a number of peers, `"majority"` or
+        `"all"`), the call waits up to `wait_timeout` seconds for their acks.
         """
         if not values:
             return ManyWritten(created=0, overwritten=0, confirmed=None)
@@ -177,8 +182,8 @@ class Operations:
     ) -> bool:
         """Deletes keys. Returns whether any of them had a value.
 
-        With `if_match`, which needs exactly one key, the key is deleted only if its value has that ETag. `wait` and
-        `wait_timeout` wait for acks from peers, as in `put`.
+        With `if_match`, which needs exactly one key, the key is deleted only if its value has that ETag. With `wait` (a
+        number of peers, `"majority"` or `"all"`), the call waits up to `wait_timeout` seconds for their acks.
         """
         if if_match is not None and len(keys) != 1:
             raise ValueError("if_match goes with exactly one key")
@@ -226,7 +231,8 @@ class Operations:
     ) -> int:
         """Adds `n` to a counter and returns its new total. Concurrent additions at different nodes all count.
 
-        `wait` and `wait_timeout` wait for acks from peers, as in `put`.
+        `ttl` is in seconds. With `wait` (a number of peers, `"majority"` or `"all"`), the call waits up to
+        `wait_timeout` seconds for their acks.
         """
         response = await self._request(
             "POST", "/map", wait=wait, timeout=wait_timeout, k=_check_key(key), add=n, ttl=ttl
@@ -293,7 +299,7 @@ class Operations:
             old, is_fresh = await self._get_with_freshness(key, patience)
             if old is not None and is_fresh:
                 return old
-            # The client that creates the claim key computes the value. The claim has a TTL, in case that client dies.
+            # The client that creates this lock key computes the value. The lock has a TTL, in case that client dies.
             try:
                 claim = await self.put(_CLAIM + key, "", ttl=patience, if_none_match=True)
             except ConditionFailed:
@@ -303,7 +309,7 @@ class Operations:
                 continue
             try:
                 latest, is_fresh = await self._get_with_freshness(key, patience)
-                # Another client may have stored a fresh value between the first read and this client's claim.
+                # Another client may have stored a fresh value after the first read, before this client got the lock.
                 if latest is not None and is_fresh:
                     return latest
                 computed = compute()
@@ -311,7 +317,7 @@ class Operations:
                 await self.put(key, value, ttl=ttl + patience)
                 return value
             finally:
-                # Release the claim only if it is still this client's: it may have expired and been taken by another.
+                # Delete the lock key only if it is still this client's: it may have expired and been taken by another.
                 with suppress(GossipcarError):
                     await self.delete(_CLAIM + key, if_match=claim.etag)
 
@@ -381,10 +387,10 @@ class Operations:
     async def import_records(
         self, records: bytes, *, first_line: int = 1, wait: int | str | None = None, wait_timeout: float | None = None
     ) -> Imported:
-        """Writes up to 1,000 records of `export_records`: all of them, or none if the node refuses.
+        """Writes up to 1,000 `records`, the JSON lines from `export_records`: all, or none if the node refuses.
 
-        Errors count the lines from `first_line`. `wait` and `wait_timeout` wait for acks from peers, as in `put`, but
-        too few acks raise no error: check `is_acked` in the result.
+        Errors count the lines from `first_line`. With `wait` (a number of peers, `"majority"` or `"all"`), the call
+        waits up to `wait_timeout` seconds for their acks. Too few acks raise no error: check `is_acked` in the result.
         """
         response = await self._request(
             "POST", "/import", records, wait=wait, timeout=wait_timeout, needs_acks=False, line=first_line

@@ -77,7 +77,7 @@ class Written(NamedTuple):
     etag: str
     """The ETag of the written version. Pass it as `if_match` to make a later write or delete conditional."""
     confirmed: int | None
-    """Number of peers that acked the write, or None if the call had no `wait` argument."""
+    """Number of peers that acked the write, or None if the call did not ask to wait for acks."""
 
 
 class ManyWritten(NamedTuple):
@@ -86,16 +86,16 @@ class ManyWritten(NamedTuple):
     created: int
     overwritten: int
     confirmed: int | None
-    """Number of peers that acked the writes, or None if the call had no `wait` argument."""
+    """Number of peers that acked the writes, or None if the call did not ask to wait for acks."""
 
 
 class Imported(NamedTuple):
-    """The result of `import_records`: how many records were written, and how many were skipped as expired."""
+    """The result of `import_records`: how many keys were written, and how many were skipped as expired."""
 
     imported: int
     expired: int
     is_acked: bool
-    """False if the call had a `wait` argument, and too few peers acked the records in time."""
+    """False if an import was asked to wait for acks, and too few peers acked its keys in time."""
 
 
 class RateLimit(NamedTuple):
@@ -114,18 +114,18 @@ class RateLimit(NamedTuple):
 
 
 class Event(NamedTuple):
-    """A change that a watch reports."""
+    """A change of the map, as `Client.watch` yields it: a write, a delete, or a signal that changes were missed."""
 
     kind: str
     """`put`, `delete` or `reset`. After a `reset`, read your keys again: the watch may have missed changes."""
     id: str
     """The event's ID. `client.watch(since=event.id)` resumes a watch after this event."""
     data: dict[str, Any]
-    """The event's JSON, as described in docs/api.md."""
+    """The change event's parsed JSON: for a write, the key with its value and metadata. See docs/api.md."""
 
     @property
     def key(self) -> str | None:
-        """The key that was written or deleted. None for a `reset`."""
+        """The key that was written or deleted. None for a `reset` event, which signals missed changes."""
         return self.data.get("key")
 
     @property

@@ -31,6 +31,6 @@ def write_line(text: str, end: str = "\n") -> None:
 
 
 def fail(message: str, status: int) -> int:
-    """Prints an error as one line on standard error. Returns the exit status."""
+    """Prints an error as one line on standard error. Returns `status`, the exit status, unchanged."""
     print(f"gossipcar: {' '.join(message.split())}", file=sys.stderr)
     return status

@@ -17,12 +17,12 @@ FORMAT, VERSION = "gossipcar-export", 1
 HEADER = json.dumps({"format": FORMAT, "version": VERSION}).encode() + b"\n"
 
 BATCH_LINES, BATCH_BYTES = 1_000, 256 * 1024
-"""The most lines and bytes in one request to a node. A longer line is sent alone."""
+"""The most lines and bytes of an export file that `import` sends in one request. A longer line is sent alone."""
 
 _MAX_LINE_CHARACTERS = 33 * 2**20
-"""Length at which a line counts as damaged. It exceeds the record of the largest value that any node allows, 16 MiB."""
+"""Characters at which a line of an export file counts as damaged. The line of the largest value, 16 MiB, is shorter."""
 _MAX_FRAME_CHARACTERS = 1_000
-"""The greatest length of a header or an end line."""
+"""Maximum characters in an export file's first line (the header) or last line (which has the number of keys)."""
 
 _UTF16_FIRST_BYTES = (b"\xff", b"\xfe")
 """The first byte of UTF-16's byte order mark, in either byte order. Neither byte occurs in UTF-8."""
@@ -40,12 +40,12 @@ class Batch(NamedTuple):
 
 
 def end_line(keys: int) -> bytes:
-    """Returns the last line of an export with this many records."""
+    """Returns the last line of an export file. It states the number of `keys`, so that truncation can be detected."""
     return json.dumps({"end": True, "keys": keys}).encode() + b"\n"
 
 
 def read_batches(file: io.BufferedReader) -> Iterator[Batch]:
-    """Yields the records of an export in batches. Raises DamagedFile, possibly after some batches, or OSError."""
+    """Yields an export file's lines, one per key, in batches. Raises OSError or DamagedFile, possibly midway."""
     lines = _read_lines(file)
     number = _read_header(lines)
     batch: list[bytes] = []
@@ -94,7 +94,7 @@ def _read_lines(file: io.BufferedReader) -> Iterator[tuple[int, bytes]]:
 
 
 def _read_header(lines: Iterator[tuple[int, bytes]]) -> int:
-    """Consumes the lines up to the header, and returns the header's line number. Raises DamagedFile."""
+    """Consumes an export file's lines up to its header, and returns the header's line number. Raises DamagedFile."""
     for number, line in lines:
         if not line.strip():
             continue
@@ -111,14 +111,14 @@ def _read_header(lines: Iterator[tuple[int, bytes]]) -> int:
 
 
 def _parse_end_line(line: bytes) -> dict[str, Any] | None:
-    """Returns the fields of an end line; None for any other line."""
-    # The search spares nearly all records from being parsed.
+    """Returns the JSON fields of an export file's closing line, which has the number of keys; None for other lines."""
+    # Only the export's closing line is wanted, so lines without `"end"` are not parsed as JSON.
     fields = _parse_frame(line) if b'"end"' in line else {}
     return fields if fields.get("end") is True else None
 
 
 def _parse_frame(line: bytes) -> dict[str, Any]:
-    """Returns the fields of a header or an end line; no fields if the line is not a short JSON object."""
+    """Returns the fields of an export file's header or closing line; none if the line is not a short JSON object."""
     try:
         fields = json.loads(line) if len(line) <= _MAX_FRAME_CHARACTERS else None
     except (RecursionError, ValueError):

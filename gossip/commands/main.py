@@ -113,7 +113,7 @@ def _parser(with_node_settings: bool) -> _Parser:
     def add_client(name: str, run: Callable[[Client, Namespace], int], text: str, negative: str = "") -> _Parser:
         """Adds a command that calls a node, with --url and --token-file.
 
-        `negative` explains its exit status 1, if it has one.
+        `run` executes the command, and `text` is its help. `negative` is the help for its exit status 1, if it has one.
         """
         negative_status = f"1 {negative}; " if negative else ""
         statuses = f"0 done; {negative_status}2 wrong usage; 3 no node answers; 4 the node refused the "

@@ -15,7 +15,7 @@ STANDARD_STREAM = "-"
 """The file name that stands for standard input or standard output."""
 
 ACK_SECONDS = 10.0
-"""Default seconds that `import` waits for the peers to ack each batch of records."""
+"""Default seconds that `import` waits for the peers to ack each batch of imported keys."""
 
 _TOO_OLD = "this node is older than 0.6, and can neither export nor import; upgrade the nodes first"
 
@@ -23,7 +23,7 @@ _TOO_OLD = "this node is older than 0.6, and can neither export nor import; upgr
 def run_export(client: Client, args: Namespace) -> int:
     """Runs `gossipcar export`: writes all keys of the map to a file or to standard output."""
     if args.file == STANDARD_STREAM:
-        # If the records go to the terminal, a progress line would garble them.
+        # If the exported lines go to the terminal, a progress line would garble them.
         _export(client, write, show_progress=not os.isatty(1))
         return DONE
     try:
@@ -38,7 +38,7 @@ def _export(client: Client, output: Callable[[bytes], object], show_progress: bo
     keys = 0
     with _explaining_old_nodes(), _progress("exported", show_progress) as report:
         pages = client.export_records()
-        # The header follows the first response, so that a refused export writes nothing.
+        # The file's header is written only after the node's first response, so that a refused export writes nothing.
         page = next(pages, b"")
         output(HEADER)
         while page:
@@ -115,10 +115,10 @@ class _Import:
         self._first_line = 0
         self.imported = self.expired = 0
         self.is_acked = True
-        """Whether enough peers have acked each batch so far."""
+        """Whether enough peers have acked each batch of imported keys so far."""
 
     def send(self, batch: Batch) -> None:
-        """Writes a batch. After a missed ack, it no longer waits, so that a hung peer costs only one timeout."""
+        """Imports a batch of keys. After one missed ack, later batches don't wait, so a hung peer costs one timeout."""
         self._first_line = batch.first_line
         wait = self._wait if self.is_acked else None
         with _explaining_old_nodes():
@@ -130,7 +130,7 @@ class _Import:
         self.is_acked &= result.is_acked
 
     def locate(self, error: RequestRefused) -> str:
-        """Returns the node's error, with the first line of the refused batch unless the node has named a line."""
+        """Returns the node's error for a refused import. If it names no line number, adds the batch's first line."""
         is_located = error.status == 404 or str(error).startswith("line ")
         return str(error) if is_located else f"line {self._first_line}: {error}"
 
@@ -148,7 +148,7 @@ def _explaining_old_nodes() -> Iterator[None]:
     try:
         yield
     except RequestRefused as error:
-        # The client port of such a node lists its paths. Any other 404 comes from a wrong port or another program.
+        # A node too old for export and import lists its paths in the 404. Other 404s mean a wrong port or program.
         if error.status == 404 and "/map" in str(error):
             raise RequestRefused(404, _TOO_OLD) from None
         raise
@@ -156,7 +156,10 @@ def _explaining_old_nodes() -> Iterator[None]:
 
 @contextmanager
 def _progress(verb: str, is_wanted: bool = True) -> Iterator[Callable[[int], None]]:
-    """Yields a function that shows a number of keys on standard error, if that is a terminal. Erases it at the end."""
+    """Yields a function that shows a progress line, with `verb` and a number of keys, on standard error.
+
+    Shows nothing unless `is_wanted` is true and standard error is a terminal. Erases the line at the end.
+    """
     is_shown = is_wanted and sys.stderr is not None and sys.stderr.isatty()
     text = ""
 

@@ -31,8 +31,11 @@ from gossip.sync.bootstrap import Bootstrap
 T = TypeVar("T")
 
 MAX_SHORT_WRITES, MAX_SHORT_READS = 100, 1_000
-"""The most keys that an operation writes, or reads, while it holds the keyspace's mutex; this takes a few milliseconds.
-An operation on more keys runs as a long transaction, which blocks and must not run on an event loop."""
+"""The most keys that an operation writes, or reads, while it holds the keyspace's mutex for a few milliseconds.
+
+An operation on more keys reserves its keys instead (a "long transaction"). It blocks, and must not run on an event
+loop.
+"""
 
 SCAN_CURSORS = LEAVES
 """Exclusive upper bound for the cursors of `Keyspace.scan`. A cursor is the index of a Merkle tree leaf."""
@@ -65,7 +68,11 @@ def is_present(entry: Entry | None) -> bool:
 
 
 class Keyspace:
-    """The map as clients see it. Thread-safe, except that an instance with a `record` belongs to one client."""
+    """The map as clients see it: the key operations that the HTTP, Redis and memcached ports share.
+
+    Thread-safe, except that an instance with a `record`, which tracks one client's writes for replication, belongs to
+    that client.
+    """
 
     def __init__(
         self, store: Store, bootstrap: Bootstrap, locks: KeyLocks | None = None, record: WriteRecord | None = None
@@ -76,13 +83,19 @@ class Keyspace:
         self._mutex = locks.mutex
         self._record = record
         self.long_transactions: Collection[int] = locks.long_transactions
-        """IDs of the threads in a long transaction. While there are any, each keyspace operation may block."""
+        """IDs of the threads that have reserved keys for a slow operation, such as a write of many keys.
+
+        While there are any, each keyspace operation may block.
+        """
         self.max_value_bytes = store.limits.value_bytes
         self.now = store.clock.wall
         """Returns the wall clock time, from which TTLs count, in microseconds since the Unix epoch."""
 
     def recording(self, record: WriteRecord) -> "Keyspace":
-        """Returns a view of this keyspace for one client, which adds each key that it writes to `record`."""
+        """Returns a view of this keyspace for one client, which adds each key that it writes to `record`.
+
+        The client's reply can then wait until peers have acked these keys.
+        """
         return Keyspace(self._store, self._bootstrap, self._locks, record)
 
     # Reading
@@ -137,7 +150,7 @@ class Keyspace:
         return key in self._store.counter_keys
 
     def is_flushable(self, key: bytes) -> bool:
-        """Whether a Redis or memcached client wrote a key's value, so that `flush` deletes it."""
+        """Whether a Redis or memcached client wrote a key's value, so that flushing the cache deletes it."""
         return self._store.is_flushable(key)
 
     def touch(self, key: bytes) -> None:
@@ -145,7 +158,10 @@ class Keyspace:
         self._store.touch(key)
 
     def was_read(self, key: bytes) -> bool:
-        """Whether a client of this node has read a cache entry since it was written or its LRU touch was replicated."""
+        """Whether a client of this node has read an evictable value since it was written.
+
+        Starts over when the node tells its peers that the value was used, which delays its LRU eviction there.
+        """
         return self._store.cache.was_read(key)
 
     # Listing
@@ -173,7 +189,7 @@ class Keyspace:
             return [*islice(filter(matches, self.all_keys()), limit)]
 
     def keys_from(self, cursor: int) -> Iterator[bytes]:
-        """Yields the keys that have a value, from a `scan` cursor to the end of the keyspace."""
+        """Yields the keys that have a value, unordered, from `cursor`, a position that `scan` returned, to the end."""
         while True:
             keys, cursor = self.scan(cursor, MAX_SHORT_WRITES)
             yield from keys
@@ -198,7 +214,11 @@ class Keyspace:
     def put(
         self, key: bytes, value: bytes, attributes: bytes = b"", condition: Condition | None = None
     ) -> tuple[Entry, bool]:
-        """Writes a value if the condition holds. Returns its entry, and whether the key had no value before."""
+        """Writes a value. Returns its entry, and whether the key had no value before.
+
+        `attributes` is the encoded metadata, such as the expiry. Raises ConditionFailed if `condition` is false for the
+        key's current entry.
+        """
         check_key(key)
         with self._mutex:
             if self.long_transactions:
@@ -235,7 +255,8 @@ class Keyspace:
     ) -> int:
         """Adds `amount` to a counter if the condition holds, and returns the counter's new total.
 
-        Raises NotANumber if the key's value is not an integer, and OutOfRange if `accepts` is false for the new total.
+        `attributes` is the encoded metadata, such as the expiry, and `condition` tests the key's current entry. Raises
+        NotANumber if the key's value is not an integer, and OutOfRange if `accepts` is false for the new total.
         """
         check_key(key, MAX_COUNTER_KEY_BYTES)
         with self._mutex:
@@ -271,16 +292,16 @@ class Keyspace:
         return entry
 
     def count_request(self, key: bytes, quota: int, seconds: int, cost: int) -> tuple[bool, int, int]:
-        """Counts a request of this cost against a rate limit of `quota` per `seconds`, if the limit allows it.
+        """Counts a request as `cost` requests against the key's limit of `quota` per `seconds`, if the limit allows it.
 
-        Returns the result of `Store.count_request`, which begins with whether the request is allowed.
+        Returns (is allowed, remaining quota, seconds to wait).
         """
         return self._store.count_request(key, quota, seconds, cost)
 
     # Writing several keys
 
     def put_all(self, items: Mapping[bytes, tuple[bytes, bytes]], condition: Condition | None = None) -> int:
-        """Atomically writes a (value, attributes) pair under each key, if the condition holds for every key.
+        """Atomically writes a (value, encoded metadata) pair under each key, if `condition` holds for every key.
 
         Returns how many of the keys had no value before.
         """
@@ -356,7 +377,7 @@ class Keyspace:
                 yield
 
     def start_draining(self, seconds: float) -> None:
-        """Starts draining: waits up to `seconds` for running transactions, and refuses all client writes afterwards."""
+        """Prepares for shutdown: waits up to `seconds` for running transactions, then refuses all client writes."""
         with self._mutex:
             self._locks.wait_for(None, seconds)
             self._store.start_draining()

@@ -44,17 +44,20 @@ class DemoNode:
     """A node that can be killed and started again. It keeps its ports, so that its peers find it."""
 
     def __init__(self, number: int, ports: Sequence[int], peers: str, cluster: str) -> None:
-        """Prepares a node without starting it. `ports` are its HTTP, memcached, Redis and peer ports, in that order."""
+        """Prepares a demo node without starting it. `number` identifies it to the user.
+
+        `ports` are its HTTP, memcached, Redis and peer ports, in that order. `peers` lists the peer addresses, and
+        `cluster` is the cluster's name.
+        """
         client_port, self.memcached_port, self.redis_port, peer_port = ports
         self.number = number
         self.url = f"http://{_LOOPBACK}:{client_port}"
         self.client = Client(self.url, timeout=_TIMEOUT_SECONDS)
         self.state = KILLED
         self.stats: dict[str, str] | None = None
-        """The node's statistics at the last `refresh`, or None if it didn't respond."""
+        """The node's statistics when the demo last polled it, or None if it didn't respond."""
         self.greeting: str | None = None
-        """The node's value for the key `greeting` at the last `refresh`, escaped and cut to fit the table; None if
-        absent."""
+        """The node's value for the demo key `greeting` at the last poll, escaped and shortened; None if absent."""
         self._command = [
             *(sys.executable, str(_PROGRAM), f"--cluster-name={cluster}", f"--peers={peers}"),
             *(f"--client-host={_LOOPBACK}", f"--client-port={client_port}"),
@@ -87,7 +90,7 @@ class DemoNode:
         self._process, self.stats, self.state = None, None, KILLED
 
     def refresh(self) -> None:
-        """Checks the node's process and queries the node, to update `state`, `stats` and `greeting`."""
+        """Polls the node, to update its process state, its statistics, and its value for the demo key `greeting`."""
         self.stats = self.greeting = None
         if self._process is None:
             return

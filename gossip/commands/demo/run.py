@@ -186,7 +186,7 @@ class Write:
     def poll(self) -> None:
         """Reads the written key at each node that lacks it, and records when the key appears.
 
-        Polls in a loop for the first _POLL_SECONDS after the write, and later once per call.
+        Polls in a loop shortly after the write, to measure replication lag precisely, and later once per call.
         """
         while True:
             for node in self.missing_at:
@@ -325,7 +325,7 @@ class Demo:
                 self._display.say(f"{GREETING}={self._greeting} is at all {len(up)} nodes")
 
     def _is_in_sync(self, node: DemoNode) -> bool:
-        """Returns whether a node's data fingerprint equals the most common fingerprint among the nodes."""
+        """Returns whether a node's hash of its whole map equals the most common such hash among the nodes."""
         fingerprints = Counter(other.stats["fingerprint"] for other in self._nodes if other.stats)
         return node.stats is not None and node.stats["fingerprint"] == fingerprints.most_common(1)[0][0]
 
