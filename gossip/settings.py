@@ -28,7 +28,7 @@ PEER_COUNT = re.compile(r"[0-9]{1,5}|majority|all")
 """Matches the number of peers whose acks a write waits for: a number, `majority` or `all`."""
 
 MIN_ROUNDS_PER_TOMBSTONE = 10
-"""Tombstones last at least this many gossip rounds, so that a node may miss a few rounds without becoming stale."""
+"""Tombstones last at least this many gossip rounds, so that a node may miss a few rounds without missing deletes."""
 
 WITHOUT_KEYS = "without-keys"
 """The value of ACCESS_LOG that logs each request without the keys that it names."""

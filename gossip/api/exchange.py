@@ -30,8 +30,8 @@ _BROWSER_HEADERS = {b"origin", b"sec-fetch-site"}
 POST."""
 
 _RECENT_SECONDS = 60.0
-"""Seconds after its last exchange during which this node can't be stale. A stale node drops its entries before it
-answers, which is too slow for the event loop."""
+"""Seconds after its last exchange during which this node can't be stale (out of sync for so long that it may have
+missed deletes). A stale node drops its entries before it answers, which is too slow for the event loop."""
 
 _answering = threading.Lock()
 """Lets only one worker thread at a time decompress and answer a peer's message. This bounds memory, as a few
@@ -96,17 +96,20 @@ def answer_peer(services: ApiServices, request: Request) -> Response:
 
 
 def token_hash(services: ApiServices, request: Request) -> Response:
-    """Answers a peer's admission callback with the hash of this node's token, or with 404 if it makes no claims."""
+    """Returns the hash of the random token in this node's requests, so that a peer can verify their sender.
+
+    The status is 404 if this node sends no token.
+    """
     if not (services.admission and services.admission.token_hash):
         raise HttpError(404, "this node has no token")
     return text_response(200, services.admission.token_hash)
 
 
 def _admit(services: ApiServices, request: Request) -> str:
-    """Returns the IP address of a request's sender. Raises HttpError if the sender is a stranger.
+    """Returns the IP address of a request's sender. Raises HttpError if admission finds that it is no known peer.
 
     The status is 503, because a node that gets 403 takes this node for one of another cluster, and starts without its
-    map. A new pod is a stranger, too, until DNS lists it.
+    map. A new pod is refused, too, until DNS lists it.
     """
     admission, source = services.admission, request.client_ip
     if not admission or _is_signed(services, request):
@@ -145,7 +148,11 @@ def _status(fault: PeerFault | SignatureError) -> int:
 
 
 def _verify_body(services: ApiServices, request: Request, coding: str) -> tuple[Challenge | None, bytes]:
-    """Returns the body as it was sent, and the challenge to sign the answer with. Raises SignatureError."""
+    """Verifies a request's signature, if one is needed, and returns (challenge, body as sent). Raises SignatureError.
+
+    The challenge is the request's method, path, time and nonce, which the answer's signature must cover; None if the
+    request is not verified. `coding` is the request's Content-Encoding.
+    """
     signer = services.signer if _is_signed(services, request) else None
     challenge, body_hash = None, ""
     if signer:
@@ -180,7 +187,8 @@ def _answer(
 ) -> Response:
     """Returns the signed answer to a message from the IP address `host`, compressed if possible and worthwhile.
 
-    Raises PeerFault.
+    `challenge` has the request's values that the signature covers; with None, the answer is unsigned. With `briefly`,
+    the answer leaves out its entries if they are large. Raises PeerFault.
     """
     body = services.receiver.answer(message, host, briefly)
     headers, coding = ACCEPTED_CODING, ""

@@ -81,7 +81,7 @@ def read_lines(path: str) -> list[bytes]:
 
 
 def _check_secrets(path: str, lines: Sequence[bytes]) -> list[bytes]:
-    """Returns the non-empty lines.
+    """Returns the peer secrets among the `lines` of the file at `path`: all lines that are not empty.
 
     Raises UnusableFile if a secret is too short, or if there are no or too many secrets.
     """

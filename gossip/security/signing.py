@@ -84,7 +84,11 @@ class NonceSequence:
 
 
 def signed_bytes(direction: str, cluster: str, challenge: Challenge, coding: str, body_hash: str) -> bytes:
-    """Returns the HMAC input. Each field is length-prefixed, so that different messages never encode alike."""
+    """Returns the HMAC input. Each field is length-prefixed, so that different messages never encode alike.
+
+    `direction` tells a request from a response, `challenge` has the request's method, path, time and nonce, and
+    `coding` is the body's Content-Encoding.
+    """
     method, path, time, nonce = challenge
     return b"%b%b%b%b%b%b%b%b" % (
         _constant_bytes("gossipcar-proof-1", direction, cluster, method, path),
@@ -118,7 +122,10 @@ class Signer:
         wall: Callable[[], int] = wall_micros,
         permissive: bool = False,
     ) -> None:
-        """`secrets` returns the current peer secrets. The node signs with the first, and accepts any of them."""
+        """`secrets` returns the current peer secrets. The node signs with the first, and accepts any of them.
+
+        `wall` returns Unix time in microseconds. With `permissive`, unsigned messages are accepted, too.
+        """
         self.permissive = permissive
         """Whether messages without any signature are accepted, too. A wrong signature is refused in either mode."""
         self._secrets = secrets
@@ -129,9 +136,10 @@ class Signer:
     def sign_request(
         self, method: str, path: str, coding: str, body: bytes, nonces: NonceSequence | None = None
     ) -> tuple[Challenge, str]:
-        """Returns the challenge for `verify_response`, and the value of the request's signature header.
+        """Signs a request to a peer. Returns (challenge, value of the signature header).
 
-        Without `nonces`, the request is a session of its own.
+        The challenge is the request's method, path, time and nonce, which `verify_response` needs. `coding` is the
+        body's Content-Encoding. `nonces` is the connection's nonce sequence; without it, a new sequence is used.
         """
         challenge = Challenge(method, path, str(self._wall()), (nonces or NonceSequence()).next())
         body_hash = _hash(body)
@@ -139,11 +147,17 @@ class Signer:
         return challenge, f"{challenge.time} {challenge.nonce} {body_hash} {mac}"
 
     def sign_response(self, challenge: Challenge, coding: str, body: bytes) -> str:
-        """Returns the value of the response's signature header."""
+        """Returns the value of the signature header for a response whose `body` has the Content-Encoding `coding`.
+
+        `challenge` has the request's method, path, time and nonce, which bind the response to that request.
+        """
         return self._sign("answer", challenge, coding, _hash(body))
 
     def verify_request(self, method: str, path: str, coding: str, signature: str) -> tuple[Challenge, str]:
-        """Verifies a request's headers. Returns the challenge for `sign_response`, and the hash for `verify_body`.
+        """Verifies the `signature` header of a request whose Content-Encoding is `coding`.
+
+        Returns the challenge (the request's method, path, time and nonce) for `sign_response`, and the signed hash of
+        the body for `verify_body`.
 
         Raises SignatureError unless a node of this cluster signed the headers recently, and they are not a replay.
         """
@@ -165,7 +179,10 @@ class Signer:
             raise SignatureError("wrong signature", "the signature does not match the body")
 
     def verify_response(self, challenge: Challenge, signature: str, coding: str, body: bytes) -> None:
-        """Raises SignatureError unless a node of this cluster has sent this response to this request."""
+        """Raises SignatureError unless a node of this cluster has signed this response for our request.
+
+        `challenge` has that request's method, path, time and nonce. `coding` is the response's Content-Encoding.
+        """
         if self.permissive and not signature:
             return
         if not _RESPONSE_SIGNATURE.fullmatch(signature):
@@ -200,14 +217,19 @@ class ReplayCache:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._slots: dict[int, dict[bytes, int]] = {}
-        """Counters by time slot and session ID. The time is signed, so a replay falls into its original's slot."""
+        """The highest accepted nonce counter, by time slot and the sender's session ID. A request's time is signed, so
+        a replay falls into its original's slot."""
         self._current = -1
-        """The time slot in which the last request arrived."""
+        """Number of the replay cache's 3 s time slot in which the last request arrived."""
         self._oldest_slot = 0
-        """The oldest time slot still cached. Older requests can't be checked for replays, and so are refused."""
+        """Number of the oldest 3 s time slot still cached. Older requests can't be checked for replays, and so are
+        refused."""
 
     def add(self, time: int, nonce: bytes, now: int) -> None:
-        """Accepts a request once. Raises SignatureError if it may be a replay, or if there are too many sessions."""
+        """Accepts a request once. Raises SignatureError if it may be a replay, or if the replay cache is full.
+
+        `time` is the request's signed time and `now` this node's clock, both in microseconds since the Unix epoch.
+        """
         session, counter = nonce[:_SESSION_BYTES], int.from_bytes(nonce[_SESSION_BYTES:], "big")
         slot, current = time // _SLOT, now // _SLOT
         with self._lock:

@@ -39,9 +39,10 @@ class Services:
     signer: Signer | None
     """Signs messages between peers; None without a PEER_SECRET_FILE."""
     admission: Admission | None = None
-    """Tells peers from strangers among unsigned requests; None if PEER_ADMISSION doesn't apply."""
+    """Checks that unsigned requests come from known peers; None if PEER_ADMISSION doesn't apply."""
     peer_port_warning: str = ""
-    """Says who can use the peer port without a secret or certificate; empty if the port is closed."""
+    """A warning that says who can use the peer port without a secret or certificate; empty if the port requires one, or
+    listens only on loopback."""
     metrics: Metrics
     faults: FaultReporter
     connections: Callable[[], Mapping[str, int]]

@@ -35,23 +35,26 @@ STRANGER_REFUSED = "stranger refused"
 """The kind of fault under which refused requests are logged and counted."""
 
 GRACE_SECONDS = 60.0
-"""How long an address stays admitted after it has left the membership. A stopping pod leaves DNS and the membership
-before it has handed its entries off."""
+"""Seconds for which requests from an address are still accepted after it has left the membership. A stopping pod leaves
+DNS and the membership before it has handed its entries off."""
 
 RETRY_SECONDS = 0.5
-"""Minimum time between two DNS refreshes, or two callbacks to one peer, that unknown senders cause."""
+"""Minimum seconds between two DNS refreshes, or two identity checks at one peer, that unknown senders cause."""
 
 _LOOKUP_SECONDS = 0.2
 """How long a request from an unknown sender waits for a DNS refresh."""
 
 _CALLBACK_SECONDS = 1.0
-"""Timeout for connecting to a peer, and for its answer, in a callback."""
+"""Timeout in seconds for connecting to a peer and for its answer, when asking it to confirm that it sent a request."""
 
 _MAX_HOSTS = 10_000
 
 
 def fetch_token_hash(address: Address) -> str | None:
-    """Returns the token hash of the node at `address`: empty if that node makes no claims, None on a failure."""
+    """Asks the node at `address` for the hash of the random token with which it identifies itself in its requests.
+
+    Returns an empty string if that node sends no token, and None on a failure.
+    """
     connection = HTTPConnection(address.host, address.port, timeout=_CALLBACK_SECONDS)
     try:
         connection.request("GET", TOKEN_HASH_PATH)
@@ -70,7 +73,7 @@ def _hash(token: str) -> str:
 
 
 class Admission:
-    """Tells peers from strangers on a peer port without a required secret or TLS. Safe to use from any thread."""
+    """Admits only requests from known peers, on a peer port without a required secret or TLS. Thread-safe."""
 
     def __init__(
         self,
@@ -80,12 +83,13 @@ class Admission:
         now: Callable[[], float] = time.monotonic,
         fetch: Callable[[Address], str | None] = fetch_token_hash,
     ) -> None:
-        """`own_host` is MY_POD_IP. If it is empty, this node makes no claims."""
+        """`own_host` is this node's IP address (MY_POD_IP), which its requests name along with a random token; if it is
+        empty, they carry neither. `fetch` asks a peer for the hash of its token, to verify a request's sender."""
         token = secrets.token_hex(16)
         self.claim = f"{own_host} {token}" if own_host else ""
-        """The value of the claim header in this node's requests."""
+        """The header value by which this node's requests identify their sender: its IP address and a random token."""
         self.token_hash = _hash(token) if own_host else ""
-        """This node's answer to callbacks."""
+        """The hash of the random token in this node's requests. Peers fetch it to verify that this node sent them."""
         self._peers = peers
         self._discoveries = discoveries
         self._own_host = own_host
@@ -96,17 +100,21 @@ class Admission:
         """The peers' addresses by IP address, as the membership had them at `_checked_at`."""
         self._checked_at = self._refreshed_at = -math.inf
         self._former: BoundedDict[str, tuple[Address, float]] = BoundedDict(_MAX_HOSTS)
-        """By IP address: each former peer's address, and the monotonic time at which its grace period ends."""
+        """By IP address: each former peer's address, and the monotonic time until which its requests are still
+        admitted."""
         self._proven: BoundedDict[str, str] = BoundedDict(_MAX_HOSTS)
-        """The IP address in each claim that a callback has confirmed, by claim."""
+        """The sender's IP address for each claim (a header with that address and a token) that the peer has
+        confirmed."""
         self._callbacks: BoundedDict[Address, tuple[str | None, float]] = BoundedDict(_MAX_HOSTS)
-        """The result and the monotonic time of the last callback to each peer."""
+        """For each peer: the token hash last fetched from it to verify a sender, and the monotonic time of the
+        fetch."""
         self._callback_locks: BoundedDict[Address, threading.Lock] = BoundedDict(_MAX_HOSTS)
 
     def known_host(self, source: str, claim: str) -> str | None:
-        """Returns the IP address of the peer that has sent a request; None if that takes `admit` to find out.
+        """Returns the IP address of the peer that has sent a request; None if only the blocking `admit` can tell.
 
-        `source` is the connection's IP address, and `claim` the value of the claim header, or empty.
+        `source` is the connection's IP address, and `claim` the header in which the sender gives its own IP address and
+        token, or empty.
         """
         # Some proxies connect from the pod's own address, so that source address doesn't identify the sender.
         is_proxied = source == self._own_host and not source.startswith(("127.", "::1"))
@@ -116,8 +124,12 @@ class Admission:
         return host if host and self._address_of(host) else None
 
     def admit(self, source: str, claim: str, read_node_id: Callable[[], int | None]) -> str | None:
-        """Returns the IP address of the peer that has sent a request; None for a stranger. May block for DNS and a
-        callback. `read_node_id` returns the node ID in the request's message, and is called only without a claim."""
+        """Returns the IP address of the peer that has sent a request; None if the sender is no known peer.
+
+        `source` is the connection's IP address, and `claim` the header in which the sender gives its own IP address and
+        token, or empty. May block for DNS, and for asking that peer to confirm the token. `read_node_id` returns the
+        node ID in the request's message, and is called only without a claim.
+        """
         if host := self._identify(source, claim, read_node_id):
             return host
         if self._now() - self._refreshed_at < RETRY_SECONDS:
@@ -143,7 +155,10 @@ class Admission:
         return None
 
     def _address_of(self, host: str) -> Address | None:
-        """Returns the address of the peer at an IP address, also during its grace period; None if there is no peer."""
+        """Returns the address of the peer at an IP address; None if there is no peer.
+
+        A peer still counts for `GRACE_SECONDS` after it has left the membership.
+        """
         hosts, now = self._peers.verified_hosts(), self._now()
         if hosts is not self._hosts:
             with self._lock:
@@ -157,7 +172,10 @@ class Admission:
         return address if now < until else None
 
     def _call_back(self, address: Address) -> str | None:
-        """Returns the result of `fetch_token_hash` for a peer, reusing a result that is under `RETRY_SECONDS` old."""
+        """Asks a peer for the hash of the token that identifies its requests: empty if it has none, None on a failure.
+
+        Reuses an answer that is under `RETRY_SECONDS` old.
+        """
         with self._lock:
             if (lock := self._callback_locks.get(address)) is None:
                 lock = self._callback_locks[address] = threading.Lock()

@@ -8,8 +8,8 @@ Invariants:
 
 - Convergence: after an exchange without concurrent writes or faults, both stores have the same fingerprint.
 - Stateless responder: the node that answers keeps no state between the messages of an exchange.
-- Progress: a full message is flagged as truncated, but always has its first item. The exchange then repeats the
-  comparison, and finds fewer differences each time.
+- Progress: a full message is flagged as truncated, but always has its first hashes, digest, key or entry. The
+  exchange then repeats the comparison, and finds fewer differences each time.
 """
 
 import random
@@ -50,7 +50,7 @@ PUSH_META_TTL_MICROS = 5 * MICROS
 
 
 class Exchange:
-    """An exchange that this node begins. The caller does the I/O: it sends each message and passes the answer back:
+    """An anti-entropy exchange that this node begins. The caller sends each message and passes the answer back:
 
     while exchange.message:
         exchange.receive(send(exchange.message))
@@ -61,7 +61,7 @@ class Exchange:
         """The counters and outcome of the exchange so far; updated with each answer."""
         self.message: Message | None = next(messages)
         """The next request to send; None once the exchange is over. The caller may also stop early at a request that is
-        flagged `opening`, because that request begins a new comparison."""
+        flagged `opening`, because that request begins a new comparison of the Merkle trees."""
         self._messages = messages
 
     def receive(self, answer: Message) -> None:
@@ -103,7 +103,7 @@ class AntiEntropy:
         """This node's metadata as sent in its latest push; reused for up to `PUSH_META_TTL_MICROS`."""
 
     def begin(self, leaving: bool = False) -> Exchange:
-        """Returns a new exchange, which runs until both nodes are in sync or a comparison makes no progress.
+        """Returns a new anti-entropy exchange, which runs until both nodes are in sync or it makes no progress.
 
         A `leaving` node may run out of time, so its exchange sends the node's most recent writes first.
         """
@@ -111,8 +111,8 @@ class AntiEntropy:
         return Exchange(self._hand_off(result) if leaving else self._sync(result), result)
 
     def _sync(self, result: SyncResult) -> Generator[Message, Message, None]:
-        """Yields the requests of one comparison after another while they make progress. Extends the sync window if the
-        last comparison was complete."""
+        """Yields the requests of one Merkle tree comparison after another while they make progress, and updates
+        `result`. If the last comparison was complete, records that this node has seen all deletes up to now."""
         again = True
         while again:
             started = self._store.clock.latest
@@ -137,8 +137,8 @@ class AntiEntropy:
         """Yields the requests of one comparison of the Merkle trees. Returns whether to run another comparison.
 
         Another comparison is needed after a truncated message, unless this one refused at least as many entries as it
-        transferred: the next would only resend them. It is also needed if this node turned out to be stale, because the
-        node has then dropped the entries that it described to the peer.
+        transferred: the next would only resend them. It is also needed if this node turned out to be stale (it may have
+        missed deletes), because the node has then dropped the entries that it described to the peer.
         """
         progress_before = result.transferred - result.refused
         result.complete = truncated = False
@@ -179,7 +179,8 @@ class AntiEntropy:
     def _answer(self, message: Message, merged: MergeResult, is_stale: bool) -> Message:
         """Builds the answer to a message whose entries are already merged, with the result `merged`.
 
-        If the sender `is_stale`, its hashes, digests and wanted keys are ignored.
+        If the sender `is_stale` (out of sync for so long that it may hold deleted keys), its hashes, digests and wanted
+        keys are ignored.
         """
         builder = self._builder(message.sender.max_value_bytes)
         if not is_stale:
@@ -187,7 +188,8 @@ class AntiEntropy:
             if message.sender.fingerprint != builder.message.sender.fingerprint:
                 builder.answer(message)
         builder.message.refused = sum(merged.refused.values())
-        # A stale peer's hashes and digests were ignored, so the flag makes the peer compare again.
+        # The hashes and digests of a peer that may have missed deletes were ignored, so the flag makes it compare
+        # again.
         builder.message.truncated |= is_stale
         return builder.message
 
@@ -226,7 +228,8 @@ class AntiEntropy:
     def _merge(self, message: Message) -> tuple[MergeResult, bool]:
         """Merges the entries of a message into the store. Returns the result, and whether the sender is stale.
 
-        From a stale sender, only the entries written after its last sync are merged.
+        A stale sender was out of sync for so long that it may hold deleted keys, so only the entries written after its
+        last sync are merged.
         """
         sender, entries = message.sender, message.entries
         is_stale = self.is_stale(sender)
@@ -241,14 +244,15 @@ class AntiEntropy:
         """Returns whether a peer was disconnected for so long that it may hold deleted keys (see
         `gossip.sync.staleness`)."""
         # A peer that sends no GC watermark (release 0.2.0) would not drop its entries because of this node's watermark,
-        # so the watermark must not make that peer count as stale.
+        # so the watermark must not make that peer count as having missed deletes.
         gc_watermark = self._store.tombstones.gc_watermark if sender.gc_watermark else 0
         return self.staleness.is_stale(sender.sync_window, gc_watermark)
 
     def _merge_watermarks(self, sender: NodeMeta) -> bool:
         """Adopts the eviction and tombstone GC watermarks of a peer, and checks this node's staleness against the peer.
 
-        Returns whether this node was stale and has dropped its old entries. Raises OtherCluster.
+        Returns whether this node was stale (out of sync for so long that it may have missed deletes) and has dropped
+        its old entries. Raises OtherCluster.
         """
         if sender.cluster != self._cluster:
             names = " and ".join(sorted((repr(sender.cluster), repr(self._cluster))))
@@ -262,14 +266,16 @@ class AntiEntropy:
         self._store.cache.adopt_watermark(eviction.until, eviction.legacy_until, sender.latest_time)
         gc = sender.gc_watermark
         if gc is None:
-            # A node that announces a sync but no GC watermark runs release 0.2.0, which suspends early tombstone GC.
+            # A node that announces a last sync time but no GC watermark runs release 0.2.0, which suspends early
+            # tombstone GC.
             gc = GcWatermark(until=0, legacy_until=NEVER if sender.sync_window.until else 0)
         was_stale = self.staleness.on_peer_window(sender.sync_window, gc.until)
         self._store.expiry.adopt_gc_watermark(gc.until, gc.legacy_until, self.staleness.own_until)
         return was_stale
 
     def opening_message(self) -> Message:
-        """Returns the first message of a comparison, which describes the root of this node's Merkle tree."""
+        """Returns the first message of an anti-entropy comparison, which describes the root of this node's Merkle
+        tree."""
         builder = self._builder(self._store.limits.value_bytes)
         if self._name:
             builder.message.sender = builder.message.sender._replace(name=self._name, version=__version__)
@@ -311,8 +317,9 @@ class AntiEntropy:
     def _node_meta(self) -> NodeMeta:
         """Returns this node's current metadata, for the header of an outgoing message."""
         store, tombstones = self._store, self._store.tombstones
-        # The window is read first. If this node drops its entries as stale meanwhile, the message must not pair the new
-        # window with the old entries.
+        # The sync window (the period in which this node has seen all deletes) is read first. If this node drops its
+        # entries meanwhile because it has missed deletes, the message must not pair the new window with the old
+        # entries.
         sync_window = self.staleness.announced()
         return NodeMeta(
             cluster=self._cluster,

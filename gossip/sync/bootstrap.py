@@ -14,8 +14,8 @@ the map as soon as one of these conditions holds:
 
 Invariants:
 
-- Strict policy: with BOOTSTRAP_POLICY=strict, conditions 2 and 3 don't apply while discovery is blind or a running peer
-  refuses this node. The map probably exists then, and a rollout that went on would destroy it.
+- Strict policy: with BOOTSTRAP_POLICY=strict, conditions 2 and 3 don't apply while discovery can't tell whether peers
+  exist, or a running peer refuses this node. The map probably exists then, and continuing a rollout would destroy it.
 - No timeout during progress: while the map keeps growing, the bootstrap has no time limit.
 - Acked writes are readable: a write that `wait=all` has acked must be present once the node serves reads, but peers
   don't wait for a node that is still copying. So after the copy, the node *joins* its peers, whose writes wait for it
@@ -51,13 +51,13 @@ old pods than new ones. So this short timeout applies only if there are at least
 addresses.
 """
 JOIN_SECONDS = 10.0
-"""Time limit for joining the peers after the map is copied. Joining usually takes milliseconds, or five seconds if a
-peer hangs."""
+"""Time limit in seconds for joining the peers after the map is copied: asking them to wait for this node's acks.
+Joining usually takes milliseconds, or five seconds if a peer hangs."""
 UNREACHABLE_JOIN_SECONDS = 2.0
-"""How long a node that has copied the map keeps trying to join unreachable addresses. A network policy may admit a new
-pod to some peers later than to others."""
+"""How long a node that has copied the map keeps trying to announce itself to unreachable addresses, in seconds. A
+network policy may admit a new pod to some peers later than to others."""
 JOIN_RETRY_SECONDS = 0.25
-"""Delay between attempts to join peers that are unreachable or refuse this node."""
+"""Seconds between a new node's attempts to announce itself to peers that are unreachable or refuse this node."""
 PROGRESS_BYTES = MESSAGE_BUDGET
 """Growth of the map that counts as progress and restarts the bootstrap's timeout: one full message. A peer with more to
 send fills its messages, so a peer that sends only an occasional key can't keep this node waiting."""
@@ -71,8 +71,8 @@ CATCH_UP_SECONDS = 2.0
 that no held read fails."""
 
 HOLD_BACKOFF_SECONDS = 10.0
-"""After a catch-up has timed out, further process pauses hold no reads for this long. An overloaded node would
-otherwise hold most reads."""
+"""After a process pause, reads are blocked while the node catches up. If that times out, further pauses block no reads
+for this many seconds. An overloaded node would otherwise hold most reads."""
 
 REPORT_SECONDS = 2.0
 """If the bootstrap takes longer than this, the node logs why it is not ready."""
@@ -81,7 +81,8 @@ FAST_RETRY_SECONDS = 0.02
 """Delay between gossip rounds during the bootstrap, while there are peers that have not failed or discovery has found
 none yet."""
 _CHECK_SECONDS = 0.1
-"""How often a blocked read checks whether the bootstrap or the hold on reads has timed out."""
+"""How often a blocked read checks whether the bootstrap or the catch-up after a process pause has timed out, in
+seconds."""
 
 log = logging.getLogger("gossipcar.gossip")
 
@@ -98,14 +99,16 @@ class Bootstrap:
         strict: bool = False,
     ) -> None:
         """`on_copied` is called once the map is copied, before any client reads it. It may be called several times.
-        `strict` selects the strict policy."""
+        With `strict`, the bootstrap doesn't give up while discovery can't tell whether peers exist, or while a running
+        peer refuses this node."""
         self._strict = strict
         self.serves_reads = False
         """Whether reads could be served at the last check. A plain attribute, because it is read for each request."""
         self.holds = 0
-        """Number of holds on reads requested after process pauses. It is also the ID of the latest hold."""
+        """Number of requests to block reads while the node catches up after a process pause; also the latest one's
+        ID."""
         self._held_until: float | None = None
-        """The monotonic time at which the current hold on reads times out; None if reads are not held."""
+        """Until when reads are blocked at most after a process pause, in monotonic seconds; None if they are not."""
         self._backoff_until = -math.inf
         self._changed = threading.Condition()
         """Held to change `serves_reads`, `_is_ready` or `_held_until`. Blocked reads wait on it."""
@@ -123,7 +126,8 @@ class Bootstrap:
         self.read_delay_reason()
 
     def restart(self) -> None:
-        """Starts the bootstrap again and blocks reads, because this node was stale and must copy the map once more."""
+        """Starts the bootstrap again and blocks reads, because this node may have missed deletes and must copy the map
+        once more."""
         self._reset()
         self._notify_reads_blocked()
         self.round_is_due.set()
@@ -146,7 +150,10 @@ class Bootstrap:
             return self.holds
 
     def release_reads(self, hold: int) -> None:
-        """Ends the hold on reads with this ID, unless a later process pause has begun another hold."""
+        """Unblocks the reads that `hold_reads` blocked after a process pause, unless another pause has followed.
+
+        `hold` is the ID that `hold_reads` returned.
+        """
         with self._changed:
             if hold == self.holds:
                 self._held_until = None
@@ -160,7 +167,8 @@ class Bootstrap:
     def _reset(self) -> None:
         self._started_at = self._last_progress = self._now()
         self._next_progress_bytes = 0
-        """The size that the map must reach for the copy to count as progressing; 0 before the first entries arrive."""
+        """Bytes that the map must reach for the bootstrap to count as progressing; 0 before the first entries
+        arrive."""
         self._exhausted: set[Address] = set()
         """The peers that have no more entries for this node, but don't prove that its copy of the map is complete."""
         self._has_met_peer = False
@@ -168,14 +176,15 @@ class Bootstrap:
         self._synced_with_ready_peer = False
         """Whether this node has all entries of a peer that has finished its own bootstrap."""
         self._copied_at = math.inf
-        """The monotonic time at which the copy ended and joining began; infinite until then."""
+        """When this node finished copying the map from its peers, in monotonic seconds; infinite until then."""
         self._join_deadline = -math.inf
-        """The monotonic time until which joining may continue beyond `JOIN_SECONDS`, because a peer has refused."""
+        """Extended deadline, in monotonic seconds, for asking peers to include this node in their `wait=all` writes. It
+        is set when a peer refuses this node."""
         self._joined: set[Address] = set()
         """The peers that have answered this node's join request, so that their writes wait for this node."""
         self._needs_sync_after_join = False
-        """Whether this node has joined a peer since its last complete sync, and so may lack writes acked before that
-        join."""
+        """Whether a peer has begun to wait for this node's acks since this node's last complete sync. This node may
+        then lack writes that were acked before."""
         self._logged_reason: str | None = None
         """The reason for not being ready that was logged last; None if there is none."""
         self._timeout_reason: str | None = None
@@ -191,8 +200,8 @@ class Bootstrap:
         return self.serves_reads or self._is_ready
 
     def read_delay_reason(self) -> str | None:
-        """Returns a human-readable reason why reads must wait (the bootstrap, or a hold after a process pause); None if
-        reads can be served."""
+        """Returns a human-readable reason why reads must wait (the bootstrap, or the catch-up after a process pause);
+        None if reads can be served."""
         if self.serves_reads:
             return None
         if reason := self.not_ready_reason():
@@ -207,7 +216,8 @@ class Bootstrap:
     def not_ready_reason(self) -> str | None:
         """Returns a human-readable reason why the bootstrap has not finished; None once it has.
 
-        The call also advances the bootstrap: from copying to joining, and from joining to ready.
+        The call also advances the bootstrap: from copying the map to joining (asking peers to wait for this node's
+        acks), and from joining to ready.
         """
         if self.is_ready:
             return None
@@ -231,7 +241,7 @@ class Bootstrap:
 
     @property
     def has_copied(self) -> bool:
-        """Whether this node has finished copying the map. It may still be joining its peers."""
+        """Whether this node has finished copying the map. It may still be announcing itself to its peers."""
         return self._copied_at < math.inf
 
     def _copy_pending_reason(self) -> str | None:
@@ -240,17 +250,19 @@ class Bootstrap:
         if self._synced_with_ready_peer:
             return None
         if reason := self._blind_reason() or self._refusal_reason():
-            # The timeouts start when the obstacle has gone, so that the peers are asked before the node gives up.
+            # The timeouts start only once BOOTSTRAP_POLICY=strict stops blocking the bootstrap, so that the peers are
+            # asked before the node gives up.
             self._last_progress = self._now()
             return reason
         idle_seconds = self._now() - self._last_progress
         timeout = self._search_seconds(self._any_node_answers())
-        # The candidates are read after discovery's timeout. In the other order, a lookup that finishes in between could
-        # end the wait although it has just found a peer.
+        # The peers that may still have entries are read after discovery's timeout. In the other order, a lookup that
+        # finishes in between could end the wait although it has just found a peer.
         if candidates := self._candidates():
             if self._has_met_peer and all(self._peers[address].state is State.UNREACHABLE for address in candidates):
-                # This node and the exhausted peers are new. If the unreachable addresses outnumber them, those may be
-                # old pods behind a network policy that admits new pods late, so the timeout is longer.
+                # This node and the peers that have no more entries to offer are new. If the unreachable addresses
+                # outnumber them, those may be old pods behind a network policy that admits new pods late, so the
+                # timeout is longer.
                 may_be_blocked = len(candidates) > len(self._exhausted) + 1
                 timeout = STALL_TIMEOUT_SECONDS if may_be_blocked else UNREACHABLE_TIMEOUT_SECONDS
                 reason = "nobody answers at some of the known addresses, but a node there may have the map"
@@ -276,15 +288,16 @@ class Bootstrap:
         return None
 
     def _blind_reason(self) -> str | None:
-        """Returns why the strict policy waits for discovery; None if it doesn't, or the policy is best-effort."""
+        """Returns why discovery can't tell whether peers exist, which blocks the bootstrap with
+        BOOTSTRAP_POLICY=strict. Returns None if discovery can tell, or the policy is best-effort."""
         for source in self._discoveries if self._strict else ():
             if reason := source.blind_reason(self._any_node_answers()):
                 return f"{reason} (BOOTSTRAP_POLICY=strict)"
         return None
 
     def _refusal_reason(self) -> str | None:
-        """Returns why the strict policy waits for a peer that refuses this node; None if there is no such peer, or the
-        policy is best-effort."""
+        """Returns why a bootstrap with BOOTSTRAP_POLICY=strict waits for a peer that refuses this node; None if there
+        is no such peer, or the policy is best-effort."""
         if not (self._strict and (refusals := self._peers.refusals())):
             return None
         address = min(refusals)
@@ -316,7 +329,8 @@ class Bootstrap:
         while (reason := self.read_delay_reason()) and (remaining := deadline - time.monotonic()) > 0:
             with self._changed:
                 self._changed.wait_for(lambda: self.serves_reads, min(remaining, _CHECK_SECONDS))
-        # Only an unfinished bootstrap fails a read. A hold never does, even if repeated pauses have prolonged it.
+        # Only an unfinished bootstrap fails a read. The catch-up after a process pause never does, even if repeated
+        # pauses have prolonged it.
         return reason and self.not_ready_reason()
 
     def next_peer(self) -> Address | None:
@@ -359,8 +373,8 @@ class Bootstrap:
         return True
 
     def on_exchange(self, address: Address, result: SyncResult) -> None:
-        """Records a successful exchange that this node began, which may complete the copy or show that the peer has no
-        more entries."""
+        """Records a successful exchange that this node began, which may complete the bootstrap's copy of the map or
+        show that the peer has no more entries."""
         self._has_met_peer = True
         has_everything = result.in_sync or result.complete
         is_complete = has_everything and result.peer is not None and not result.peer.starting
@@ -372,20 +386,21 @@ class Bootstrap:
             self._exhausted.add(address)
 
     def on_message(self, peer: NodeMeta, in_sync: bool) -> None:
-        """Records a peer's request, after its entries were merged. Being in sync with a ready peer completes the copy.
+        """Records a peer's request, after its entries were merged. `in_sync` says whether both maps are now equal.
 
-        A joining peer is not ready, although it clears `starting` for the sake of earlier releases.
+        Being in sync with a ready peer completes this node's copy of the map. A peer that is still announcing itself
+        (`joining`) is not ready, although it clears `starting` for the sake of earlier releases.
         """
         if in_sync and not (peer.starting or peer.joining):
             self._synced_with_ready_peer = True
 
     def peers_to_join(self) -> list[Address]:
-        """Returns the peers that this node must still join; an empty list before the map is copied and once the node is
-        ready."""
+        """Returns the peers that this node must still ask to include it in their `wait=all` writes; an empty list
+        before the map is copied and once the node is ready."""
         return self._unjoined_peers() if self.not_ready_reason() and self.has_copied else []
 
     def on_joined(self, peers: Collection[Address]) -> None:
-        """Records that these peers have answered this node's join request."""
+        """Records that these peers have answered this node's request to include it in their `wait=all` writes."""
         self._joined.update(peers)
         self._needs_sync_after_join |= bool(peers)
 
@@ -399,7 +414,10 @@ class Bootstrap:
         return unjoined[: max(0, MAX_ANNOUNCED_PEERS - len(self._joined))]
 
     def _search_seconds(self, any_node_answers: bool) -> float:
-        """Returns how long to wait for discovery to find more peers: the longest time that any source asks for."""
+        """Returns the seconds to wait for discovery to find more peers: the longest time that any source asks for.
+
+        `any_node_answers` says whether a node of the cluster, possibly this node, runs at one of the addresses found.
+        """
         return max((source.search_seconds(any_node_answers) for source in self._discoveries), default=0.0)
 
     def _any_node_answers(self) -> bool:

@@ -11,8 +11,9 @@ from typing import NamedTuple
 from gossip.sync.wire.messages import State
 
 MAX_REVIVALS = 1
-"""How many times an incoming message, without a successful request, makes writes wait for a failed peer again. If only
-one direction of the network works, requests to the peer keep failing however many messages arrive from it."""
+"""How many times a message from a failed peer makes `wait=all` writes wait for its acks again, although no request to
+it has succeeded. If only one direction of the network works, requests to the peer keep failing however many messages
+arrive from it."""
 
 MAX_BACKOFF_SECONDS = 30.0
 """The longest time after a failed request for which a peer gets no pushes and is picked less often for gossip."""
@@ -34,31 +35,32 @@ class Member(NamedTuple):
     failures: int = 0
     """Number of failed requests to the address since the last answer or message from it."""
     first_failure: float = 0.0
-    """When the first of the current run of failed requests failed."""
+    """When the first of the current run of failed requests failed, in monotonic seconds."""
     last_failure: float = 0.0
     failed_since_answer: bool = False
     """Whether a request has failed since the last answer. Unlike `failures`, an incoming message doesn't reset it."""
     revivals: int = 0
     """How many times an incoming message has reset the count of failed requests since the last answer."""
     last_answer: float = -math.inf
-    """When a node answered at the address; -inf if none ever has. Later answers update it only while discovery doesn't
-    list the address."""
+    """When a node answered at the address, in monotonic seconds; -inf if none ever has. Later answers update it only
+    while discovery doesn't list the address."""
     joined_at: float = -math.inf
-    """When the node at the address last joined or was introduced; -inf if neither has happened."""
+    """When the node at the address last announced that it joins the cluster, or was added because of a message rather
+    than by discovery. In monotonic seconds; -inf if neither has happened."""
     unlisted_since: float | None = None
-    """Since when discovery has not listed the address; None while discovery lists it."""
+    """Since when discovery has not listed the address, in monotonic seconds; None while discovery lists it."""
     refusal: str = ""
     """Why the node at the address refused the latest request (`PeerFault.refusal`); empty if it did not."""
 
     def answered(self, node_id: int, now: float) -> "Member":
-        """Returns the record after the node with this ID has answered a request: alive, without failures."""
+        """Returns the membership record after the node with this ID has answered a request: alive, without failures."""
         return self._reset(node_id)._replace(state=State.ALIVE, last_answer=now)
 
     def heard(self, node_id: int | None, joining: bool, now: float) -> "Member":
         """Returns the record after a message has arrived from the address, which resets the count of failed requests.
 
         A `joining` node has just started or recovered from a pause, so its message doesn't count towards
-        `MAX_REVIVALS`.
+        `MAX_REVIVALS`, the limit on how often messages alone make writes wait for a failed peer again.
         """
         if joining:
             is_new = self.failures > 0 or node_id != self.node_id
@@ -67,13 +69,17 @@ class Member(NamedTuple):
         return self._replace(state=State.NEW, failures=0, revivals=self.revivals + 1) if self.failures else self
 
     def _reset(self, node_id: int | None) -> "Member":
-        """Returns a record in the state NEW for the address. Keeps `unlisted_since`, and `joined_at` if the node ID is
-        unchanged."""
+        """Returns a blank membership record, in the state NEW, for the node `node_id` at this address. Keeps the time
+        since which discovery has not listed the address, and the join time if the node ID is unchanged."""
         joined_at = self.joined_at if node_id == self.node_id else -math.inf
         return Member(node_id=node_id, joined_at=joined_at, unlisted_since=self.unlisted_since)
 
     def failed(self, state: State, now: float, refusal: str = "") -> "Member":
-        """Returns the record after a failed request. `state` is the state that the kind of failure implies."""
+        """Returns the peer's membership record after a request failed at `now` (monotonic seconds).
+
+        `state` is the state that the kind of failure implies. `refusal` is the reason if a running node refused the
+        request, and otherwise empty.
+        """
         if self.state is State.LEFT and state in (State.UNREACHABLE, State.DEAD):
             # A pod that has left first refuses connections and then becomes unreachable. It stays LEFT throughout.
             state = State.LEFT

@@ -69,14 +69,15 @@ _RECHECK_SECONDS = 1.0
 """How often to check whether failed discovery works again. Removed peers count for majorities until it does."""
 
 _MAX_REMEMBERED_NODES = 10_000
-"""Capacity of the records of introduced nodes and of removed peers. Each collection is cleared when it overflows."""
+"""Limit on the remembered nodes that were added because of a message, and on the remembered removed peers. Each
+collection is cleared when it overflows."""
 
 SELF_SECONDS = 60.0
 """How long an address that led back to this node is skipped. Behind a load balancer, the address may lead to a peer
 later."""
 
 MAX_ANNOUNCED_PEERS = 100
-"""Limit on the number of peers that a node joins or pings to announce itself. The other peers learn of the node through
+"""Limit on the number of peers that a new node contacts to announce itself. The other peers learn of the node through
 discovery."""
 
 _LOOPBACK = ("127.", "::1")
@@ -120,8 +121,8 @@ class Membership:
         self._own_until = dict.fromkeys(own, math.inf)
         """For each address that leads to this node itself: the monotonic time until which it is skipped."""
         self._introduced: BoundedDict[int, None] = BoundedDict(_MAX_REMEMBERED_NODES)
-        """IDs of the nodes that were already added because of a message. Their messages don't add them again, unless
-        they join."""
+        """IDs of the nodes that were already added because of a message. Their messages don't add them to the
+        membership again, unless they are join requests, as after a start or a pause."""
         self._removed: BoundedDict[Address, Member] = BoundedDict(_MAX_REMEMBERED_NODES)
         """The last records of removed peers that may be behind a network partition, and so still count for
         majorities."""
@@ -153,7 +154,7 @@ class Membership:
         return [] if node_id is None else self._current_view().by_node.get(node_id, [])
 
     def refusals(self) -> dict[Address, str]:
-        """Returns the cause for each address at which a running node has refused this node's latest request."""
+        """Returns, by address, why each running node that refused this node's latest request did so."""
         return {address: peer.refusal for address, peer in self._current_view().peers.items() if peer.refusal}
 
     def unreachable(self) -> list[Address]:
@@ -307,8 +308,8 @@ class Membership:
                 self._introduce(sender.node_id, host, again=sender.joining)
         sender_addresses = of_node or (at_host if len(at_host) == 1 else [])
         if sender.joining and not sender_addresses and (at_host or _hides_sender(host)):
-            # The joining sender can't be matched to one address. `wait=all` writes must wait for it from now on, so
-            # each failed address that could be the sender's is revived.
+            # The joining sender can't be matched to one address. `wait=all` writes must wait for it from now on, so the
+            # failures of each address that could be the sender's are reset.
             for address in at_host or view.addresses:
                 self._update_member(address, self._revive_if_restarted)
         for address in sender_addresses:
@@ -318,7 +319,10 @@ class Membership:
                 self._update_member(address, lambda peer: peer.heard(sender.node_id, sender.joining, self._now()))
 
     def _revive_if_restarted(self, peer: Member) -> Member:
-        """Returns a peer's record after a join from an unidentified sender, which may be this peer after a restart."""
+        """Returns a peer's membership record after an unidentified node has announced that it joins the cluster.
+
+        The node may be this peer after a restart, so the failures of a suspect, dead or left peer are reset.
+        """
         return peer.heard(node_id=None, joining=True, now=self._now()) if peer.may_have_restarted else peer
 
     def _heard_from_removed(self, sender: NodeMeta, addresses: list[Address]) -> None:
@@ -413,7 +417,7 @@ class Membership:
         """Returns whether to remove a peer whose address discovery doesn't list.
 
         `others_are_listed` is False if the discovery result is empty, which is weaker evidence that the peer is gone. A
-        node that is removed for being unlisted too long is also barred from introducing itself again.
+        node that is removed for being unlisted too long also can't add itself again by an ordinary message.
         """
         is_old = self._now() - (peer.unlisted_since or 0.0) >= KEEP_UNLISTED_SECONDS
         if not others_are_listed:
@@ -449,7 +453,7 @@ class Membership:
         """Adds a node that discovery doesn't list, at `host` and the common peer port.
 
         Each node ID is added only once, unless `again` is set, and only while there are fewer than `MAX_INTRODUCED`
-        unlisted addresses.
+        addresses that discovery doesn't list.
         """
         if not self._port or _hides_sender(host) or (node_id in self._introduced and not again):
             return

@@ -30,8 +30,9 @@ class MembershipView:
         now: float,
         valid_until: float,
     ) -> None:
-        """`removed` has the removed peers that still count for majorities. `own` has the addresses of this node
-        itself."""
+        """`listed` has the addresses that discovery returned, `removed` the removed peers that still count for
+        majorities, and `own` the addresses of this node itself. The snapshot is taken at `now` and expires at
+        `valid_until`, both in monotonic seconds."""
         self.listed = listed
         """The addresses that discovery returned when the snapshot was built."""
         self.valid_until = valid_until

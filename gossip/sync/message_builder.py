@@ -1,6 +1,6 @@
 """Builds anti-entropy messages from the store: child hashes, key digests, wanted keys and entries.
 
-The section "Exchange" of `docs/protocol.md` specifies how each item of a peer's message is answered.
+The section "Exchange" of `docs/protocol.md` specifies how each such item of a peer's message is answered.
 
 Invariants:
 
@@ -85,8 +85,8 @@ class MessageBuilder:
                 self._add_want(key)
         if not digest.partial:
             self._add_missing(digest.subtree, digest.keys)
-        # The partial digest showed no difference, so this node may have keys that the peer lacks. It sends its own
-        # digest, for the peer to compare.
+        # The peer's digest left keys out and showed no difference, so this node may have keys that the peer lacks. It
+        # sends its own digest, for the peer to compare.
         elif self._used_bytes == used_before:
             self._add_key_digest(digest.subtree, [*self._store.items(digest.subtree)])
 
@@ -149,7 +149,7 @@ class MessageBuilder:
         """Takes `size` bytes of the message's budget. If they don't fit, flags the message as truncated and returns
         False.
 
-        The first item of a message always fits.
+        The first content of a message (one entry, digest, wanted key or set of hashes) always fits.
         """
         if self._used_bytes and self._used_bytes + size > self._budget:
             self._is_full = self.message.truncated = True

@@ -57,9 +57,10 @@ class PeerClient:
         """Each peer's last ack: its bytes, the membership version at that time, and the decoded message."""
 
     def send(self, address: Address, message: Message, timeout: float, fail_fast: bool = False) -> Reply:
-        """Sends a message to a peer, and returns its reply. `timeout` (seconds) and `fail_fast` go to `Transport.post`.
+        """Sends a message to a peer, and returns its reply.
 
-        Raises PeerFault. The caller reports the fault with `failed` if the peer caused it.
+        `timeout` is in seconds. With `fail_fast`, connecting gets only a few RTTs. Raises PeerFault. The caller reports
+        the fault with `failed` if the peer caused it.
         """
         self.verify(address, message.sender, timeout)
         began, wall = self._now(), self._wall()
@@ -75,7 +76,7 @@ class PeerClient:
         if last and last[0] == encoded and last[1] is version:
             return last[2]  # fast path: a healthy peer's acks are byte-identical, so reuse the decoded one
         ack = self._read(address, push, encoded)
-        # A peer that discovery doesn't list stays a member only through fresh evidence, so each of its acks counts.
+        # A peer that discovery doesn't list stays a member only while it answers, so its acks aren't cached.
         if self.peers[address].unlisted_since is None and not ack.entries:
             self._last_acks[address] = encoded, version, ack
         return ack

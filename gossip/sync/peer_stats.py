@@ -33,7 +33,7 @@ class PeerStats(NamedTuple):
     in_sync: bool
     """Whether the peer stored the same entries as this node in their last exchange."""
     since: float
-    """When `in_sync` last changed, or when the peer was first heard from."""
+    """When `in_sync` last changed, or when the peer was first heard from, in monotonic seconds."""
     address: Address | None = None
     """The address at which the peer answered; None if it has only sent requests."""
     round_trip: float | None = None
@@ -57,7 +57,11 @@ class PeerStatsTable:
 
     def answered(self, sender: NodeMeta, in_sync: bool, address: Address, round_trip: float, offset: int) -> None:
         """Records an exchange that this node began. Drops expired stats, and those of an earlier process at the
-        address."""
+        address.
+
+        `in_sync` says whether both nodes had the same entries, `round_trip` is in seconds, and `offset` is the
+        microseconds by which the peer's clock is ahead.
+        """
         with self._lock:
             stats = self._update(sender, in_sync)
             for other in [*self._latest.values()]:
@@ -92,7 +96,8 @@ class PeerStatsTable:
         if before is None:
             return PeerStats(node_id=sender.node_id, sender=sender, last_heard=now, in_sync=in_sync, since=now)
         since = before.since if before.in_sync == in_sync else now
-        # Only opening messages carry the sender's name and version, so the earlier values are kept.
+        # Only the first message of a Merkle tree comparison carries the sender's name and version, so the earlier
+        # values are kept.
         if not sender.version:
             sender = sender._replace(name=before.sender.name, version=before.sender.version)
         return before._replace(sender=sender, last_heard=now, in_sync=in_sync, since=since)

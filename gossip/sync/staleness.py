@@ -44,41 +44,45 @@ from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.wire.messages import SyncWindow
 
 STALE_AFTER = 3 / 4
-"""Fraction of the tombstone lifetime after which a node without a sync is stale. The remainder is a margin for clock
-skew, and for deletes that had not reached every node."""
+"""Fraction of the tombstone lifetime after which a node without a sync is stale: it may have missed deletes. The
+remainder is a margin for clock skew, and for deletes that had not reached every node."""
 
 GRACE_SECONDS = 60.0
-"""Grace period in which a new or long-disconnected node looks for a recently synced peer. After it, syncs with other
-such nodes count, because they may be the whole cluster."""
+"""Seconds for which a new or long-disconnected node looks for a recently synced peer. After that, syncs with other such
+nodes count as proof that it has missed no deletes, because they may be the whole cluster."""
 
 
 class StalenessGuard:
-    """Keeps this node's sync window, and decides whether this node or a peer was disconnected for so long that it may
-    hold deleted keys. Safe to use from any thread."""
+    """Keeps this node's sync window (the period in which it has seen all deletes), and decides whether this node or a
+    peer was disconnected for so long that it may hold deleted keys. Safe to use from any thread."""
 
     def __init__(self, store: Store, bootstrap: Bootstrap, now: Callable[[], float] = time.monotonic) -> None:
         self.window = SyncWindow(store.clock.wall(), 0)
         """The period in which this node has seen all deletes of its cluster. It ends at the node's last sync."""
         self.own_until = 0
-        """The timestamp up to which this node's own writes are known to have reached a peer."""
+        """The timestamp, in microseconds, up to which this node's own writes are known to have reached a peer."""
         self._store = store
         self._now = now
         self._bootstrap = bootstrap
         self._lock = threading.Lock()
         self._is_new = True
-        """Whether this node has met only new nodes so far. Until its grace period ends, such a node announces no last
-        sync."""
+        """Whether this node has met only new nodes so far. Such a node doesn't tell peers when it last synced, until it
+        has looked for an established peer for up to `GRACE_SECONDS`."""
         self._grace_started_at: float | None = None
-        """The monotonic time of the first sync in which neither node had synced recently, which starts the grace
-        period; None outside a grace period."""
+        """The monotonic time of the first sync in which neither node had synced recently, in seconds. It starts the
+        grace period, in which such syncs don't count while this node looks for a recently synced peer. None outside
+        that period."""
         self._recent_micros = int(STALE_AFTER * store.tombstones.min_lifetime)
-        """A node whose last sync is at most this old can't be stale, because tombstones are kept for longer. Tombstones
-        that a full store sheds early count as kept for this long, too."""
-        # The grace period is capped so that it ends before tombstone GC can drop any tombstone.
+        """A node whose last sync is at most this many microseconds old can't have missed deletes for good, because
+        tombstones are kept for longer. Tombstones that a full store sheds early count as kept for this long, too."""
+        # The time in which this node looks for a recently synced peer is capped, so that it ends before tombstone GC
+        # can drop any tombstone.
         self._grace_seconds = min(GRACE_SECONDS, self._recent_micros / MICROS)
 
     def announced(self) -> SyncWindow:
-        """Returns the sync window to send to peers, with `until` as 0 while this node is new and in its grace period.
+        """Returns the sync window to send to peers: the period in which this node has seen all deletes.
+
+        Its end, `until`, is 0 while this node is new and still looks for an established peer.
 
         Call it before reading the entries for a message, so that a new window is never paired with dropped entries.
         """
@@ -86,18 +90,22 @@ class StalenessGuard:
         return self.window._replace(until=0) if is_hidden else self.window
 
     def on_peer_window(self, theirs: SyncWindow, gc_watermark: int = 0) -> bool:
-        """Checks this node against a peer's sync window and tombstone GC watermark.
+        """Checks whether this node may have missed deletes whose tombstones a peer has dropped.
 
-        If this node is stale, drops its old entries, restarts the bootstrap and returns True. A new node adopts the
-        peer's window.
+        `theirs` is the peer's sync window, the period in which it has seen all deletes. `gc_watermark` is the time, in
+        microseconds, up to which it has dropped tombstones.
+
+        If this node may have missed deletes, drops its old entries, restarts the bootstrap and returns True. A new node
+        adopts the peer's window.
         """
         if not self._is_new and self._is_recent(self.window):
-            # Fast path, taken for almost every message: a node that synced recently can't be stale.
+            # Fast path, taken for almost every message: a node that synced recently can't have missed dropped
+            # tombstones.
             return False
         with self._lock:
             own, theirs = self.window, self._limit_to_clock(theirs)
             if self._is_behind(theirs, gc_watermark):
-                # Reads are blocked before the entries are dropped, so that no client reads an empty map.
+                # Reads are blocked before this node drops its outdated entries, so that no client reads an empty map.
                 self._bootstrap.restart()
                 self._store.drop_before(self._store.clock.latest, self.own_until)
                 self._adopt_window(theirs)
@@ -110,14 +118,15 @@ class StalenessGuard:
             return False
 
     def _is_recent(self, window: SyncWindow) -> bool:
-        """Returns whether a window's last sync is so recent that its node can't be stale, whatever tombstones peers
-        have dropped."""
+        """Returns whether a node's last sync, the end of `window`, is so recent that peers still have the tombstones of
+        all deletes that the node has missed."""
         return window.until >= self._store.clock.wall() - self._recent_micros
 
     def _is_behind(self, theirs: SyncWindow, gc_watermark: int) -> bool:
-        """Returns whether this node is stale compared with a peer that has this sync window and GC watermark.
+        """Returns whether this node may have missed deletes whose tombstones a peer has dropped.
 
-        If each node may lack deletes of the other, only the node that synced earlier is stale.
+        The peer has seen all deletes in the period `theirs`, and has dropped tombstones up to `gc_watermark`
+        (microseconds). If each node may lack deletes of the other, only the node that synced earlier is behind.
         """
         own, own_gc_watermark = self.window, self._store.tombstones.gc_watermark
         return self._may_lack_deletes(own, theirs, gc_watermark) and (
@@ -128,24 +137,27 @@ class StalenessGuard:
         self.window, self._is_new, self._grace_started_at = window, False, None
 
     def is_stale(self, theirs: SyncWindow, gc_watermark: int = 0) -> bool:
-        """Returns whether the peer with the sync window `theirs` may have missed deletes whose tombstones this node has
-        dropped. `gc_watermark` is this node's tombstone GC watermark."""
+        """Returns whether a peer may have missed deletes whose tombstones this node has dropped.
+
+        The peer has seen all deletes in the period `theirs`. This node has dropped tombstones up to `gc_watermark`
+        (microseconds).
+        """
         if self._is_recent(theirs):
             return False
         own = self._limit_to_clock(self.window)
         return theirs.until < own.until and self._may_lack_deletes(theirs, own, gc_watermark)
 
     def on_in_sync(self, theirs: SyncWindow, started: int) -> None:
-        """Extends this node's sync window to the present, after a complete sync with a peer that has the window
-        `theirs`.
+        """Extends this node's sync window, the period in which it has seen all deletes, after a complete sync.
 
-        `started` is this node's latest timestamp when the sync began: the peer got all of this node's writes up to
-        then.
+        `theirs` is the peer's window. `started` is this node's latest timestamp, in microseconds, when the sync began:
+        the peer got all of this node's writes up to then.
         """
         with self._lock:
             wall = self._store.clock.wall()
             last_sync = max(0 if self._is_new else self.window.until, min(theirs.until, wall))
-            # If neither node has synced recently, this sync counts only after the grace period.
+            # If neither node has synced recently, this sync counts only once this node has looked for a recently synced
+            # peer for `_grace_seconds`.
             is_long_ago = last_sync < wall - self._recent_micros
             if is_long_ago and self._grace_started_at is None:
                 self._grace_started_at = self._now()
@@ -161,14 +173,15 @@ class StalenessGuard:
         return self._grace_started_at is not None and self._now() - self._grace_started_at >= self._grace_seconds
 
     def _limit_to_clock(self, window: SyncWindow) -> SyncWindow:
-        """Returns the window with its end capped at this node's wall clock. A window that ends in the future comes from
-        a wrong clock, and would make other nodes look stale."""
+        """Returns a node's sync window with its end, the time of its last sync, capped at this node's wall clock. An
+        end in the future comes from a wrong clock, and would make other nodes seem to have missed deletes."""
         now = self._store.clock.wall()
         return window if window.until <= now else window._replace(until=now)
 
     def _may_lack_deletes(self, one: SyncWindow, other: SyncWindow, gc_watermark: int) -> bool:
         """Returns whether the node with the window `one` may have missed deletes whose tombstones the node with the
-        window `other` has dropped. `gc_watermark` is the tombstone GC watermark of that other node."""
+        window `other` has dropped. A window is the period in which a node has seen all deletes. `gc_watermark` is the
+        time, in microseconds, up to which the other node has dropped tombstones."""
         tombstones = self._store.tombstones
         # No tombstone is dropped before its minimum lifetime, so a later watermark comes from a wrong clock.
         gc_watermark = min(gc_watermark, self._store.clock.wall() - tombstones.min_lifetime)

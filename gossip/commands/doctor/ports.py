@@ -144,8 +144,8 @@ class PortCheck:
         return finding
 
     def _would_be_stranger(self) -> bool:
-        """Returns whether a node of this cluster runs here that would refuse a message from loopback, and log the
-        doctor as a stranger."""
+        """Returns whether a local node of this cluster admits only discovered peers, and so would refuse the doctor's
+        message from loopback and log a warning."""
         return self._settings.checks_admission and self._stats.get("cluster") == self._settings.cluster_name
 
     def _may_be_node(self, address: Address, fault: PeerFault) -> bool:
@@ -158,7 +158,10 @@ class PortCheck:
         return tokens[0].decode("latin-1") if tokens else None
 
     def _try_port(self, name: str, fallback: int | None = None) -> Finding:
-        """Checks that the port of the setting `name` is free, by binding it as a node would, then closing it."""
+        """Checks that the port of the setting `name` is free, by binding it as a node would, then closing it.
+
+        `fallback` is the port to try instead if the process lacks permission to bind the configured one.
+        """
         hosts, port = self._settings.ports[name]
         lenient = name in _CLIENT_PORTS and "client_host" not in self._settings.explicit
         subject = f"{name} {port}"

@@ -23,14 +23,17 @@ def check_memory(stats: Mapping[str, int], max_store_bytes: int) -> Iterator[Fin
 
 
 def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:
-    """Yields a finding if the running node is not ready: WRONG if the strict policy holds it back, else a warning."""
+    """Yields a finding if the running node is not ready: an error (WRONG) or a warning.
+
+    It is an error if BOOTSTRAP_POLICY=strict keeps the node from starting without its peers' data.
+    """
     if reason := stats.get("notReadyBecause"):
         finding = wrong if "BOOTSTRAP_POLICY" in reason else warning
         yield finding("readiness", f"the node here is not ready: {reason}")
 
 
 def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
-    """Yields warnings if the running node's statistics show rejected commands, writes with too few acks, or strangers.
+    """Yields warnings if a node's statistics show rejected commands, writes with too few acks, or unknown senders.
 
     Applications may not notice these failures. Nodes before 0.6.0 don't report these statistics.
     """

@@ -103,7 +103,8 @@ def check_settings(settings: Settings) -> Finding:
 def check_waits(settings: Settings, addresses: Sequence[Address]) -> Iterator[Finding]:
     """Yields a warning for each open port whose writes wait for all peers, in a cluster of more than `MAX_LINKS` pods.
 
-    `addresses` are those that discovery lists. A pod may have one in each IP family.
+    A node keeps only `MAX_LINKS` replication connections open, so such writes would have to reconnect. `addresses` are
+    those that discovery lists. A pod may have one in each IP family.
     """
     pods = max(Counter(":" in address.host for address in addresses).values(), default=0)
     for protocol, wait in (("REDIS", settings.redis_wait), ("MEMCACHED", settings.memcached_wait)):

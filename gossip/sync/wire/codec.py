@@ -34,8 +34,8 @@ VERSION = 1
 CONTENT_TYPE = "application/vnd.gossipcar.exchange"
 
 MAX_ITEMS = 131_072
-"""Limit on the number of sections and items in one message. A valid message of 512 KiB never has more, but 10 kB of
-compressed data could hold a million items, and each item costs CPU time."""
+"""Limit on the number of sections and items (entries, keys, digests and other records) in one message. A valid message
+of 512 KiB never has more, but 10 kB of compressed data could hold a million items, and each item costs CPU time."""
 
 _MAGIC = b"GC"
 _HEADER = struct.Struct(">2sBBQQQQQIB")
@@ -63,16 +63,16 @@ _KEY_VERSION = struct.Struct(">QIH")  # timestamp, checksum, length of the key
 _WANT = struct.Struct(">H")  # length of the wanted key
 _COUNT = struct.Struct(">I")  # number of entries that follow
 _ENTRY = struct.Struct(">QQHIHB")  # timestamp, node ID, lengths of key, value and attributes, kind
-_RANGE = struct.Struct(">QQQ")  # the three fields of a BroadcastRange
-_TWO_TIMES = struct.Struct(">QQ")  # the two times of a sync window or a watermark
+_RANGE = struct.Struct(">QQQ")  # salt and bounds of the hash ring range of peers to relay a push to
+_TWO_TIMES = struct.Struct(">QQ")  # the two times, in microseconds, of a `SyncWindow` or a watermark
 _NEWCOMER = struct.Struct(">Q16s")  # node ID, IPv6 address
 _HOST = struct.Struct(">16s")  # IPv6 address
 
 _ITEM_BYTES = {_TAG_CHILD_HASHES: _CHILD_HASHES.size, _TAG_NEWCOMERS: _NEWCOMER.size}
-"""Bytes per item by section tag, for sections of fixed-size items, whose item count follows from their length."""
+"""Bytes per record by section tag, for message sections of fixed-size records, whose count follows from the length."""
 _MAX_NAME_BYTES = 1000
 
-# Bytes that each kind of item takes in a message, without its variable-length key, value and attributes.
+# Bytes that each kind of record takes in a message, without its variable-length key, value and attributes.
 CHILD_HASHES_BYTES = _CHILD_HASHES.size
 KEY_DIGEST_BYTES = _KEY_DIGEST.size
 KEY_VERSION_BYTES = _KEY_VERSION.size
@@ -231,8 +231,8 @@ def decode_entries(data: bytes) -> list[tuple[bytes, Entry]]:
 def split_push(data: bytes) -> tuple[bytes, bytes]:
     """Splits an encoded push, without decoding it, into the content of its entries section and the remaining bytes.
 
-    The remaining bytes are the sender's metadata and the broadcast range. If the message's first section is not an
-    entries section, returns `(b"", data)`.
+    The remaining bytes are the sender's metadata and the range of peers to relay the push to. If the message's first
+    section is not an entries section, returns `(b"", data)`.
     """
     try:
         start = _first_section_offset(data)
@@ -372,7 +372,7 @@ _PLACEHOLDER_SENDER = NodeMeta("", node_id=0, time=0, latest_time=0, fingerprint
 
 def _size_error(data: bytes, end: int) -> MalformedMessage:
     """Returns the error for a failed size check: the message is cut off if `data` is shorter than `end` bytes, and
-    otherwise has more than `MAX_ITEMS` items."""
+    otherwise has more sections and records than the limit, `MAX_ITEMS`."""
     if end > len(data):
         return MalformedMessage(f"the message ends {end - len(data)} bytes too early")
     return MalformedMessage(f"the message has more than {MAX_ITEMS} items")
@@ -390,7 +390,8 @@ def _check_key(key: bytes) -> bytes:
 def _read_key_digests(data: bytes, digests: list[KeyDigest], items: int) -> int:
     """Decodes a section of key digests and appends them to `digests`.
 
-    `items` is the message's item count so far, which `MAX_ITEMS` limits. Returns the new count.
+    `items` is the number of sections and records decoded from the message so far, which `MAX_ITEMS` limits. Returns the
+    new count.
     """
     end = 0
     while end < len(data):
@@ -415,7 +416,8 @@ def _read_key_digests(data: bytes, digests: list[KeyDigest], items: int) -> int:
 def _read_wants(data: bytes, wants: list[bytes], items: int) -> int:
     """Decodes a section of wanted keys and appends them to `wants`.
 
-    `items` is the message's item count so far, which `MAX_ITEMS` limits. Returns the new count.
+    The wanted keys are those whose entries the peer asks for. `items` is the number of sections and records decoded
+    from the message so far, which `MAX_ITEMS` limits. Returns the new count.
     """
     end = 0
     while end < len(data):
@@ -432,8 +434,9 @@ def _read_wants(data: bytes, wants: list[bytes], items: int) -> int:
 def _read_entries(data: bytes, entries: list[tuple[bytes, Entry]], items: int) -> int:
     """Decodes a section of entries and appends them to `entries`.
 
-    `items` is the message's item count so far, which `MAX_ITEMS` limits. Returns the new count. The loop slices the
-    bytes itself, because a helper call per field would double the CPU time for large messages.
+    `items` is the number of sections and records decoded from the message so far, which `MAX_ITEMS` limits. Returns the
+    new count. The loop slices the bytes itself, because a helper call per field would double the CPU time for large
+    messages.
     """
     # Interns node IDs: the entries of one writer share one int object, which saves memory.
     node_ids: dict[int, int] = {}

@@ -70,7 +70,8 @@ class PeerRefused(PeerFault):
 
 
 NOT_ADMITTED = "discovery does not list the sender (PEER_ADMISSION=discovered)"
-"""The text of the 503 response to a stranger. It tells that response from the 503 of a busy node or of a proxy."""
+"""The text of the 503 response to a sender that is no known peer. It tells that response from the 503 of a busy node or
+of a proxy."""
 
 
 class NotAdmitted(PeerRefused):
@@ -130,20 +131,21 @@ class SyncWindow(NamedTuple):
     """
 
     since: int
-    """Start of the period: when the node started, or the earlier start that it adopted from a peer."""
+    """Since when the node has seen all deletes, in Unix microseconds: its own start, or a peer's earlier one."""
     until: int
-    """Time of the node's last sync: its wall clock then, or the greatest timestamp that it had seen, if that was later.
-    0 if the node announces no sync yet."""
+    """Time of the node's last sync, in Unix microseconds: its wall clock then, or the greatest timestamp that it had
+    seen, if that was later. 0 if the node announces no sync yet."""
 
 
 class GcWatermark(NamedTuple):
     """How far a node's tombstone GC has advanced, in microseconds since the Unix epoch."""
 
     until: int
-    """The node has dropped the tombstones with timestamps up to this time; 0 if it has dropped none."""
+    """The node has dropped the tombstones with timestamps up to this time (Unix microseconds); 0 if it has dropped
+    none."""
     legacy_until: int
-    """Until this time, no node drops further tombstones before `TOMBSTONE_TTL`, because the cluster may have nodes of
-    release 0.2.0, which keep tombstones for the whole TTL."""
+    """Until this time (Unix microseconds), no node drops further tombstones before `TOMBSTONE_TTL`, because the cluster
+    may have nodes of release 0.2.0, which keep tombstones for the whole TTL."""
 
 
 class EvictionWatermark(NamedTuple):
@@ -151,9 +153,11 @@ class EvictionWatermark(NamedTuple):
     `gossip.store.eviction`)."""
 
     until: int
-    """The node has evicted the cache entries that were last used up to this time; 0 if it has evicted none."""
+    """The node has evicted the cache entries that were last used up to this time (Unix microseconds); 0 if it has
+    evicted none."""
     legacy_until: int
-    """Until this time, no node evicts entries, because the cluster may have nodes of releases without eviction."""
+    """Until this time (Unix microseconds), no node evicts entries, because the cluster may have nodes of releases
+    without eviction."""
 
 
 class NodeMeta(NamedTuple):
@@ -165,7 +169,7 @@ class NodeMeta(NamedTuple):
     time: int
     """The node's wall clock, in microseconds since the Unix epoch."""
     latest_time: int
-    """The greatest timestamp that the node has issued or seen."""
+    """The greatest timestamp that the node has issued or seen, in microseconds since the Unix epoch."""
     fingerprint: int
     """The root hash of the node's Merkle tree. Nodes with equal fingerprints store the same entries."""
     max_value_bytes: int
@@ -183,7 +187,8 @@ class NodeMeta(NamedTuple):
     """Whether the node asks the receiver to include it in `wait=all` writes from now on, although it doesn't serve
     reads yet."""
     name: str = ""
-    """The node's name, for display. Like `version`, it is sent only in the opening message of a comparison."""
+    """The node's name, for display. Like `version`, it is sent only in the first message of a Merkle tree
+    comparison."""
     version: str = ""
     host: str = ""
     """The IP address that the node advertises (MY_POD_IP), because a proxy or NAT may hide the source address. It is
@@ -195,7 +200,7 @@ class KeyVersion(NamedTuple):
 
     stamp: int
     check: int
-    """The lower 32 bits of the entry's fingerprint."""
+    """The lower 32 bits of the entry's hash, which tell apart entries with equal timestamps."""
 
 
 class KeyDigest(NamedTuple):
@@ -241,18 +246,19 @@ class Message:
     opening: bool = False
     """Whether this message begins a comparison of the two nodes' Merkle trees, at the root."""
     truncated: bool = False
-    """Whether the sender left items out of this message, so that the nodes must compare their stores again."""
+    """Whether the sender left hashes, keys or entries out, so that the nodes must compare their stores again."""
     refused: int = 0
     """In an answer: how many entries of the request the sender refused."""
     supports_links: bool = False
-    """In an ack: whether the sender accepts a link from each of 64 peers, at any rate. False up to release 0.5."""
+    """In an ack: whether the sender accepts a persistent replication connection from each of 64 peers, at any rate.
+    False up to release 0.5."""
     withheld: int = 0
     """Number of entries left out because their values exceed the receiver's size limit. Only the sender's log uses the
     number; it is not sent."""
     child_hashes: dict[int, ChildHashes] = field(default_factory=dict)
     """The sender's child hashes for each large subtree that may differ between the nodes, by subtree number."""
     key_digests: list[KeyDigest] = field(default_factory=list)
-    """The sender's key digest for each small subtree that may differ between the nodes."""
+    """The sender's keys and their versions, for each small Merkle subtree that may differ between the nodes."""
     wants: list[bytes] = field(default_factory=list)
     """Keys whose entries the sender asks for."""
     entries: list[tuple[bytes, Entry]] = field(default_factory=list)
@@ -267,7 +273,8 @@ class Message:
 
     @property
     def is_empty(self) -> bool:
-        """Whether the message has no hashes, digests, wanted keys or entries. Such a message ends a comparison."""
+        """Whether the message has no hashes, digests, wanted keys or entries. Such a message ends a comparison of
+        Merkle trees."""
         return not (self.child_hashes or self.key_digests or self.wants or self.entries)
 
 
@@ -280,8 +287,8 @@ class SyncResult:
     in_sync: bool = False
     """Whether both stores had the same fingerprint at the end."""
     complete: bool = False
-    """Whether the last comparison ran to its end without a truncated message. The stores may still differ by writes
-    made meanwhile."""
+    """Whether the last Merkle tree comparison ran to its end without a truncated message. The stores may still differ
+    by writes made meanwhile."""
     requests: int = 0
     sent: int = 0
     """Number of entries sent to the peer."""
@@ -303,20 +310,20 @@ class SyncResult:
 
     @property
     def peer_has_everything(self) -> bool:
-        """Whether the peer now has all entries that this node had when the last comparison began."""
+        """Whether the peer now has all entries that this node had when the last Merkle tree comparison began."""
         return self.in_sync or (self.complete and not self.refused_by_peer and not self.withheld)
 
     @property
     def label(self) -> str:
-        """The result's label in metrics: `agreed` (equal stores), `complete` (equal but for writes made during the
-        exchange) or `partial` (entries were left out or refused)."""
+        """The label in metrics for the outcome of an anti-entropy exchange: `agreed` (equal stores), `complete` (equal
+        but for writes made during the exchange) or `partial` (entries were left out or refused)."""
         if self.in_sync:
             return "agreed"
         return "complete" if self.peer_has_everything and not self.refused else "partial"
 
 
 MESSAGE_BUDGET = 512 * 1024
-"""Bytes of content after which a message is truncated. The first item is added even if it is larger.
+"""Bytes of content after which a message is truncated. The first entry or digest is added even if it is larger.
 
 Answering a message of this size takes about 0.1 s, so slow nodes answer in time, too.
 """

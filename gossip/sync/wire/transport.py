@@ -1,7 +1,7 @@
 """Carries encoded messages to peers over HTTP: with time and size limits, compression, signatures and TLS.
 
-`Transport.post` makes one blocking request through `urllib`, for gossip rounds and pings. Links use `encode_push` and
-`decode_response` on their own sockets.
+`Transport.post` makes one blocking request through `urllib`, for gossip rounds and pings. The persistent connections
+that carry pushes use `encode_push` and `decode_response` on their own sockets.
 """
 
 import ssl
@@ -60,7 +60,8 @@ class Transport(BaseHandler):
         self.max_message_bytes = limit
         self.signs = signer is not None
         self.claim = ""
-        """The value of the claim header in each request (see `gossip.sync.admission`); empty for no such header."""
+        """The header value by which each request identifies its sender: this node's IP address and a random token.
+        Empty for no such header."""
         self.dialer = Dialer(tls)
         self._metrics = metrics or Metrics()
         self._signer = signer
@@ -107,7 +108,10 @@ class Transport(BaseHandler):
             self._pool.give_back(connection)
 
     def encode_push(self, address: Address, push: Message, nonces: NonceSequence) -> tuple[bytes, Challenge | None]:
-        """Returns the HTTP request for an encoded push on a link, and the challenge for `decode_response`.
+        """Returns the HTTP request for an encoded push on a persistent connection, and its challenge.
+
+        The challenge has the request's values that the response must sign, for `decode_response`; None without signing.
+        `nonces` is the connection's nonce sequence.
 
         A small push stays uncompressed, so that the peer's event loop merges it without a worker thread.
         """
@@ -123,7 +127,10 @@ class Transport(BaseHandler):
     def _encode(
         self, address: Address, message: bytes, compressed: bytes | None, nonces: NonceSequence | None
     ) -> tuple[bytes, bytes, Challenge | None]:
-        """Returns the head and the body of a request, and the challenge that its response must sign."""
+        """Returns the head and the body of a request, and the values that its response must sign (None if unsigned).
+
+        `compressed` is the compressed form of `message`, if there is one. `nonces` is the connection's nonce sequence.
+        """
         body, coding = (compressed, CONTENT_ENCODING) if compressed else (message, "")
         challenge, signature = None, ""
         if self._signer:
@@ -131,7 +138,10 @@ class Transport(BaseHandler):
         return encode_head(address, len(body), coding, signature, self.claim), body, challenge
 
     def decode_response(self, address: Address, challenge: Challenge | None, head: ResponseHead, body: bytes) -> bytes:
-        """Returns the message in a response, verified and decompressed. Raises PeerFault."""
+        """Returns the message in a peer's response, verified and decompressed. Raises PeerFault.
+
+        `challenge` has the request's values that the response must sign; None if the request was unsigned.
+        """
         if head.status != 200:
             self._accept_compressed.pop(address, None)  # a node of an earlier release may have replaced the peer
             text = body.decode(errors="replace").strip()
