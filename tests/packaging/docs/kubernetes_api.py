@@ -149,8 +149,9 @@ class KubernetesApi:
         """Return the objects of a kind with the labels and the name in the query."""
         found = [each for (its_kind, _), each in self.objects.items() if its_kind == kind]
         for selector in query.get("labelSelector", []):
-            labels = dict(label.split("=") for label in selector.split(","))
-            found = [each for each in found if labels.items() <= each["metadata"]["labels"].items()]
+            for name, _, value in (label.partition("=") for label in selector.split(",")):
+                found = [each for each in found if name in each["metadata"]["labels"]]
+                found = [each for each in found if value in ("", each["metadata"]["labels"][name])]
         for selector in query.get("fieldSelector", []):
             found = [each for each in found if f"metadata.name={each['metadata']['name']}" == selector]
         return found
