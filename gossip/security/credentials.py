@@ -76,7 +76,7 @@ class ReloadingValue(Generic[_Value]):
         self._name = name
         self._now = now
         self._lock = threading.Lock()
-        # Read the file versions before loading, so that the next check detects a change made during the load.
+        # Read the files' `stat` fields before loading, so that the next check detects a change made during the load.
         self._versions = self._read_versions()
         self._value = load()
         self._next_check = now() + CHECK_SECONDS
@@ -202,7 +202,8 @@ def _check_handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
     server_side = server.wrap_bio(to_server, to_client, server_side=True)
     client_side = client.wrap_bio(to_client, to_server)
     try:
-        # Client and server take six turns in all: a TLS 1.2 handshake needs five, and TLS 1.3 needs four.
+        # Call `do_handshake` six times, alternating client and server: a TLS 1.2 handshake needs five, and TLS 1.3
+        # needs four.
         for side in (client_side, server_side) * 3:
             with suppress(ssl.SSLWantReadError):
                 side.do_handshake()

@@ -45,16 +45,18 @@ def read_secrets(path: str) -> tuple[bytes, ...]:
     lines = _split(_to_utf8(content))
     secrets = _without_comments(lines)
     try:
-        # `raw_secrets` are the lines as a node of release 0.3.0 reads them: undecoded, and including comments.
+        # `raw_secrets` are the secret file's lines as a node of release 0.3.0 reads them: undecoded, and including
+        # comments.
         raw_secrets = _check_secrets(path, _split(content))
         _warn_about_comments(path, lines)
     except UnusableFile:
-        # A node of release 0.3.0 would reject this file, so the raw lines are not needed for compatibility.
+        # A node of release 0.3.0 would reject this file, so no such node signs with its undecoded lines.
         raw_secrets = []
         _check_secrets(path, secrets)
         _warn_about_comments(path, secrets)
     plain = list(filter(None, secrets))
-    # The node signs with the first secret, so sort comment lines behind the other raw lines.
+    # The node signs with the first secret, so the file's comment lines (secrets to release 0.3.0) go after its other
+    # lines.
     found = [*sorted(raw_secrets, key=_is_comment), *plain, *chain.from_iterable(map(_with_byte_order_marks, plain))]
     return tuple(dict.fromkeys(found))
 

@@ -33,10 +33,11 @@ MAX_CLOCK_SKEW."""
 _SLOT = MAX_AGE // 20
 """The replay cache groups requests by their time, in slots of this many microseconds: 3 s."""
 _MAX_SESSIONS_PER_SLOT = 4_800
-"""Maximum number of sessions in one time slot of the replay cache. Bounds the whole cache to about 15 MB."""
+"""Maximum number of sender sessions (nonce sequences) in one time slot of the replay cache. Bounds the whole cache to
+about 15 MB."""
 _MAX_SESSIONS_PER_DISTANT_SLOT = _MAX_SESSIONS_PER_SLOT // 8
-"""Session limit for replay-cache slots more than one slot away from now. It is lower, so that a sender with a wrong
-clock can't fill future slots."""
+"""Limit on sender sessions (nonce sequences) in replay-cache time slots more than one slot away from now. It is lower,
+so that a sender with a wrong clock can't fill future slots."""
 
 _SESSION_BYTES, _COUNTER_BYTES = 10, 6
 """Bytes of a nonce's session ID and of its counter. The 16 random bytes that releases up to 0.5 send count as a
@@ -106,7 +107,7 @@ _LENGTHS = [length.to_bytes(8, "big") for length in range(100)]
 """Precomputed 8-byte length prefixes, indexed by length, for the ASCII fields of a signature (time, nonce, hash)."""
 
 
-@lru_cache(maxsize=64)  # encoding these values for each signature would take longer than the HMAC
+@lru_cache(maxsize=64)  # encoding a signature's constant fields each time would take longer than the HMAC
 def _constant_bytes(beginning: str, *values: str) -> bytes:
     encoded = [value.encode() for value in values]
     return beginning.encode() + b"".join(len(value).to_bytes(8, "big") + value for value in encoded)
@@ -212,7 +213,8 @@ def _hash(body: bytes) -> str:
 
 
 class ReplayCache:
-    """Detects replayed requests, in bounded memory, by keeping each recent session's highest accepted counter."""
+    """Detects replayed requests, in bounded memory, by keeping the highest accepted nonce counter of each recent sender
+    session."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -238,8 +240,9 @@ class ReplayCache:
                 self._oldest_slot = max(self._oldest_slot, (now - MAX_AGE) // _SLOT)
                 for old in [known for known in self._slots if known < self._oldest_slot]:
                     del self._slots[old]
-                # After the clock jumps back, accept slots again from `now + MAX_AGE` on: requests that were accepted
-                # before the clock ran ahead, and have since been dropped from the cache, are all older than that.
+                # After the clock jumps back, the replay cache accepts request times again from `now + MAX_AGE` on:
+                # requests that were accepted before the clock ran ahead, and have since been dropped from the cache,
+                # are all older than that.
                 self._oldest_slot = min(self._oldest_slot, (now + MAX_AGE) // _SLOT + 1)
             if slot < self._oldest_slot:
                 raise SignatureError(

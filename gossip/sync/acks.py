@@ -59,8 +59,9 @@ class PendingWrite:
         return self._is_enough is not None or time.monotonic() >= self.deadline
 
     def wait(self) -> Acks:
-        """Returns the acks once the wait has ended, at the deadline at the latest. Blocks unless `is_done`."""
+        """Returns the peers' acks of this write once the wait for them has ended, by the write's deadline.
+        Blocks unless `is_done`."""
         if self._is_enough is None:
             self._finished.acquire(timeout=max(0.0, self.deadline - time.monotonic()))
-        is_enough = bool(self._is_enough)  # read first, because the acks may still grow
+        is_enough = bool(self._is_enough)  # read before counting the acks, because more may still arrive
         return Acks(len(self.acked_by), is_enough)

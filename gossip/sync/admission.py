@@ -32,7 +32,7 @@ from gossip.sync.membership import Membership
 TOKEN_HASH_PATH = "/token-hash"  # noqa: S105
 
 STRANGER_REFUSED = "stranger refused"
-"""The kind of fault under which refused requests are logged and counted."""
+"""The fault label under which requests from senders that are no known peers are logged and counted."""
 
 GRACE_SECONDS = 60.0
 """Seconds for which requests from an address are still accepted after it has left the membership. A stopping pod leaves
@@ -42,7 +42,7 @@ RETRY_SECONDS = 0.5
 """Minimum seconds between two DNS refreshes, or two identity checks at one peer, that unknown senders cause."""
 
 _LOOKUP_SECONDS = 0.2
-"""How long a request from an unknown sender waits for a DNS refresh."""
+"""Seconds that a request from an unknown sender waits for a DNS refresh."""
 
 _CALLBACK_SECONDS = 1.0
 """Timeout in seconds for connecting to a peer and for its answer, when asking it to confirm that it sent a request."""

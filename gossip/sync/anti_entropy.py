@@ -58,7 +58,7 @@ class Exchange:
 
     def __init__(self, messages: Generator[Message, Message, None], result: SyncResult) -> None:
         self.result = result
-        """The counters and outcome of the exchange so far; updated with each answer."""
+        """The entry counts and outcome of the anti-entropy exchange so far; updated with each answer."""
         self.message: Message | None = next(messages)
         """The next request to send; None once the exchange is over. The caller may also stop early at a request that is
         flagged `opening`, because that request begins a new comparison of the Merkle trees."""
@@ -153,7 +153,7 @@ class AntiEntropy:
                 return True
             merged, is_stale = self._merge(reply)
             result.merged += merged
-            # An empty reply ends the comparison, so no answer to it is built. This is the common case.
+            # An empty reply ends the Merkle tree comparison, so no answer to it is built. This is the common case.
             message = reply if reply.is_empty else self._answer(reply, merged, is_stale)
             result.withheld += message.withheld
             truncated = truncated or message.truncated or reply.truncated
@@ -188,8 +188,8 @@ class AntiEntropy:
             if message.sender.fingerprint != builder.message.sender.fingerprint:
                 builder.answer(message)
         builder.message.refused = sum(merged.refused.values())
-        # The hashes and digests of a peer that may have missed deletes were ignored, so the flag makes it compare
-        # again.
+        # The hashes and digests of a peer that may have missed deletes were ignored, so the `truncated` flag makes that
+        # peer repeat the Merkle tree comparison.
         builder.message.truncated |= is_stale
         return builder.message
 
@@ -243,8 +243,8 @@ class AntiEntropy:
     def is_stale(self, sender: NodeMeta) -> bool:
         """Returns whether a peer was disconnected for so long that it may hold deleted keys (see
         `gossip.sync.staleness`)."""
-        # A peer that sends no GC watermark (release 0.2.0) would not drop its entries because of this node's watermark,
-        # so the watermark must not make that peer count as having missed deletes.
+        # A peer that sends no tombstone GC watermark (release 0.2.0) would not drop its entries because of this node's
+        # watermark, so the watermark must not make that peer count as having missed deletes.
         gc_watermark = self._store.tombstones.gc_watermark if sender.gc_watermark else 0
         return self.staleness.is_stale(sender.sync_window, gc_watermark)
 
@@ -260,7 +260,8 @@ class AntiEntropy:
         eviction = sender.eviction_watermark
         if eviction is None:
             # A node without an eviction watermark runs release 0.3.0 or earlier, which suspends eviction. Acks (no
-            # time) and identity probes (no size limit) also lack the watermark, but say nothing about the release.
+            # time) and probes of a node's ID (no value size limit) also lack the watermark, but say nothing about the
+            # release.
             lacks_eviction = sender.time != 0 and sender.max_value_bytes != 0
             eviction = EvictionWatermark(until=0, legacy_until=NEVER if lacks_eviction else 0)
         self._store.cache.adopt_watermark(eviction.until, eviction.legacy_until, sender.latest_time)
@@ -287,7 +288,7 @@ class AntiEntropy:
         """Returns a push with the entries for as many of `keys` as fit, and pops those keys from the queue.
 
         Pushes reuse the same metadata for `PUSH_META_TTL_MICROS`, so that receivers need to decode only the entries.
-        The metadata is rebuilt at once when the lifecycle flags or the eviction watermark change.
+        The metadata is rebuilt at once when this node's starting or leaving flag or its eviction watermark changes.
         """
         store, sender = self._store, self._push_meta
         if not (

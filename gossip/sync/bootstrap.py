@@ -38,13 +38,14 @@ from gossip.sync.membership import DNS_LAG_SECONDS, MAX_ANNOUNCED_PEERS, Members
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NodeMeta, State, SyncResult
 
 STALL_TIMEOUT_SECONDS = 40.0
-"""How long the bootstrap waits without progress, once a peer has answered, before the node serves an incomplete map.
-Kubernetes takes 30 s to restart a peer that hangs."""
+"""Seconds that the bootstrap waits without the map growing, once a peer has answered, before the node serves an
+incomplete map. Kubernetes takes 30 s to restart a peer that hangs."""
 ANSWER_SECONDS = 10.0
 """How long the bootstrap waits for the first answer from any peer. It waits longer while discovery may be outdated,
 unless the peers refuse connections."""
 UNREACHABLE_TIMEOUT_SECONDS = 5.0
-"""How long the bootstrap waits for unreachable addresses, once all reachable peers have turned out to be new, too.
+"""How long the bootstrap waits for unreachable addresses, once all reachable peers have turned out to be newly started
+nodes with no more entries to offer.
 
 A network policy may admit new pods to each other at once, but to older pods much later, and a rollout usually has more
 old pods than new ones. So this short timeout applies only if there are at least as many new nodes as unreachable
@@ -103,10 +104,11 @@ class Bootstrap:
         peer refuses this node."""
         self._strict = strict
         self.serves_reads = False
-        """Whether reads could be served at the last check. A plain attribute, because it is read for each request."""
+        """Whether clients' reads could be served when the bootstrap was last checked. A plain attribute, because it is
+        read for each request."""
         self.holds = 0
-        """Number of requests to block reads while the node catches up after a process pause; also the latest one's
-        ID."""
+        """Number of calls to `hold_reads`, which blocks reads while the node catches up after a process pause. It is
+        also the latest call's ID."""
         self._held_until: float | None = None
         """Until when reads are blocked at most after a process pause, in monotonic seconds; None if they are not."""
         self._backoff_until = -math.inf
@@ -122,7 +124,7 @@ class Bootstrap:
         """Callbacks that run when reads become blocked again, by `restart` or `hold_reads`. They must not block. The
         HTTP port clears its request caches here, because a cached request skips the check of `serves_reads`."""
         self._reset()
-        # The first check makes a node without peers ready at once.
+        # Evaluating the bootstrap's state now makes a node without peers ready at once.
         self.read_delay_reason()
 
     def restart(self) -> None:
@@ -186,7 +188,7 @@ class Bootstrap:
         """Whether a peer has begun to wait for this node's acks since this node's last complete sync. This node may
         then lack writes that were acked before."""
         self._logged_reason: str | None = None
-        """The reason for not being ready that was logged last; None if there is none."""
+        """The last logged reason why this node's bootstrap has not finished; None if there is none."""
         self._timeout_reason: str | None = None
         """The reason for which the bootstrap was still waiting when it timed out; None if it didn't time out."""
         with self._changed:
@@ -228,7 +230,7 @@ class Bootstrap:
             self._copied_at = self._now()
         joining_seconds = self._now() - self._copied_at
         if joining_seconds < DNS_LAG_SECONDS and (reason := self._refusal_reason()):
-            # A peer's DNS cache may list this node later than that of the peer which gave it the map.
+            # A peer that refuses this node may not see it in DNS yet, so this node keeps announcing itself.
             self._join_deadline = self._now() + JOIN_SECONDS
             return reason
         is_in_time = joining_seconds < JOIN_SECONDS or self._now() < self._join_deadline
@@ -256,13 +258,13 @@ class Bootstrap:
             return reason
         idle_seconds = self._now() - self._last_progress
         timeout = self._search_seconds(self._any_node_answers())
-        # The peers that may still have entries are read after discovery's timeout. In the other order, a lookup that
-        # finishes in between could end the wait although it has just found a peer.
+        # The peers that may still have entries are listed after computing how long to wait for discovery. In the other
+        # order, a DNS lookup that finishes in between could end the bootstrap although it has just found a peer.
         if candidates := self._candidates():
             if self._has_met_peer and all(self._peers[address].state is State.UNREACHABLE for address in candidates):
-                # This node and the peers that have no more entries to offer are new. If the unreachable addresses
-                # outnumber them, those may be old pods behind a network policy that admits new pods late, so the
-                # timeout is longer.
+                # This node and the peers that have no more entries to offer are newly started. If the unreachable
+                # addresses outnumber them, those may be old pods behind a network policy that admits new pods late, so
+                # the bootstrap waits longer.
                 may_be_blocked = len(candidates) > len(self._exhausted) + 1
                 timeout = STALL_TIMEOUT_SECONDS if may_be_blocked else UNREACHABLE_TIMEOUT_SECONDS
                 reason = "nobody answers at some of the known addresses, but a node there may have the map"
@@ -367,8 +369,8 @@ class Bootstrap:
         self._last_progress = self._now()
         self._next_progress_bytes = size + PROGRESS_BYTES
         if not peer.starting:
-            # Other new nodes are copying from this ready peer, too. They are asked again, because they may soon be the
-            # only nodes that have the map.
+            # Other new nodes are copying the map from this ready peer, too. They are asked for entries again, because
+            # they may soon be the only nodes that have the map.
             self._exhausted.clear()
         return True
 
@@ -414,7 +416,8 @@ class Bootstrap:
         return unjoined[: max(0, MAX_ANNOUNCED_PEERS - len(self._joined))]
 
     def _search_seconds(self, any_node_answers: bool) -> float:
-        """Returns the seconds to wait for discovery to find more peers: the longest time that any source asks for.
+        """Returns the seconds to wait for discovery to find more peers: the longest time that any discovery source asks
+        for.
 
         `any_node_answers` says whether a node of the cluster, possibly this node, runs at one of the addresses found.
         """

@@ -45,7 +45,7 @@ class _Group:
 
     def __init__(self, writes: list[PendingWrite], keys: Collection[bytes], messages: list[Message]) -> None:
         self.writes = writes
-        """The writes in this group commit whose clients still wait for acks."""
+        """The writes in this batch, which is replicated as a unit, whose clients still wait for acks."""
         self.wanted = writes[0].wanted
         self.keys = keys
         self.messages = messages
@@ -78,7 +78,8 @@ class GroupCommit:
         self._has_warned = False
 
     def submit(self, write: PendingWrite) -> bool:
-        """Queues a write for the next group commit. Returns whether to wake the replicator thread. Thread-safe."""
+        """Queues a write to be sent to peers in the next batch. Returns whether to wake the replicator thread.
+        Thread-safe."""
         self._submitted.append(write)
         return self._latest is None or len(self._submitted) == 1
 
@@ -137,7 +138,7 @@ class GroupCommit:
         if takes_keys:
             self._outbox.discard(keys)
         queue = deque(keys)
-        messages = [self._encode(queue)]  # even without keys, a message carries the watermark of a cache flush
+        messages = [self._encode(queue)]  # even without keys, a message tells peers of a cache flush
         while queue:
             messages.append(self._encode(queue))
         group = _Group(writes, keys, messages)
@@ -209,7 +210,8 @@ class GroupCommit:
             single.acked_by |= group.acked_by
 
     def _update(self, group: _Group) -> None:
-        """Ends the wait of a group of writes once it needs no more acks. Drops the group once nothing is in flight."""
+        """Releases the clients of a group of writes once it needs no more acks. Drops the group once none of its
+        messages is in flight."""
         if group.writes and self._needs_no_more_acks(group):
             is_enough = group.wanted != "all" or bool(group.acked_by) or self._peers.is_alone()
             writes, group.writes = group.writes, []

@@ -124,13 +124,13 @@ class Links:
                 self._read(key.data, now)
         while self._connect_results:
             self._on_connect(*self._connect_results.popleft(), now)
-        if now >= self._check_at:  # after reading, because acks may have arrived while this process was paused
+        if now >= self._check_at:  # acks are read first, as they may have arrived while this process was paused
             self._check_timeouts(now)
         while self._failed:
             self._failed.popleft().on_ack(None)
 
     def close(self) -> None:
-        """Closes all sockets."""
+        """Closes all replication connections to peers."""
         for link in self._connected:
             link.detach()
         self._selector.close()

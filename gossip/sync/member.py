@@ -35,7 +35,7 @@ class Member(NamedTuple):
     failures: int = 0
     """Number of failed requests to the address since the last answer or message from it."""
     first_failure: float = 0.0
-    """When the first of the current run of failed requests failed, in monotonic seconds."""
+    """When the first of the consecutive failed requests to the peer failed, in monotonic seconds."""
     last_failure: float = 0.0
     failed_since_answer: bool = False
     """Whether a request has failed since the last answer. Unlike `failures`, an incoming message doesn't reset it."""
@@ -57,7 +57,8 @@ class Member(NamedTuple):
         return self._reset(node_id)._replace(state=State.ALIVE, last_answer=now)
 
     def heard(self, node_id: int | None, joining: bool, now: float) -> "Member":
-        """Returns the record after a message has arrived from the address, which resets the count of failed requests.
+        """Returns a peer's membership record after a message has arrived from its address, which resets the count of
+        failed requests.
 
         A `joining` node has just started or recovered from a pause, so its message doesn't count towards
         `MAX_REVIVALS`, the limit on how often messages alone make writes wait for a failed peer again.
@@ -118,7 +119,8 @@ class Member(NamedTuple):
     def is_awaited(self) -> bool:
         """Whether `wait=all` writes wait for an ack from this peer."""
         if self.revivals > MAX_REVIVALS or (self.state is State.UNREACHABLE and self.node_id is None):
-            # Either only messages from the peer get through, or no node is known at this unreachable address.
+            # Writes don't wait for this peer: either its messages arrive but requests to it fail, or no node is known
+            # at its unreachable address.
             return False
         return not self.failures or self.last_failure - self.first_failure < SUSPICION_TIMEOUT_SECONDS.get(
             self.state, 0.0

@@ -116,13 +116,13 @@ class Membership:
         self._port = port
         self.stats = PeerStatsTable(now, self._last_failure)
         self._lock = threading.RLock()
-        """Held to change the membership table or to rebuild its snapshot. Reading the snapshot needs no lock."""
+        """Held to change the membership table or to rebuild its read-only copy, which readers use without a lock."""
         self._peers: dict[Address, Member] = {}
         self._own_until = dict.fromkeys(own, math.inf)
         """For each address that leads to this node itself: the monotonic time until which it is skipped."""
         self._introduced: BoundedDict[int, None] = BoundedDict(_MAX_REMEMBERED_NODES)
-        """IDs of the nodes that were already added because of a message. Their messages don't add them to the
-        membership again, unless they are join requests, as after a start or a pause."""
+        """IDs of the nodes that were already added as peers because they sent a message. Their messages don't add them
+        to the membership again, unless they are join requests, as after a start or a pause."""
         self._removed: BoundedDict[Address, Member] = BoundedDict(_MAX_REMEMBERED_NODES)
         """The last records of removed peers that may be behind a network partition, and so still count for
         majorities."""
@@ -134,7 +134,7 @@ class Membership:
     # Queries
 
     def addresses(self) -> Sequence[Address]:
-        """Returns all known addresses, including any that lead to this node itself."""
+        """Returns all peer addresses in the membership table, including any that lead to this node itself."""
         return self._current_view().addresses
 
     def __contains__(self, address: Address) -> bool:
@@ -146,7 +146,7 @@ class Membership:
 
     def verified_hosts(self) -> dict[str, Address]:
         """Returns, by IP address, the addresses that discovery lists or at which a node of this cluster has answered.
-        The result stays the same object until the table changes."""
+        The result stays the same object until the membership changes."""
         return self._current_view().verified_hosts
 
     def addresses_of(self, node_id: int | None) -> list[Address]:
@@ -237,7 +237,8 @@ class Membership:
         return sorted(peers, key=lambda address: (-peers[address].weight(now), self._rng.random()))
 
     def __getitem__(self, address: Address) -> Member:
-        """Returns the record of an address; a blank record in the state NEW if the address is unknown."""
+        """Returns the membership record of a peer's address; a blank record in the state NEW if the address is
+        unknown."""
         return self._peers.get(address, Member())
 
     def failed_recently(self, address: Address) -> bool:
@@ -296,7 +297,8 @@ class Membership:
         if removed := view.removed_by_node.get(sender.node_id):
             self._heard_from_removed(sender, removed)
             view = self._current_view()
-        # The advertised address wins, unless only the source address is known to lead to a node.
+        # The IP address that the sender advertises is preferred to the connection's source address, unless only the
+        # source address is known to lead to a node.
         if sender.host and (sender.host in view.verified_hosts or host not in view.verified_hosts):
             host = sender.host
         at_host, of_node = view.by_host.get(host, []), view.by_node.get(sender.node_id, [])
@@ -365,8 +367,8 @@ class Membership:
             return self._rebuild_view()
 
     def _rebuild_view(self) -> MembershipView:
-        """Applies the latest discovery result and timeouts to the table, and returns a new snapshot. The caller holds
-        the lock."""
+        """Applies the latest discovery result and timeouts to the membership table, and returns a new snapshot of the
+        table. The caller holds the lock."""
         listed, now = self._discover(), self._now()
         has_changed = listed != self._view.listed
         if has_changed:
@@ -377,7 +379,7 @@ class Membership:
                     others[address] = peer._replace(unlisted_since=now)
             self._peers = found | others
         for address in [*self._removed]:
-            # A node is known at the address again, so the live record replaces the record of the removed peer.
+            # A node is known at the address again, so the removed peer that had this address is forgotten.
             if self[address].node_id is not None:
                 del self._removed[address]
         change_times = [*self._own_until.values()]
@@ -427,7 +429,7 @@ class Membership:
         return is_old or peer.node_id is None or not peer.is_awaited
 
     def _update_member(self, address: Address, change: Callable[[Member], Member]) -> None:
-        """Replaces the record of an address by `change(record)`. Does nothing if the address is unknown."""
+        """Replaces the membership record of an address by `change(record)`. Does nothing if the address is unknown."""
         with self._lock:
             self._current_view()
             before = self._peers.get(address)

@@ -31,22 +31,23 @@ class MembershipView:
         valid_until: float,
     ) -> None:
         """`listed` has the addresses that discovery returned, `removed` the removed peers that still count for
-        majorities, and `own` the addresses of this node itself. The snapshot is taken at `now` and expires at
-        `valid_until`, both in monotonic seconds."""
+        majorities, and `own` the addresses of this node itself. The membership snapshot is taken at `now` and expires
+        at `valid_until`, both in monotonic seconds."""
         self.listed = listed
-        """The addresses that discovery returned when the snapshot was built."""
+        """The addresses that discovery returned when this snapshot of the membership was built."""
         self.valid_until = valid_until
-        """The monotonic time at which the snapshot expires, because a backoff or another timeout ends then."""
+        """The monotonic time at which this snapshot of the membership expires, because a peer's backoff or another
+        timeout ends then."""
         self.addresses = [*peers]
         self.peers = peers.copy()
-        """The record of each known address, except for the addresses that lead to this node itself."""
+        """The membership record of each peer address, except for the addresses that lead to this node itself."""
         for address in own:
             self.peers.pop(address, None)
         self._removed = {address: peer for address, peer in removed.items() if address not in peers}
         self._now = now
 
     def invalidate(self) -> None:
-        """Marks the snapshot as outdated, so that `Membership` builds a new one at the next access."""
+        """Marks this membership snapshot as outdated, so that `Membership` builds a new one at the next access."""
         self.valid_until = -math.inf
 
     @property

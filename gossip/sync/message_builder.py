@@ -24,8 +24,8 @@ from gossip.sync.wire.messages import ChildHashes, KeyDigest, KeyVersion, Messag
 T = TypeVar("T")
 
 SMALL_SUBTREE_KEYS = 8
-"""A subtree with at most this many keys is described by a key digest instead of child hashes. The digest takes about as
-many bytes, and saves a round trip."""
+"""A Merkle subtree with at most this many keys is described by a key digest (its keys and their versions) instead of
+child hashes. The digest takes about as many bytes, and saves a round trip."""
 
 MAX_DIGEST_KEYS = 1_000
 """Limit on the number of keys in one key digest. With a million keys, a leaf of the Merkle tree has about 15, so only
@@ -50,7 +50,7 @@ class MessageBuilder:
         """Adds the answers to a peer's message: the entries that it wants, and the differences that its key digests and
         child hashes reveal."""
         self.add_keys(deque(message.wants))
-        # Duplicate digests of a subtree are dropped, because answering each may walk the whole subtree.
+        # Duplicate key digests of a Merkle subtree are dropped, because answering each may walk the whole subtree.
         digests = {digest.subtree: digest for digest in message.key_digests}
         for digest in self._rotate([*digests.values()]):
             self._answer_key_digest(digest)
@@ -66,7 +66,7 @@ class MessageBuilder:
                 return
             if theirs:
                 self.describe(child)
-            else:  # a fingerprint of 0 means that the peer has no entries in this child
+            else:  # a fingerprint of 0 means that the peer has no entries in this Merkle subtree
                 self._add_missing(child, {})
 
     def _answer_key_digest(self, digest: KeyDigest) -> None:
@@ -79,7 +79,8 @@ class MessageBuilder:
                 self._add_want(key)
             elif theirs.stamp < mine.stamp:
                 self._add_entry(key, mine)
-            # The entries differ but have equal timestamps. Each node needs both entries to break the tie.
+            # This node's and the peer's entries for the key differ but have equal timestamps. Each node needs both
+            # entries to break the tie.
             elif theirs.check != _checksum(key, mine):
                 self._add_entry(key, mine)
                 self._add_want(key)
@@ -91,8 +92,8 @@ class MessageBuilder:
             self._add_key_digest(digest.subtree, [*self._store.items(digest.subtree)])
 
     def describe(self, subtree: int) -> None:
-        """Describes a subtree to the peer: adds a key digest if the subtree is small or a leaf, and otherwise its child
-        hashes."""
+        """Describes a Merkle subtree to the peer: adds a key digest (its keys and their versions) if the subtree is
+        small or a leaf, and otherwise its child hashes."""
         items = [*islice(self._store.items(subtree), None if is_leaf(subtree) else SMALL_SUBTREE_KEYS + 1)]
         if is_leaf(subtree) or len(items) <= SMALL_SUBTREE_KEYS:
             self._add_key_digest(subtree, items)
@@ -113,8 +114,8 @@ class MessageBuilder:
         self.message.key_digests.append(KeyDigest(subtree, listed, partial))
 
     def _add_missing(self, subtree: int, listed: dict[bytes, KeyVersion]) -> None:
-        """Adds the subtree's entries whose keys are not in `listed`, the peer's key digest, until the message is
-        full."""
+        """Adds to the message a Merkle subtree's entries whose keys are not in `listed`, the peer's key digest, until
+        the message is full."""
         for key, entry in self._store.items(subtree, first=self._rng.getrandbits(16)):
             if key not in listed and not self._add_entry(key, entry):
                 return
@@ -146,7 +147,7 @@ class MessageBuilder:
             self.message.wants.append(key)
 
     def _reserve(self, size: int) -> bool:
-        """Takes `size` bytes of the message's budget. If they don't fit, flags the message as truncated and returns
+        """Takes `size` bytes of the message's size limit. If they don't fit, flags the message as truncated and returns
         False.
 
         The first content of a message (one entry, digest, wanted key or set of hashes) always fits.

@@ -19,11 +19,12 @@ from collections.abc import Callable
 from gossip.clock import MICROS, wall_micros
 
 HEARTBEAT_SECONDS = 0.5
-"""Interval at which the detector's own thread calls `check`, so that an idle process doesn't look paused."""
+"""Seconds between the heartbeats that the pause detector's own thread records, so that an idle process doesn't look
+paused."""
 
 _RECORD_SECONDS = 0.1
-"""Minimum interval between recorded heartbeats. A call of `check` within this interval returns without taking the
-lock."""
+"""Minimum seconds between the heartbeats that the detector of process pauses records. A call of `check` within this
+interval returns without taking the lock."""
 
 MIN_PAUSE_SECONDS = 1.25
 """A longer gap between two heartbeats counts as a process pause. By then, peers may have stopped waiting for this
@@ -49,7 +50,8 @@ class PauseDetector:
         self._wall = wall
         self._lock = threading.Lock()
         self._last_monotonic = self._last_wall = math.inf
-        """Time of the last heartbeat on each clock; infinite before the first, so that the first finds no gap."""
+        """Time of the last heartbeat on the monotonic clock (seconds) and the wall clock (microseconds); infinite
+        before the first, so that the first heartbeat reports no process pause."""
         self._due = self._wall_due = -math.inf
         """When `check` next records a heartbeat, on the monotonic clock (seconds) and on the wall clock
         (microseconds)."""
@@ -75,10 +77,11 @@ class PauseDetector:
             if gap > MIN_PAUSE_SECONDS and not self._stopping.is_set():
                 try:
                     self._on_pause(gap)
-                # A bug in the callback must not end the event loop that called `check`.
+                # A bug in the `on_pause` callback must not end the event loop that called `check`.
                 except Exception:
                     log.exception("catching up after a pause failed")
-            # The due times are set last, so that other threads block on the lock until the pause is reported.
+            # The next heartbeat's due times are set last, so that other threads block on the lock until the process
+            # pause is reported.
             self._due, self._wall_due = now + _RECORD_SECONDS, wall + _RECORD_SECONDS * MICROS
 
     def _run(self) -> None:

@@ -95,7 +95,7 @@ class PeerClient:
     def verify(self, address: Address, own: NodeMeta, timeout: float) -> None:
         """Checks which node runs at an address, if the membership is unsure. Call this before sending any data there.
 
-        Raises PeerFault if a different node has taken over the address. The probe reveals nothing about this node's
+        Raises PeerFault if a different node has taken over the address. The check reveals nothing about this node's
         entries.
         """
         if not self.peers.needs_identity_check(address):

@@ -90,8 +90,8 @@ class PeerStatsTable:
         return silence <= KEEP_SECONDS and self._last_failure(stats.address) <= stats.last_heard
 
     def _update(self, sender: NodeMeta, in_sync: bool) -> PeerStats:
-        """Removes a peer's stats from the table and returns them updated. The caller inserts them again, at the end of
-        the order."""
+        """Removes a peer's stats from the table and returns them updated. The caller inserts them again, which makes
+        the peer the most recently heard one."""
         now, before = self._now(), self._latest.pop(sender.node_id, None)
         if before is None:
             return PeerStats(node_id=sender.node_id, sender=sender, last_heard=now, in_sync=in_sync, since=now)

@@ -50,7 +50,7 @@ RETRY_PAUSE = 0.5
 """Seconds before writes are pushed again that no peer has acked, if some peers are only busy."""
 
 GOSSIP_ONLY_PAUSE = 1.0
-"""Seconds for which publications are collected if pushes are off, so that only gossip rounds carry them."""
+"""Seconds for which pub/sub messages are collected if pushes are off, so that only gossip rounds carry them."""
 
 RELAY_SECONDS = 2.0
 """Seconds after its first hop by which a relayed broadcast is assumed to have reached all peers."""
@@ -115,10 +115,11 @@ class Pusher:
         self._metrics = metrics
         self._now = now
         self.is_scheduled = False
-        """Whether the replicator thread will look for new writes and publications by itself, and needs no wake-up."""
+        """Whether the replicator thread will look for new writes and pub/sub messages by itself, and needs no
+        wake-up."""
         self.is_polling = False
-        """Whether the replicator thread will soon look for new writes by itself, because group commits are frequent. A
-        write that waits for acks is also queued for a normal push, and should not wake the thread twice."""
+        """Whether the replicator thread will soon look for new writes by itself, because writes that wait for acks are
+        frequent. A write that waits for acks is also queued for a normal push, and should not wake the thread twice."""
         self._push_at = 0.0
         """When the next push may start, after the pause that batches writes, in seconds on the monotonic clock."""
         self._bulk_until = 0.0
@@ -128,7 +129,8 @@ class Pusher:
         """The broadcast of earlier writes that must end before queued pub/sub messages are sent, to keep their
         order."""
         self._overtakable: deque[tuple[_Broadcast, list[bytes]]] = deque()
-        """Recent own broadcasts, with their keys, that a later message could overtake."""
+        """This node's recent broadcasts of writes, with their keys, that a later pub/sub message could overtake on the
+        way to a peer."""
         self._relaying: set[_Broadcast] = set()
         self._relay_queue: deque[tuple[Iterator[list[Delivery]], int]] = deque()
         """Peers' pushes that wait to be relayed, each with its memory in bytes."""
@@ -164,7 +166,7 @@ class Pusher:
 
     @property
     def has_own_work(self) -> bool:
-        """Whether writes or publications of this node are still to be pushed, or wait for acks."""
+        """Whether writes or pub/sub messages of this node are still to be pushed, or wait for acks."""
         return bool(self._own or self._barrier) or (self._has_unsent and self._push_at < math.inf)
 
     @property
@@ -195,7 +197,7 @@ class Pusher:
         if now < self._push_at:
             return self._push_at
         was_scheduled = self.is_scheduled
-        self.is_scheduled = self.is_polling = False  # before looking, so that a write either is seen or wakes us
+        self.is_scheduled = self.is_polling = False  # cleared first, so a new write is seen or wakes this thread
         if not self._has_unsent:
             poll_at = self._group_commit.last_sent + WRITE_PAUSE
             self.is_polling = now < poll_at
@@ -210,7 +212,7 @@ class Pusher:
         return self._push_at
 
     def _push(self, now: float) -> None:
-        """Broadcasts one batch of writes, or the pending publications, and sets when the next batch may follow.
+        """Broadcasts one batch of writes, or the pending pub/sub messages, and sets when the next batch may follow.
 
         `now` is in seconds on the monotonic clock.
         """
@@ -246,7 +248,8 @@ class Pusher:
         earlier = [*dict.fromkeys(earlier)]
         self._overtakable.clear()
         if not earlier or self._fit_one_message(earlier, publication_bytes):
-            # A group commit goes straight to each peer, so publications must, too, or they could overtake its writes.
+            # Writes that wait for acks go straight to each peer, so pub/sub messages must, too, or they could overtake
+            # those writes.
             fanout = self._direct_fanout if self._group_commit.is_sending else None
             self._start_own(earlier + self._bridge.write_sealed(), fanout=fanout)
             return
@@ -269,7 +272,7 @@ class Pusher:
         if len(keys) > BATCH_KEYS:
             return False
         size = sum(ENTRY_BYTES + entry_size(key, entry) for key, entry in self._store.get_all_stored(keys))
-        return size + publication_bytes <= MESSAGE_BUDGET // 2  # leaves a margin for values that grow meanwhile
+        return size + publication_bytes <= MESSAGE_BUDGET // 2  # half, as values may grow before they are sent
 
     def _start_own(self, keys: list[bytes], more: bool = False, fanout: int | None = None) -> _Broadcast:
         steps = self._broadcaster.deliver(keys, more=more, fanout=fanout)
@@ -292,7 +295,7 @@ class Pusher:
         try:
             broadcast.deliveries = next(broadcast.steps, [])
         finally:
-            if not broadcast.deliveries:  # also after an exception, or the broadcast would use capacity forever
+            if not broadcast.deliveries:  # also after an exception, or the broadcast would count as in flight forever
                 broadcast.ended_at = self._now()
                 broadcast.on_end(broadcast)
         broadcast.missing_acks = len(broadcast.deliveries)

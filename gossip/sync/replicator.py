@@ -25,7 +25,8 @@ MAX_LEAVE_MESSAGES = 100
 """Maximum number of peers that a stopping node tells that it is leaving. The others find out when they push to it."""
 
 _PAUSE_AFTER_BUG = 0.01
-"""Seconds that the thread sleeps after an unexpected exception, so that a repeating one doesn't take a whole CPU."""
+"""Seconds that the replicator thread sleeps after an unexpected exception, so that a repeating one doesn't take a whole
+CPU."""
 
 log = logging.getLogger("gossipcar.push")
 
@@ -80,12 +81,13 @@ class Replicator:
     def drain(self, timeout: float) -> None:
         """Pushes the remaining writes, and then tells the peers that this node is leaving. Blocks up to `timeout` s.
 
-        The thread goes on until `stop`, for clients that still wait for acks.
+        The replicator thread goes on until `stop`, for clients that still wait for acks.
         """
         deadline = time.monotonic() + timeout
         self._drain_is_requested = True
         self._wait_until(lambda: not (self._pusher.has_own_work or self._group_commit.is_sending), deadline)
-        # This address may stay in DNS for 30 s and drop all packets, so peers should route no broadcast through it.
+        # This stopping node's address may stay in DNS for 30 s and drop all packets, so peers should route no broadcast
+        # through it.
         peers = self._client.peers.push_targets()[:MAX_LEAVE_MESSAGES] if self._fanout else []
         self._client.ping_all(peers, self._anti_entropy.ping_message(), deadline)
         self._wait_until(lambda: not self._pusher.has_relays, deadline)
@@ -114,7 +116,7 @@ class Replicator:
         while not self._is_stopping:
             try:
                 self._links.poll(until=self._step())
-            except Exception:  # a bug may cost some messages, but never the thread
+            except Exception:  # a bug may cost some messages, but must not end the replicator thread
                 log.exception("pushing updates failed")
                 time.sleep(_PAUSE_AFTER_BUG)
         self._links.close()

@@ -112,7 +112,8 @@ class StalenessGuard:
                 return True
             if self._is_new and theirs.until:
                 self._adopt_window(theirs._replace(until=min(own.until or theirs.until, theirs.until)))
-            # Both nodes are new. This node may get values from the peer, but none from before the peer started.
+            # Both nodes are new to the cluster. This node may get values from the peer, but none from before the peer
+            # started.
             elif self._is_new:
                 self.window = own._replace(until=max(own.until, theirs.since))
             return False
@@ -183,7 +184,8 @@ class StalenessGuard:
         window `other` has dropped. A window is the period in which a node has seen all deletes. `gc_watermark` is the
         time, in microseconds, up to which the other node has dropped tombstones."""
         tombstones = self._store.tombstones
-        # No tombstone is dropped before its minimum lifetime, so a later watermark comes from a wrong clock.
+        # No tombstone is dropped before its minimum lifetime, so a peer's GC watermark beyond that age limit comes from
+        # a wrong clock.
         gc_watermark = min(gc_watermark, self._store.clock.wall() - tombstones.min_lifetime)
         complete_since = max(
             other.until - tombstones.lifetime * STALE_AFTER, gc_watermark + tombstones.min_lifetime * (1 - STALE_AFTER)

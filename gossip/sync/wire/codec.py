@@ -262,7 +262,7 @@ def is_cheap_to_answer(data: bytes) -> bool:
     return _has_no_anti_entropy_sections(metadata)
 
 
-# Consecutive pushes of a peer carry identical metadata, so the result is cached.
+# Consecutive pushes of a peer carry identical metadata, so the check of the metadata's sections is cached.
 @lru_cache(maxsize=64)
 def _has_no_anti_entropy_sections(data: bytes) -> bool:
     """Returns whether an encoded message has only complete sections, and none with hashes, digests or wanted keys."""
@@ -469,7 +469,7 @@ CONTENT_ENCODING = "deflate"
 """The HTTP `Content-Encoding` of compressed messages, which is zlib's format (RFC 9110, section 8.4.1.2)."""
 
 _MIN_COMPRESSED_BYTES = 1024
-"""Bodies below this size are not compressed, because they fit into one packet anyway."""
+"""Message bodies below this many bytes are not compressed, because they fit into one packet anyway."""
 _SAMPLE_BYTES = 8 * 1024
 """Size of the sample from the middle of a body that is compressed first, to estimate the compression ratio."""
 _MAX_SAMPLE_RATIO = 0.8
@@ -482,7 +482,7 @@ class DecompressionError(Exception):
     """The body isn't compressed correctly, or its content is too long; the text says which."""
 
 
-# One push goes to several peers in a row, so the last result is cached.
+# One push goes to several peers in a row, so the last compressed body is cached.
 @lru_cache(maxsize=1)
 def compress(body: bytes) -> bytes | None:
     """Returns the body compressed with zlib, or None if the body is too small or compresses too badly to be worth the

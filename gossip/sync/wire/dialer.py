@@ -113,7 +113,7 @@ def _fault_of(error: OSError | UnicodeError) -> type[PeerUnreachable]:
 
 def tls_fault(address: Address, error: ssl.SSLError) -> TlsFailed:
     """Returns the fault for a TLS error. If a certificate has expired, its text says on which node."""
-    if "alert certificate expired" in str(error):  # the peer sent this alert, so it is about our certificate
+    if "alert certificate expired" in str(error):  # a TLS alert comes from the peer, so our certificate has expired
         return CertificateExpired(
             f"{address} says that this node's certificate has expired: renew PEER_TLS_CERT ({error})"
         )

@@ -42,7 +42,7 @@ class Push:
     def __init__(self, message: Message, timeout: float, on_ack: OnAck) -> None:
         self.message = message
         self.timeout = timeout
-        """Seconds that the peer has to ack this push once all earlier pushes are acked. A further allowance is added
+        """Seconds that the peer has to ack this push once all earlier pushes are acked. More time is added
         for each entry (`SECONDS_PER_ENTRY`) and for the network's latency."""
         self.on_ack = on_ack
         self.challenge: Challenge | None = None

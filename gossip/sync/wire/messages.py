@@ -38,7 +38,7 @@ class PeerFault(Exception):
     """An exchange with a peer failed, which costs one gossip round. The exception's text is written to the log."""
 
     kind = "exchange failed"
-    """The name under which the fault is counted and logged."""
+    """The name under which this failure of a request to a peer is counted and logged."""
     state = State.SUSPECT
     """The membership state that the peer's address gets after this fault."""
     refusal = ""
@@ -161,7 +161,8 @@ class EvictionWatermark(NamedTuple):
 
 
 class NodeMeta(NamedTuple):
-    """The metadata that a node sends about itself in each message: identity, clocks, limits and lifecycle flags."""
+    """The metadata that a node sends about itself in each message: identity, clocks, limits, and whether it is starting
+    or leaving."""
 
     cluster: str
     """The name of the node's cluster. Nodes of different clusters exchange nothing."""
@@ -256,7 +257,7 @@ class Message:
     """Number of entries left out because their values exceed the receiver's size limit. Only the sender's log uses the
     number; it is not sent."""
     child_hashes: dict[int, ChildHashes] = field(default_factory=dict)
-    """The sender's child hashes for each large subtree that may differ between the nodes, by subtree number."""
+    """The sender's child hashes for each large Merkle subtree that may differ between the nodes, by subtree number."""
     key_digests: list[KeyDigest] = field(default_factory=list)
     """The sender's keys and their versions, for each small Merkle subtree that may differ between the nodes."""
     wants: list[bytes] = field(default_factory=list)
@@ -285,7 +286,7 @@ class SyncResult:
     peer: NodeMeta | None = None
     """The metadata from the peer's latest answer; None before the first answer."""
     in_sync: bool = False
-    """Whether both stores had the same fingerprint at the end."""
+    """Whether both nodes had the same Merkle root hash at the end of the anti-entropy exchange."""
     complete: bool = False
     """Whether the last Merkle tree comparison ran to its end without a truncated message. The stores may still differ
     by writes made meanwhile."""

@@ -108,7 +108,8 @@ class PeerConnection:
         return received
 
     def _read_head(self, received: bytes) -> tuple[ResponseHead, bytes]:
-        """Returns the head that begins with the bytes received so far, and the bytes that have arrived after it."""
+        """Returns the HTTP response head that begins with the bytes received so far, and the bytes that have arrived
+        after it."""
         while (head := parse_head(received)) is None:
             received += self._receive()
         return head, received[head.size :]

@@ -32,14 +32,14 @@ _MAX_ADDRESSES = 10_000
 """Peers for which a `Transport` remembers that they accept compression. When there are more, it forgets them all."""
 
 _FAULTS: dict[int, type[PeerFault]] = {401: SignatureRejected, 403: OtherCluster}
-"""The fault for each HTTP status that has one of its own. Other error statuses are PeerRefused."""
+"""The exception class for specific HTTP error statuses from a peer. Other error statuses raise PeerRefused."""
 
 
 class PeerRequest(Request):
     """A message to a peer, as a request of `urllib`."""
 
     type = "http"
-    full_url = ""  # replaces the property, which parses the URL and would be most of the CPU time of `urllib`
+    full_url = ""  # overrides `Request.full_url`, whose URL parsing would be most of the CPU time of `urllib`
     timeout: float
 
     def __init__(self, address: Address, message: bytes, fail_fast: bool) -> None:
@@ -143,7 +143,7 @@ class Transport(BaseHandler):
         `challenge` has the request's values that the response must sign; None if the request was unsigned.
         """
         if head.status != 200:
-            self._accept_compressed.pop(address, None)  # a node of an earlier release may have replaced the peer
+            self._accept_compressed.pop(address, None)  # the peer may now run a release without compression
             text = body.decode(errors="replace").strip()
             fault = NotAdmitted if NOT_ADMITTED in text else _FAULTS.get(head.status, PeerRefused)
             raise fault(f"{address} answered {head.status}: {text}")
