@@ -102,7 +102,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._call = Call(0.0)
         """The current command's label, keys and start time, for metrics and the access log."""
         self._blocking_step: Callable[[], None] | None = None
-        """The step that the event loop could not run because it may block. The worker thread runs this step first."""
+        """The call, such as a wait for acks, that would have blocked the event loop. A worker thread runs it first."""
         self._may_block = False
         """Whether a worker thread, rather than the event loop, is serving the connection now."""
         self._has_input = False
@@ -238,7 +238,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._is_idle = self._parser.is_idle and not (self._replies.held or self._is_shedding)
             if self._is_idle and self._replies.impatient_until and not self._has_unread_input():
                 self._replies.impatient_until = 0.0
-            return True  # no deadline and no change of socket events is needed
+            return True  # the connection stays open, with no timeout to set and no epoll registration to change
         is_over = self._is_closing or (self._input_has_ended and not self._has_input and not self._errors_owed)
         is_sent = not self._output.backlog_bytes
         self._set_deadlines()
@@ -249,13 +249,14 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _park(self) -> None:
         """Sends the client's writes to the peers, and has the event loop resume the client on their acks or timeout."""
-        # In these rare states a worker thread waits for the acks. The event loop would spin, as on a socket at EOF.
+        # A worker thread waits for the acks if the connection is closing, at EOF or shedding load (the event loop would
+        # spin), or if the writes need several messages.
         if self._is_closing or self._input_has_ended or self._is_shedding or self._replies.record.is_large:
             self._block(self._await_acks)
             return
         self._send_writes()
         self.deadline = self._replies.deadline
-        if not self._may_block:  # after a worker thread, the event loop sets this timer when it takes over again
+        if not self._may_block:  # only the event loop may set the ack timer; it does so when a worker hands back
             self.server.wake_at(self.deadline)
 
     def prepare_for_thread(self) -> None:
@@ -267,7 +268,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         try:
             if step := self._blocking_step:
                 self._blocking_step = None
-                self._send()  # earlier replies must not wait for the blocking step
+                self._send()  # replies to earlier commands go out before this worker thread blocks
                 step()
             self._run_commands()
             if self.server.stopping:  # the event loop has ended, so this thread sends the remaining replies
@@ -294,7 +295,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._output.add(self._encode(self._error(503, message))[0])
 
     def _disconnect(self) -> None:
-        """Shuts down the socket and frees the backlog of a client that holds too much memory. Thread-safe."""
+        """Shuts down the socket and frees the unsent replies of a client that holds too much memory. Thread-safe."""
         with suppress(OSError):  # the client may have disconnected already
             self.socket.shutdown(socket.SHUT_RDWR)
         self._output.discard()
@@ -345,7 +346,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 self._replies.input_bytes += len(packet)
 
     def _reserve_input(self, size: int) -> None:
-        """Blocks until `size` bytes are reserved for a large command, so that clients with large values take turns."""
+        """Blocks until `size` bytes are reserved for a large command in the memory budget that clients share."""
         try:
             self._budget.acquire(size, self.server.limits.request_seconds)
         except Overloaded as error:
@@ -378,7 +379,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         return self._is_pipelining and self._account.may_queue
 
     def _run_commands(self) -> None:
-        """Runs the commands that have arrived, as far as backpressure and fairness allow. Raises NeedsThread."""
+        """Runs the commands that have arrived, until backpressure or the end of this client's time slice on the event
+        loop. Raises NeedsThread."""
         self._send_messages()
         if self._is_shedding:
             self._send_owed_errors()
@@ -398,8 +400,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 started = now
             elif now > started + TURN_SECONDS:
                 if now > started + 2 * TURN_SECONDS and self._parser.unread_bytes:
-                    raise NeedsThread  # these commands take long, so a worker thread runs the rest
-                return  # other clients are served first; `flush` schedules this one's next turn
+                    raise NeedsThread  # this client's commands are slow, so a worker thread runs its pipeline
+                return  # this client's time slice on the event loop is over; `flush` schedules its next one
 
     def _run_next(self, now: float) -> bool:
         """Parses and runs the next command. Returns False if no complete command has arrived, or parsing has failed."""
@@ -444,7 +446,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._release_input()
 
     def _block(self, step: Callable[[], None]) -> None:
-        """Runs a step that may block. On the event loop, saves the step for a worker thread and raises NeedsThread."""
+        """Calls `step`, which may block. On the event loop, saves it for a worker thread and raises NeedsThread."""
         self._send_writes()
         if self._may_block:
             step()
@@ -478,7 +480,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Logs unparsable input, queues a final error reply, and marks the connection for closing."""
         self._is_closing, self._call = True, Call(time.monotonic())
         self._release_input()
-        if self._errors_owed:  # the client would mistake this error for the reply to an earlier, refused command
+        if self._errors_owed:  # the client would take a parse error for the reply to an earlier, refused command
             raise ClientGone
         if isinstance(error, ForeignProtocol):
             log.warning(error.warning)
@@ -543,7 +545,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     def _wait_for(self, read: bool, write: bool) -> None:
         if read != self.waits_to_read or write != self.waits_to_write:
             self.waits_to_read, self.waits_to_write = read, write
-            if not self._may_block:  # after a worker thread, the event loop updates the socket events itself
+            if not self._may_block:  # only the event loop may change a socket's epoll registration
                 self.server.update_events(self)
 
     def _set_deadlines(self) -> None:

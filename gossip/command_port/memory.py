@@ -21,9 +21,11 @@ MAX_REPLY_BYTES = 64 * MIB
 """The most reply bytes that are queued for a client that is still sending its pipeline. Also the largest reply."""
 
 _QUEUE_SLACK_BYTES = 3 * MIB
-"""Bytes that queued replies may take beyond the limit for one client, for overhead and for other, small clients."""
+"""Bytes by which the limit for all clients' queued replies exceeds that for one client, to allow for overhead and for
+other clients' small replies."""
 _RESERVE_BYTES = 7 * MIB
-"""Bytes of the memory limit that queued pipeline replies never take, so that clients that do read can be served."""
+"""Bytes of the clients' shared memory limit that are kept for clients that read their replies. Replies queued for
+clients that pipeline without reading never take these bytes."""
 
 _HOLD_OVERHEAD_BYTES = 80
 """Bytes of overhead for each reference, in a client's queue, to a value or message that clients may share."""
@@ -130,7 +132,7 @@ class Account:
         return max(self.size, self._memory.total) < self._memory.max_queued_bytes
 
     def evict_larger_to_queue(self) -> bool:
-        """Disconnects clients that hold more memory, to make room for this one's replies. Returns whether there is."""
+        """Disconnects clients that hold more memory than this client. Returns whether its replies can now be queued."""
         return self._memory.evict_larger(self, 1, self._memory.max_queued_bytes) and self.may_queue
 
     def reserve(self, size: int) -> bool:
@@ -149,7 +151,7 @@ class Account:
             self._memory.evict(self)
 
     def close(self) -> bool:
-        """Stops counting the bytes that only this client holds. Returns False if the account was closed already."""
+        """Stops counting the bytes that only this client holds. Returns False if `close` was called before."""
         with self._memory.lock:
             was_open, self.is_closed = not self.is_closed, True
             self.size -= self.private_bytes

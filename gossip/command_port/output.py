@@ -42,7 +42,7 @@ def with_sizes(chunks: Iterable[bytes]) -> list[tuple[bytes, int]]:
 class Output:
     """A connection's unsent reply bytes.
 
-    Bytes that the socket does not accept at the first try form the backlog, which is charged to the client's account.
+    Bytes that the socket does not accept at the first try form the backlog, which counts as this client's memory.
     """
 
     def __init__(self, client: socket.socket, account: Account) -> None:
@@ -53,7 +53,7 @@ class Output:
         """Number of bytes added since the last `send`."""
         self._backlog: deque[bytes] = deque()
         self._offset = 0
-        """Number of bytes of the backlog's first chunk that were sent already."""
+        """Number of bytes of the oldest queued reply chunk that the socket has accepted already."""
         self.backlog_bytes = 0
         """Number of bytes that the socket has not accepted yet, because its buffer was full."""
         self._lock = threading.Lock()

@@ -53,7 +53,8 @@ class Parser(ABC, Generic[Request]):
         self.is_within_command = False
         """Whether a command has partly arrived. The client must then send the rest within the request timeout."""
         self.is_idle = False
-        """Whether the parser has consumed all input, and stands between two commands rather than in a skipped value."""
+        """Whether the parser has consumed all input, and is not within a command or a refused value that it
+        discards."""
         self._requests = self._parse()
         self.next_request = self._requests.__next__
         """Returns the next request, NeedsMemory, or None if more bytes are needed.

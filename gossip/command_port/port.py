@@ -18,7 +18,7 @@ log = logging.getLogger("gossipcar.serving")
 
 
 class Port(NamedTuple):
-    """The services and settings that all connections of one port use."""
+    """The node's components and the settings that all connections of the Redis port, or of the memcached port, use."""
 
     protocol: str
     """`redis` or `memcached`. Used in metric labels, and in upper case as the prefix of the port's settings."""

@@ -1,4 +1,4 @@
-"""Holds replies until peers have acked their writes, then passes them to the output, the metrics and the access log.
+"""Holds replies until peers have acked their writes, then sends, counts and logs them.
 
 Invariants:
 
@@ -44,7 +44,7 @@ class Call:
         self.label = label
         self.keys = keys
         self.bytes_sent = 0
-        """Bytes of a streamed reply that were sent ahead of its final chunks."""
+        """Bytes of a long, streamed reply that were sent while the command still ran, for the access log."""
         self.wants_acks = True
         """Whether a write waits for acks; False if the client reads no reply, as with memcached's `noreply`."""
 
@@ -96,7 +96,7 @@ class Replies:
         """Bytes of the replies that wait for acks, without large values, which other clients may share."""
 
     def add(self, chunks: Sequence[bytes], call: Call | None = None, status: int = 200) -> None:
-        """Passes a command's reply to the output, or holds the reply if it must wait for acks.
+        """Passes a command's reply to the send buffer, or holds the reply if it must wait for acks.
 
         `status` is the equivalent HTTP status. Without a `call`, the chunks are other output, such as a pub/sub
         message.
@@ -119,7 +119,7 @@ class Replies:
         if self.held and call.wants_acks:
             return True
         if self._unsent_deadline < math.inf:
-            return False  # a `noreply` write is sent together with the earlier writes that wait
+            return False  # a write that gets no reply goes to the peers with the earlier writes that need acks
         if wait in ("all", "majority") and self._port.services.peers.is_alone():
             self.record.mark_acked()
             return False
@@ -144,7 +144,8 @@ class Replies:
 
     @property
     def is_full(self) -> bool:
-        """Whether the replies that wait for acks, plus the input since, take so much memory that the client pauses."""
+        """Whether the replies that wait for acks, plus the commands received meanwhile, take so much memory that the
+        client's further commands must wait."""
         return self.held_bytes + self.input_bytes > MAX_HELD_BYTES
 
     @property
@@ -166,7 +167,7 @@ class Replies:
             is_impatient = self.impatient_until > time.monotonic()
             wanted = str(self._reachable_peers) if is_impatient else self._port.wait
             self._waits.append((self.record.start(wanted, self._unsent_deadline, on_done), self._unsent))
-        elif self._unsent:  # the new replies are not for writes, so they go out when the latest write is acked
+        elif self._unsent:  # replies to reads are released when the client's last write before them is acked
             write, count = self._waits.pop()
             self._waits.append((write, count + self._unsent))
         self._unsent, self._unsent_deadline = 0, math.inf
@@ -181,7 +182,7 @@ class Replies:
             self._finish_oldest(no_majority)
 
     def await_acks(self, no_majority: Sequence[bytes]) -> None:
-        """Blocks until every wait for acks has ended, and passes all held replies to the output.
+        """Blocks until every wait for acks has ended, and passes the replies that waited to the send buffer.
 
         If the port waits for a majority and misses it, each write gets the error `no_majority` instead of its reply.
         With `all` or a number of peers, a write keeps its reply, so that the application keeps working while a pod is
@@ -205,7 +206,7 @@ class Replies:
         if write.wanted != self._port.wait:
             acks = Acks(acks.peers, is_enough=False)
         if not self._waits and self._unsent_deadline == math.inf:
-            count, self._unsent = count + self._unsent, 0  # the later replies are not for writes, so need no acks
+            count, self._unsent = count + self._unsent, 0  # replies after the last write need no further acks
         self._release(count, acks, no_majority)
         return acks
 

@@ -39,7 +39,8 @@ class _Event:
 
 
 class SendQueue:
-    """The events that wait to be sent to one client. Only `Backlog` modifies a queue, under its lock."""
+    """The events, such as pub/sub messages, that wait to be sent to one client. Only `Backlog` modifies a queue, under
+    its lock."""
 
     def __init__(self) -> None:
         self.events: deque[_Event] = deque()
@@ -48,16 +49,17 @@ class SendQueue:
         self.size = 0
         """Total size in bytes of the events that wait in the queue, without those that are being sent."""
         self.is_evicted = False
-        """Whether the queue was evicted. Its client must then be disconnected at once, to free the chunk in flight."""
+        """Whether this send queue was dropped because its client reads too slowly. The client must then be disconnected
+        at once, to free the bytes that are being sent to it."""
         self.last_number = 0
         """The sequence number of the last event added, so that the queue gets no event twice."""
 
 
 class Backlog:
-    """The send queues of all streams. Thread-safe."""
+    """The send queues of all streamed HTTP responses, under one memory limit. Thread-safe."""
 
     def __init__(self, on_eviction: Callable[[], None]) -> None:
-        """Creates an empty backlog. `on_eviction` is called after a queue was evicted, and must not block."""
+        """`on_eviction` is called after a slow client's send queue was dropped to free memory, and must not block."""
         self._on_eviction = on_eviction
         self._lock = threading.Lock()
         self._queues: set[SendQueue] = set()
@@ -126,7 +128,7 @@ class Backlog:
             self._discard_waiting(queue)
 
     def _evict(self) -> None:
-        """Evicts the send queues with the oldest unread events, until the backlog is within its memory limit."""
+        """Evicts the send queues with the oldest unread events, until all queues together fit their memory limit."""
         while self._size > MAX_QUEUED_BYTES:
             slowest = min(self._queues, key=self._oldest_number)
             if self._oldest_number(slowest) == self._number:

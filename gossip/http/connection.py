@@ -89,7 +89,7 @@ class Connection(PipelinedConnection):
         """
         if self._parked:
             self.reader.may_block = True
-            self.flush()  # sends the responses that precede the one that waits for acks
+            self.flush()  # sends the earlier responses before this thread blocks for a write's acks
             self._send_parked(self._parked)
         return super().serve_blocking()
 
@@ -112,7 +112,7 @@ class Connection(PipelinedConnection):
 
     def _serve_fast_path(self, received: bytes) -> bytes:
         """Answers the small, non-blocking requests at the start of `received`, and returns the bytes that are left for
-        the reader.
+        the general, buffered request reader.
 
         This is the fast path, which runs on the event loop. If only the body of such a request is incomplete, the
         request is kept until more bytes arrive.
@@ -142,7 +142,7 @@ class Connection(PipelinedConnection):
                 self._park(routed, response, response.pending)
                 if end < len(received):
                     self.reader.feed(received[end:])
-                    raise NeedsThread  # the pipelined requests that follow must wait, too
+                    raise NeedsThread  # pipelined requests must wait behind the write that waits for acks
                 return b""
             if self.server.stopping:
                 self.lingering = True
@@ -154,7 +154,7 @@ class Connection(PipelinedConnection):
             now = time.monotonic()
             turn_ends = turn_ends or now + TURN_SECONDS
             if now > turn_ends:
-                break  # The general path continues a long pipeline, because it takes turns with other connections.
+                break  # The fast path's time slice is over. The general path can yield to other connections.
         return received[start:]
 
     def _find_simple_request(self, received: bytes, start: int) -> tuple[RoutedHead, int] | None:
@@ -170,7 +170,7 @@ class Connection(PipelinedConnection):
         try:
             routed = self.server.request_cache.get(raw) or self._parse_and_route(raw, len(received) - body_start)
         except Exception:
-            return None  # The general path parses the head again, and turns the exception into a response.
+            return None  # Outside the fast path, the request head is parsed again and gets its error response.
         return (routed, body_start) if routed.is_simple else None
 
     def _parse_and_route(self, raw: bytes, bytes_after_head: int) -> RoutedHead:
@@ -183,7 +183,8 @@ class Connection(PipelinedConnection):
         version = cache.version
         head = parse_head(raw, self.server.limits)
         routed = RoutedHead(head, self.server.route(head))
-        # A request that cannot be answered right now will be looked up again, so its head is cached at first sight.
+        # A request that cannot be answered right now will be looked up again, so its head is cached now, instead of
+        # only when it repeats.
         is_deferred = not routed.is_simple or routed.body_length > bytes_after_head
         if is_deferred or cache.record_miss(raw):
             cache.add(raw, routed, version)
@@ -224,7 +225,7 @@ class Connection(PipelinedConnection):
             self.partial = None
         may_continue = request is not None and request.head.framing.keep_alive and not request.has_unread_body
         self.lingering = close or not may_continue or self.server.stopping
-        # Release the rest of the memory reservation now, so that a slow reader holds only its response's size.
+        # Shrink the request's memory reservation to the response's size now, because the client may read slowly.
         self.reader.release_memory(keep=sum(map(len, response.body)))
         # An HTTP/1.0 client assumes that the connection closes, unless the response says otherwise.
         kept_open = "keep-alive" if request and request.head.minor == 0 else ""
@@ -239,7 +240,8 @@ class Connection(PipelinedConnection):
         """
         framing, limit = request.head.framing, endpoint.limit
         length = framing.length or 0
-        # A body over the limit needs no thread, because the request is answered without reading the body.
+        # A body over the endpoint's size limit needs no worker thread, because the request is answered without reading
+        # the body.
         body_needs_thread = limit.bytes > 0 if framing.chunked else limit.buffered_bytes < length <= limit.bytes
         if length and limit.is_buffered(length):
             request.receive_body()

@@ -83,7 +83,7 @@ def check_partial_head(received: bytes) -> None:
 
 
 def target_too_long(limits: Limits) -> HttpError:
-    """Returns the 414 error for a request whose path and query exceed the limit."""
+    """Returns the 414 error for a request whose path and query exceed `limits.target_bytes`."""
     return HttpError(
         414, f"path and query are too long (limit {limits.target_bytes} bytes); send fewer or shorter keys", close=True
     )
@@ -173,8 +173,8 @@ def _check_headers(
     )
 
 
-# Clients repeat most header lines in each request, so the results are memoized. The unit is a line, not the block of
-# all headers, because a tracing header or a signature makes each block unique.
+# Clients repeat most header lines in each request, so parsed lines are memoized. The cache key is a line, not the block
+# of all headers, because a tracing header or a signature makes each block unique.
 _parse_field_cached = lru_cache(maxsize=512)(_parse_field)
 _check_headers_cached = lru_cache(maxsize=512)(_check_headers)
 

@@ -47,7 +47,7 @@ class PipelinedConnection(TlsConnection):
         self.partial: PartialRequest | None = None
         """The request of which the event loop has received only a part so far; None between requests."""
         self._has_more = False
-        """Whether pipelined requests remain in the reader's buffer for the connection's next turn on the event loop."""
+        """Whether pipelined requests remain buffered for the connection's next time slice on the event loop."""
         self.reader = Reader(client, server.limits, server.memory_budgets.for_client(address))
         self.reader.may_block = False
         self._unsent: list[bytes | memoryview] = []
@@ -136,7 +136,7 @@ class PipelinedConnection(TlsConnection):
             self.flush()
 
     def prepare_for_thread(self) -> None:
-        """Moves a partly received request back into the reader, for the worker thread that takes over."""
+        """Moves a partly received request back into the input buffer, for the worker thread that takes over."""
         self.work_started = time.monotonic()
         if self.partial:
             self.work_started = self.partial.started
@@ -162,17 +162,17 @@ class PipelinedConnection(TlsConnection):
 
     @abstractmethod
     def _serve_fast_path(self, received: bytes) -> bytes:
-        """Answers complete requests on the fast path, without the reader. Returns the bytes that it did not consume."""
+        """Answers complete requests straight from `received`, without buffering. Returns the unconsumed bytes."""
 
     @abstractmethod
     def _serve_next_request(self) -> None:
-        """Answers the next request in the reader. Raises IncompleteRequest, NeedsThread, StreamResponse or OSError."""
+        """Answers the next buffered request. Raises IncompleteRequest, NeedsThread, StreamResponse or OSError."""
 
     def _keep_partial(self, incomplete: IncompleteRequest) -> None:
         """Stores the bytes of an incomplete request in `self.partial`, until more of the request arrives."""
         self.partial = PartialRequest(incomplete, self.server.limits.request_seconds, self.partial)
-        # Empty the reader, because its copy of the bytes takes memory, and a worker thread would read it as a new
-        # request.
+        # Empty the reader's buffer, because its copy of the incomplete request takes memory, and a worker thread would
+        # read it as a new request.
         self.reader.feed(b"")
 
     def _resume_partial(self, partial: PartialRequest, chunk: bytes) -> None:
@@ -180,7 +180,7 @@ class PipelinedConnection(TlsConnection):
         if partial.add(chunk):
             received = bytes(partial.received)
             rest = self._serve_fast_path(received)
-            if len(rest) < len(received) and self.partial:  # None if the request now waits for acks; timed later
+            if len(rest) < len(received) and self.partial:  # a request that waits for acks is timed when it ends
                 self.server.requests.of_this_thread.set_own_start(partial.started)
                 self.partial = None
             if rest:
@@ -188,17 +188,17 @@ class PipelinedConnection(TlsConnection):
                 self._serve_buffered_requests()
 
     def _serve_buffered_requests(self) -> None:
-        """Answers the requests in the reader's buffer. On the event loop, stops when the connection's turn is over."""
+        """Answers the buffered requests. On the event loop, stops when the connection's time slice is over."""
         turn_ends, self._has_more = 0.0, False
         while not self.lingering and self.reader.has_request():
             if not self.reader.may_block:
-                # A turn is measured in CPU time, so that a request does not count as slow only because the machine is
-                # busy.
+                # A connection's time slice on the event loop is measured in CPU time, so that a request does not count
+                # as slow only because the machine is busy.
                 now = time.thread_time()
                 if not turn_ends:
                     turn_ends = now + TURN_SECONDS
                 elif now > turn_ends + TURN_SECONDS:
-                    # The pipeline has overrun its turn by a whole turn, so a worker thread serves its slow requests.
+                    # The pipeline has used twice its time slice on the event loop, so a worker thread takes over.
                     raise NeedsThread
                 elif now > turn_ends:
                     self._has_more = True

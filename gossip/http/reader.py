@@ -90,10 +90,10 @@ class Reader:
         self._limits = limits
         self.budget = budget or MemoryBudget(limits.large_bytes)
         self._reserved = 0
-        """Bytes of the memory budget that the current request has reserved."""
+        """Bytes of the server's memory budget for large bodies that the current request has reserved."""
         self._buffer = b""
         self._position = 0
-        """The offset in the buffer of the first unread byte."""
+        """The offset of the first unread byte in the buffer of received bytes."""
         self._request_start = 0
         """The offset in the buffer at which the current request begins."""
         self._deadline = 0.0
@@ -148,8 +148,8 @@ class Reader:
                     return self._buffer[start:end]
                 self._check_partial_head(self._buffer[start:])
                 if not self.may_block:
-                    # The head is validated again only when its size has doubled, so that many small chunks take linear
-                    # time.
+                    # The head of an incomplete request is validated again only when its size has doubled, so that many
+                    # small chunks take linear time.
                     size = min(2 * (len(self._buffer) - start), limit + 1)
                     raise IncompleteRequest(self._buffer[start:], size, part="headers", ending=b"\r\n\r\n")
             self._receive_more("headers")

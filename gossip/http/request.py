@@ -109,7 +109,7 @@ class Request:
 
     @property
     def body(self) -> bytes:
-        """The request body. Raises HttpError 411 if its length is not declared, and 413 if it exceeds the limit."""
+        """The request body. Raises HttpError 411 if its length is not declared, and 413 if it is too long."""
         return self.receive_body() if self._body is None else self._body
 
     def receive_body(self) -> bytes:

@@ -58,7 +58,8 @@ class RequestCache(BoundedDict[bytes, RoutedHead]):
         """Clears the cache if the state that routing depends on has changed. Only the event loop calls this method."""
         version = self._get_version()
         if version != self.version:
-            # The version changes before the cache is cleared, so that a concurrent `add` drops its outdated endpoint.
+            # The routing state is updated before the cache is cleared, so that a concurrent `add` does not cache an
+            # endpoint that was routed with the old state.
             self.version = version
             self.clear()
 

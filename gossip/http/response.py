@@ -25,7 +25,7 @@ class Pending(Protocol):
     """An event that a response waits for, such as the acks of a write. The connection needs no thread meanwhile."""
 
     def start(self, on_done: Callable[[], object] | None = None) -> float:
-        """Begins the wait, and returns its deadline in seconds on the monotonic clock.
+        """Begins the wait, for example for a write's acks, and returns its deadline in monotonic seconds.
 
         `on_done` is called, on any thread, if the wait ends before the deadline.
         """
@@ -35,7 +35,7 @@ class Pending(Protocol):
         """Whether the wait, for example for acks, has ended, so that `complete` would not block."""
 
     def complete(self, response: "Response") -> "Response":
-        """Returns the final form of the waiting response. Blocks until the wait has ended."""
+        """Blocks until the awaited event, such as a write's acks, or its timeout. Returns the response to send."""
 
 
 class Response(NamedTuple):

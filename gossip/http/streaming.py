@@ -35,7 +35,7 @@ _FEED_BYTES, _MIN_FEEDS_BYTES = 32 * 1024, 8 * 2**20
 minimum total in bytes."""
 
 _BATCH_SECONDS = 0.02
-"""Seconds for which an update is held back, so that later updates are sent in the same batch."""
+"""Seconds for which a key change or pub/sub message is held back, so that later ones are sent in the same batch."""
 
 _LAST_CHUNK = b"0\r\n\r\n"
 _NEVER = float("inf")
@@ -137,7 +137,7 @@ class StreamMessages(NamedTuple):
     """The error message for a client whose watched keys or channels would exceed the memory limit of all streams; `{}`
     stands for the limit."""
     evicted: str = "client disconnected, because the send queues are full"
-    """The warning that a client was disconnected, because its send queue was evicted."""
+    """The warning that a client was disconnected, because its unsent events were dropped to free memory."""
 
 
 class Streamer:
@@ -199,8 +199,8 @@ class Streamer:
         return StreamResponse(response, feed, partial(self._add, feed_bytes, queue))
 
     def wake(self) -> None:
-        """Tells the streaming thread to collect new updates for its clients after the batching delay. Does not
-        block."""
+        """Tells the streaming thread to fetch new key changes or messages for its clients, after a short delay that
+        batches them. Does not block."""
         self._collect_at = min(self._collect_at, time.monotonic() + _BATCH_SECONDS)
         self._waker.wake()
 
@@ -245,7 +245,7 @@ class Streamer:
         self._end_all()
 
     def _run_once(self) -> None:
-        """Waits for a socket event or the next deadline, and then serves the streams that are due."""
+        """Waits for a socket event or the next deadline, and then sends to the streamed responses that are ready."""
         for key, events in self._selector.select(self._seconds_to_wait(time.monotonic())):
             stream, now = key.data, time.monotonic()
             if stream is None:
@@ -291,7 +291,7 @@ class Streamer:
     def _send(self, stream: Stream, now: float) -> None:
         """Sends a stream's chunks until it has no more or the socket is full. `now` is in monotonic seconds."""
         if stream not in self._streams:
-            # The stream was disconnected after the selector had reported its event.
+            # The client was disconnected after the selector had reported its socket as ready.
             return
         try:
             while stream.send(now):
@@ -303,8 +303,8 @@ class Streamer:
                 if not chunk:
                     break
                 if stream.feed.ended:
-                    # Free the stream's slot before the client sees the end, because the client may open a new stream at
-                    # once.
+                    # Stop counting this stream towards the limit on open streams before the client sees its end,
+                    # because the client may open a new stream at once.
                     self._uncount(stream)
                 stream.set_chunk(chunk, now)
             self._register(stream)
@@ -384,7 +384,7 @@ class Streamer:
                 self._feed_bytes -= stream.feed_bytes
 
     def _end_all(self) -> None:
-        """Sends the last updates at shutdown, and then ends and disconnects every stream."""
+        """Sends the last key changes or messages at shutdown, and then ends and disconnects every stream."""
         self._collect()
         for stream in [*self._streams]:
             if not stream.unsent:

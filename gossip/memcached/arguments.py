@@ -53,7 +53,7 @@ class Command(NamedTuple):
 
     @property
     def is_quiet(self) -> bool:
-        """Whether a meta command has the `q` flag, which suppresses the reply for its ordinary outcome."""
+        """Whether a meta command has the `q` flag, which suppresses the reply to a read miss or a successful write."""
         return b"q" in self.options
 
     @property
@@ -80,7 +80,7 @@ def _check_key(key: bytes) -> bytes:
 
 def _check_new_key(key: bytes) -> bytes:
     """Returns a key that may be written. Raises CommandError if it is too long, or not UTF-8 as HTTP clients need."""
-    if not is_valid(_check_key(key)):  # the other key rules were checked earlier, so only bad UTF-8 fails here
+    if not is_valid(_check_key(key)):  # of the checks in `is_valid`, only that for UTF-8 can still fail here
         raise CommandError(NOT_UTF8)
     return key
 

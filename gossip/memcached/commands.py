@@ -90,8 +90,8 @@ def _constant_reply(*reply: bytes) -> "Handler":
 
 Predicate = Callable[[Command], bool]
 Handler = Callable[[Items, Command, bytes], Reply | Iterator[bytes]]
-"""Runs a command with its value, and returns the reply. A handler of a long listing returns an iterator over the
-reply's lines instead, without the final END."""
+"""Runs a memcached command with the data block that follows its line, and returns the reply. A handler of a long
+listing returns an iterator over the reply's lines instead, without the final END."""
 
 
 def _always(_: Command) -> bool:

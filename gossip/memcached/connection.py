@@ -59,7 +59,8 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         if line.is_noreply:
             self._noreply_call = call
         if (line.length or 0) > MAX_LENGTH:
-            # No client sends 2 GiB, so the length is wrong, and the start of the next command can't be found.
+            # No client sends 2 GiB, so the value's declared length is wrong, and the start of the next command can't be
+            # found.
             self._is_closing = True
         if not self._login.is_valid():
             return self._log_in(line, value)

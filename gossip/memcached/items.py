@@ -136,7 +136,7 @@ class Items:
         return self._keyspace.was_read(key) or last_use(entry) > entry.stamp
 
     def seconds_unused(self, entry: Entry) -> int:
-        """Returns the seconds since an entry's last recorded use. Reads are recorded only in a nearly full cache."""
+        """Returns the seconds since an entry was written or read. Reads count only while the cache is nearly full."""
         # Both times are truncated to seconds first, as in memcached. Otherwise slight clock skew turns 1 into 0.
         return max(0, self._keyspace.now() // MICROS - max(entry.stamp, last_use(entry)) // MICROS)
 

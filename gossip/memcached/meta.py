@@ -26,8 +26,8 @@ _NUMBERS: dict[bytes, Callable[[Items, bytes, Entry], int]] = {
     b"s": lambda _items, _key, entry: len(entry.value or b""),
     b"t": lambda items, _, entry: items.seconds_left(entry),
 }
-"""For each numeric reply flag, the function that computes it: CAS ID, client flags, whether read before, idle seconds,
-size, and TTL."""
+"""For each numeric flag in the reply to a memcached meta command, the function that computes it: CAS ID, client flags,
+whether read before, idle seconds, size, and TTL."""
 
 _CONDITIONS: dict[bytes, Condition | None] = {b"S": None, b"E": is_absent, b"R": is_present}
 """The write condition for each mode of the meta set command `ms`: S is set, E is add, and R is replace."""

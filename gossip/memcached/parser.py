@@ -27,7 +27,8 @@ _MAX_LINE_BYTES = 2048
 _MAX_READ_BYTES = 32 * 1024 * 1024
 """The most bytes in the line of a multi-key read. Some libraries ask for 100,000 keys at once."""
 _LONG_LINE_BYTES = 1024 * 1024
-"""Bytes of memory reserved for a line once it exceeds 64 KiB. Nearly all such lines fit this reservation."""
+"""Bytes of memory reserved for the command line of a multi-key read once it exceeds 64 KiB. Nearly all such lines
+fit."""
 _MAX_LOGIN_BYTES = 1024
 
 match_get = re.compile(rb"get ([^\x00\r\n ][^\r\n ]{0,249})\r\n").match
@@ -145,7 +146,8 @@ class Request(NamedTuple):
 
     line: Line
     command: Command | CommandError
-    """The validated command, or the error that its line gets. For a read in batches, the command has no keys."""
+    """The validated command, or the error that its line gets. A read of so many keys that it runs in batches has no
+    keys here."""
     value: bytes | None = b""
     """The value after the command line, without its CRLF; None if the parser skips it, for example as too large."""
 
@@ -203,7 +205,7 @@ class MemcachedParser(Parser[Request]):
         return None
 
     def _read_request(self) -> Generator[Request | NeedsMemory | None, None, None]:
-        """Parses and yields one request. A refused request is yielded before its value, which is then skipped."""
+        """Parses and yields one request. A refused write is yielded before its data block, which is then discarded."""
         line = _split((yield from self._read_command_line()))
         command = _parse_line(line)
         value: bytes | None = b""

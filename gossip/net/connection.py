@@ -68,7 +68,7 @@ class ClientConnection(ABC):
         self.server = server
         self.idle_since: float | None = time.monotonic()
         """Monotonic time, in seconds, at which the connection became idle or began its lingering close. A request
-        resets it to None, and the next timeout sweep sets it again."""
+        resets it to None, and the server's next periodic check for timeouts sets it again."""
         self.lingering = False
         """Whether the connection is in a lingering close: its final response is queued or sent, and further input is
         discarded."""

@@ -70,7 +70,7 @@ class MemoryBudget:
         self._parent = parent
         self._changed = threading.Condition()
         self._queue: deque[object] = deque()
-        """A ticket for each waiting reservation, the next one first."""
+        """One placeholder object for each thread that waits to reserve memory, in FIFO order."""
 
     @property
     def waiting(self) -> int:
@@ -122,7 +122,7 @@ class MemoryBudgets:
         self._clients: WeakValueDictionary[str, MemoryBudget] = WeakValueDictionary()
 
     def for_client(self, address: Any) -> MemoryBudget:
-        """Returns the budget for connections from a socket address."""
+        """Returns the memory budget for large messages on connections from a socket address."""
         if self._per_client >= self._size:
             return self._shared
         with self._lock:
@@ -148,7 +148,7 @@ def raise_open_files_limit(count: int) -> float:
         import resource
 
         _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-        with suppress(OSError, ValueError):  # macOS has further limits
+        with suppress(OSError, ValueError):  # macOS may refuse a file descriptor limit even below the hard limit
             resource.setrlimit(
                 resource.RLIMIT_NOFILE, (count if hard == resource.RLIM_INFINITY else min(count, hard), hard)
             )

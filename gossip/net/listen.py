@@ -55,7 +55,7 @@ def _open_all(hosts: Sequence[str], port: int, make: MakeServer[S], lenient: boo
                 continue
             for server in servers:
                 server.server_close()
-            # a port that is free at the first host may be in use at the next one
+            # A port that the OS picked as free on the first bind address may be in use on the next address.
             if port == 0 and servers and error.errno == errno.EADDRINUSE and attempts > 1:
                 return _open_all(hosts, port, make, lenient, attempts - 1)
             raise

@@ -40,7 +40,7 @@ class Waker:
         try:
             self._sender.send(b"\0")
         except OSError:
-            pass  # a full buffer already holds a wake-up, and a closed waker has no thread to wake
+            pass  # if the wake-up socket is full, the poll returns anyway; if it is closed, no thread polls
 
     def clear(self) -> None:
         """Consumes pending wake-ups, so that the next poll blocks again."""
@@ -60,7 +60,7 @@ class Poller:
     def __init__(self, listener: socket.socket, limits: Limits) -> None:
         self._limits = limits
         self._returned: deque[ClientConnection] = deque()
-        """Connections that worker threads have handed back."""
+        """Connections that worker threads have finished with, and that the event loop must register again."""
         self._notified: deque[ClientConnection] = deque()
         """Connections that have work to do without further input."""
         self._is_waiting = False
@@ -90,24 +90,24 @@ class Poller:
             self._notify_due()
             limit = min(seconds, max(0.0, self._next_deadline - time.monotonic()))
         self._is_waiting = True
-        if self._notified:  # notified connections already have work, so the poll must not block
+        if self._notified:  # connections scheduled by `notify` already have work, so the poll must not block
             limit = 0
         events = self._selector.poll(limit)
         self._is_waiting = False
         ready = [self._connections.get(number) for number, _ in events if number != self._waker_number]
-        if len(ready) < len(events):  # the waker fired, so a worker thread may have handed a connection back
+        if len(ready) < len(events):  # the wake-up socket is readable: a worker may have handed a connection back
             self._add_returned()
         if not self._notified:
             return ready
         notified = [self._notified.popleft() for _ in range(len(self._notified))]
         ready += [each for each in notified if self._connections.get(each.socket.fileno()) is each]
-        return [*dict.fromkeys(ready)]  # removes duplicates: a connection can be both ready and notified
+        return [*dict.fromkeys(ready)]  # removes duplicates: a connection can be both readable and passed to `notify`
 
     def notify(self, connection: ClientConnection) -> None:
         """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
         self._notified.append(connection)
         if self._is_waiting:
-            self._is_waiting = False  # one wake-up is enough for all connections that a group commit notifies
+            self._is_waiting = False  # wake the event loop only once, even if one ack resumes many clients
             self.wake()
 
     def wake_at(self, deadline: float) -> None:
@@ -186,7 +186,8 @@ class Poller:
         return [each for each in self._connections.values() if each.is_timed_out]
 
     def sweep(self) -> list[ClientConnection]:
-        """Returns the connections that have been idle or have lingered for too long. Resumes accepting."""
+        """Returns the connections that have been idle, or in a lingering close, for too long. Also resumes accepting
+        new connections."""
         self._resume_accepting()
         now = time.monotonic()
         timed_out = []

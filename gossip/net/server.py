@@ -72,7 +72,7 @@ class Server(socketserver.ThreadingTCPServer):
         self._idle_threads = _IdleThreads()
         self._thread = threading.Thread(target=self.serve_forever, name="serve", daemon=True)
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        super().__init__((host, port), socketserver.BaseRequestHandler)  # a placeholder; connections serve requests
+        super().__init__((host, port), socketserver.BaseRequestHandler)  # the handler class is required but unused
         self._poller = Poller(self.socket, limits)
 
     def notify(self, connection: ClientConnection) -> None:
@@ -142,16 +142,16 @@ class Server(socketserver.ThreadingTCPServer):
             is_sweep_due = started >= next_sweep
             if is_sweep_due:
                 next_sweep = started + poll_interval
-                self.service_actions()  # refreshes time-dependent state, which a long poll has left stale
+                self.service_actions()  # refreshes state, such as cached routes, that went stale during the poll
             self._serve_ready(ready)
             if is_sweep_due:
                 self._serve_ready(self._poller.late())
-            tally.time(started)  # one latency for the whole batch, because its responses are sent together
+            tally.time(started)  # all requests of one poll get one latency, as their responses are sent together
             if is_sweep_due:
                 for connection in self._poller.sweep():
                     self._close(connection)
         for connection in self._poller.close():
-            if connection.has_pending_replies:  # a worker thread sends the rest of its replies
+            if connection.has_pending_replies:  # at shutdown, a worker thread sends the remaining replies
                 self.serve_in_thread(connection)
             else:
                 self.close_connection(connection)
@@ -199,7 +199,7 @@ class Server(socketserver.ThreadingTCPServer):
             connection = self._connection_class(client, address, self)
         except OSError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE):
-                self._poller.pause_accepting()  # the listener stays readable, so the event loop would spin
+                self._poller.pause_accepting()  # with no free file descriptor, retrying `accept` would spin
                 self._warn_about_files()
             return
         is_full = len(self._connections) >= self.limits.connections
@@ -331,7 +331,7 @@ class _IdleThreads:
             pass
         with self._lock:
             try:
-                return self._work.get_nowait()  # a socket may have been offered between the timeout and the lock
+                return self._work.get_nowait()  # a client's socket may have been queued just after the timeout
             except queue.Empty:
                 self._waiting -= 1
                 return None

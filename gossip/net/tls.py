@@ -37,7 +37,7 @@ class ServerTls(NamedTuple):
     """
 
     context: Callable[[], ssl.SSLContext]
-    """Returns the context for the next connection. Certificates may change while the node runs."""
+    """Returns the TLS context for the next connection. Certificates may change while the node runs."""
     failed: Callable[[str], None]
     """Callback that receives an error message for each failed TLS handshake."""
 
@@ -51,7 +51,7 @@ class ServerTls(NamedTuple):
             client.do_handshake()
         except OSError as error:
             self.failed(f"TLS handshake with {connection.client_ip} failed: {error}")
-            if isinstance(error, ssl.SSLError):  # the client was sent an alert, which it should be able to read
+            if isinstance(error, ssl.SSLError):  # the client should be able to read the TLS alert that it was sent
                 _linger(connection, limits.drain_seconds)
             raise
         while not connection.lingering:

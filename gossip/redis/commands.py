@@ -62,7 +62,7 @@ class CommandSpec(NamedTuple):
     appends: bool = False
     """Whether the command appends to the stored value instead of replacing it."""
     needs_bootstrap: Callable[[Args], bool] = _never
-    """Whether the reply depends on existing data, so that the command waits until a new node has bootstrapped."""
+    """Whether the reply depends on existing data, so that the command waits until a new node has copied the map."""
     is_blocking: bool = False
     """Whether the command may be slow, so that it always runs on a worker thread instead of the event loop."""
     max_nonblocking_args: int = MAX_SHORT_WRITES

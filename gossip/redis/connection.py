@@ -184,7 +184,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         label = self._call.label = command.label if command else self._call.label
         if label in ("exec", "discard"):
             self._transaction = None
-        elif label == "multi" or self._transaction:  # a transaction that has lost a command must not run at all
+        elif label == "multi" or self._transaction:  # refusing any command of a transaction aborts all of it
             self._transaction = Transaction()
             self._transaction.abort()
         return True
@@ -284,7 +284,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return CommandError(f"ERR {message}", status)
 
     def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
-        if type(reply) is bytes:  # a bulk string, the reply to GET, needs none of the checks below
+        if type(reply) is bytes:  # a bulk string, the reply to GET, needs no check for errors or size limits
             return (b"$%d\r\n" % len(reply), reply, b"\r\n"), 200
         if reply is OK:
             return _ENCODED_OK, 200

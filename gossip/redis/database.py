@@ -46,7 +46,8 @@ _UNITS = {b"EX": (MICROS, False), b"PX": (_MILLIS, False), b"EXAT": (MICROS, Tru
 """For each expiry option of SET: (microseconds per unit, whether the number is a Unix time rather than a TTL)."""
 _SET_OPTIONS = {b"NX": "condition", b"XX": "condition", b"GET": "result", b"KEEPTTL": "expiry"}
 _SET_OPTIONS |= dict.fromkeys(_UNITS, "expiry")
-"""The group of each option of SET. Different options of one group, such as NX and XX, exclude each other."""
+"""For each option of Redis' SET, its group: condition, result or expiry. Different options of one group, such as NX and
+XX, exclude each other."""
 _EXPIRE_NAMES = {b"EX": "expire", b"PX": "pexpire", b"EXAT": "expireat", b"PXAT": "pexpireat"}
 """The name of the EXPIRE variant that takes its time in the unit of each SET option, for error messages."""
 

@@ -91,7 +91,8 @@ class RedisParser(Parser[Request]):
             if request:
                 yield request
             del request
-            # If splitting has failed once, it probably fails again. So only the next command's lines are split.
+            # Parsing many commands at once by splitting at CRLF has just failed, and probably would again. So only the
+            # next command's lines are split.
             first_line = self._buffer[self._position : self._position + 6].partition(b"\r")[0]
             max_lines = _LINE_COUNTS.get(first_line, 0) if first_line else _MAX_SPLIT_LINES
 

@@ -49,7 +49,7 @@ class OverLimit(CommandError):
 
 
 def error_for(error: WriteRefused) -> CommandError:
-    """Returns the error reply for an exception from the keyspace, the pub/sub broker or a command handler."""
+    """Returns the error reply for an exception from the key-value map, the pub/sub broker or a command handler."""
     if isinstance(error, CommandError):
         return error.with_traceback(None)  # the traceback's frames refer to the error, a reference cycle
     if isinstance(error, InvalidKey):

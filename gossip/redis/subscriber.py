@@ -18,7 +18,8 @@ Redis has the same limit."""
 
 _MESSAGE_OVERHEAD_BYTES = 200
 _OWN_SUBSCRIPTION_BYTES = 200
-"""Bytes that a subscription takes in `Subscriber` and in its confirmation, without its name and the broker's entry."""
+"""Bytes that a subscription takes in `Subscriber` and in the reply to SUBSCRIBE, without the channel's name and the
+pub/sub broker's own record."""
 
 log = logging.getLogger("gossipcar.serving")
 

@@ -33,7 +33,7 @@ class Transaction:
     def __init__(self) -> None:
         self.commands: list[tuple[CommandSpec, Sequence[bytes]]] = []
         self.size = 0
-        """Memory that the commands take, in bytes."""
+        """Memory that the transaction's queued commands take, in bytes."""
         self.is_aborted = False
         """Whether a command was refused while queueing, so that EXEC fails and runs no command."""
         self.needs_bootstrap = False
@@ -42,7 +42,7 @@ class Transaction:
         self._key_operations = 0
 
     def add(self, command: CommandSpec, args: Sequence[bytes]) -> None:
-        """Queues a command. Raises OverLimit if there are too many."""
+        """Queues a command for EXEC. Raises OverLimit if the transaction has too many commands or bytes."""
         if self.is_aborted:
             return
         size = sum(map(len, args)) + ARG_OVERHEAD_BYTES * (2 + len(args))

@@ -19,8 +19,8 @@ Keys = Collection[bytes] | None
 """The keys of an operation; None stands for all keys."""
 
 _RESERVATION_DELAY_SECONDS = 0.0005
-"""Seconds that a long transaction waits between announcing itself and locking its keys. An event loop that checked for
-long transactions just before the announcement finishes its command in this time, instead of blocking on the keys."""
+"""Seconds that a long transaction waits between adding its thread to `long_transactions` and locking its keys. An event
+loop that has just found that set empty finishes its command in this time, instead of blocking on the keys."""
 
 
 class KeyLocks:

@@ -31,9 +31,9 @@ from gossip.sync.bootstrap import Bootstrap
 T = TypeVar("T")
 
 MAX_SHORT_WRITES, MAX_SHORT_READS = 100, 1_000
-"""The most keys that an operation writes, or reads, while it holds the keyspace's mutex for a few milliseconds.
+"""The most keys that an operation writes, or reads, while it blocks all other clients for a few milliseconds.
 
-An operation on more keys reserves its keys instead (a "long transaction"). It blocks, and must not run on an event
+An operation on more keys locks only those keys instead (a "long transaction"). It blocks, and must not run on an event
 loop.
 """
 
@@ -138,7 +138,7 @@ class Keyspace:
     def _find_all(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
         store, counters = self._store, self._store.counter_keys
         if counters and not counters.keys().isdisjoint(keys):
-            # Reading a counter sums one shard per node, which is slow, so a repeated key is looked up only once.
+            # Reading a counter sums one entry per node, which is slow, so a repeated key is looked up only once.
             entries = {key: store.get(key) for key in {*keys} if not is_internal(key)}
             return [(key, entry) for key in keys if (entry := entries.get(key))]
         now = self.now()
@@ -177,7 +177,8 @@ class Keyspace:
 
     def all_keys(self) -> Iterator[bytes]:
         """Yields each key that has a value once, unordered."""
-        # Counters are listed separately, because one may consist only of shards, without an entry under its own key.
+        # Counters are listed separately, because a counter may consist only of one internal entry per node, without an
+        # entry under its own key.
         counters = self._store.counter_keys.copy()
         others = (key for key in self._store.unordered_keys() if key not in counters)
         for batch in _batches(chain(counters, others), MAX_SHORT_READS):

@@ -1,4 +1,4 @@
-"""The services of a node that its endpoints work with."""
+"""The components of a node, such as the store and the pub/sub broker, that its request handlers use."""
 
 import time
 from collections.abc import Callable, Mapping

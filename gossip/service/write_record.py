@@ -103,7 +103,7 @@ class WriteRecord:
         acks, is_enough = self._send(keys, wanted, seconds, math.inf)
         acked_by = _peers_with_all(acks)
         if len(acked_by) < self._count_peers():
-            self._store.outbox.release(keys)  # the batches after a failed one were not sent
+            self._store.outbox.release(keys)  # keys after a failed batch were not sent: push them in the background
             self._note_unacked(keys, acked_by)
         return Acks(len(acked_by), is_enough)
 
@@ -156,7 +156,7 @@ class WriteRecord:
             have_all = _common(have_unlisted, _peers_with_all(acks)) | (self._have_all or frozenset())
             if not is_enough or len(have_all) >= needed or time.monotonic() >= deadline:
                 break
-            time.sleep(_POLL_SECONDS)  # the first acks came from peers that lack an earlier write, so wait for others
+            time.sleep(_POLL_SECONDS)  # too few of the peers that have acked also have the client's earlier writes
         if len(have_all) >= cluster:
             self._have_all, self._acked_until = None, began
         elif self._have_all is not None:
@@ -187,7 +187,7 @@ class WriteRecord:
         is_enough = True
         # The first batch goes out even without keys, because any message tells peers of the latest cache flush.
         while (batch := [*islice(source, BATCH_KEYS)]) or not acks:
-            if not is_enough:  # the healthy peers still get everything, but a hung one costs no further timeout
+            if not is_enough:  # after a timeout, wait only for as many peers as have acked every batch so far
                 wanted = str(len(_peers_with_all(acks)))
             left = min(seconds, deadline - time.monotonic())
             if acks and (left <= 0 or (not is_enough and wanted == "0")):
