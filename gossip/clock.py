@@ -80,6 +80,6 @@ class HybridClock:
         elapsed = self.monotonic() - monotonic_then
         if elapsed < STEP_SETTLE_MICROS:
             return 0
-        # If the wall clock was ahead only between two calls of `check`, the latest timestamp is the only evidence.
+        # If the wall clock jumped ahead and back between two saved readings, only the latest timestamp shows the jump.
         expected_wall = max(wall_then + elapsed, self.latest)
         return (expected_wall - self.wall() - _ROUNDING_MICROS // 2) // _ROUNDING_MICROS * _ROUNDING_MICROS

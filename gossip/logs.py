@@ -34,8 +34,8 @@ MAX_CHARACTERS = 4096
 split lines of more than 16 KiB."""
 
 _MAX_KINDS = 100
-"""Limit on the kinds of log events that are tracked to suppress repeats. Beyond it, warnings about a rejected Redis or
-memcached command count as repeats even if their error texts differ."""
+"""Limit on the distinct log messages that are tracked to suppress repeats. Beyond it, warnings about a rejected Redis
+or memcached command count as repeats even if their error texts differ."""
 _STANDARD_FIELDS = {*vars(logging.makeLogRecord({})), "message", "asctime", "taskName"}
 """Attributes that every `LogRecord` has. Any other attribute came from `extra`, and is logged as a field."""
 _PLAIN_WORD = re.compile(r"[!#-<>-\[\]-~]+")
@@ -111,8 +111,8 @@ class LogHandler(logging.Handler):
         self.output = output
         output.describe_gap = self._describe_gap
         self._repeats: dict[tuple[object, ...], logging.LogRecord | None] = {}
-        """For each kind of event that was already logged: the latest suppressed record, or None if there is none. The
-        record's `count` field is the number of suppressed occurrences."""
+        """For each distinct message that was already logged: its latest suppressed repeat, or None if there is none.
+        The record's `count` field is the number of suppressed repeats."""
 
     def emit(self, record: logging.LogRecord) -> None:
         is_recovery = record.levelno < logging.WARNING and record.name == faults_log.name
@@ -124,9 +124,9 @@ class LogHandler(logging.Handler):
             self._write(record)
 
     def summarize_repeats(self) -> None:
-        """Logs one line for each kind of suppressed event: its latest repeat, and the count since the last summary.
+        """Logs one line for each message whose repeats were suppressed: the latest repeat, and the number of repeats.
 
-        A kind that was not repeated since the last summary is no longer tracked, so its next event is logged at once.
+        A message that was not repeated since the last call is no longer tracked, so it is logged at once next time.
         """
         self.acquire()
         try:
@@ -140,7 +140,7 @@ class LogHandler(logging.Handler):
         self._repeats = dict.fromkeys(self._repeats)
         for latest in sorted(repeats, key=lambda record: record.created):
             fields = {name: value for name, value in vars(latest).items() if name not in ("created", "msecs")}
-            # The copied record has no `created` and `msecs`, so its line shows the current time, not the repeat's.
+            # `fields` lacks the suppressed log record's timestamp, so the summary line shows the current time.
             self._write(logging.makeLogRecord(fields))
 
     def _write(self, record: logging.LogRecord) -> None:
@@ -156,7 +156,7 @@ class LogHandler(logging.Handler):
         return self.format(logging.makeLogRecord(event)) + "\n"
 
     def _is_repeat(self, record: logging.LogRecord) -> bool:
-        """Returns whether an event of the same kind as `record` was already logged.
+        """Returns whether `record` repeats an earlier one's logger, message, exception type and any rejected command.
 
         If so, counts `record` as suppressed.
         """
@@ -165,7 +165,7 @@ class LogHandler(logging.Handler):
         if kind not in self._repeats:
             self._repeats[kind] = None
             return False
-        # Keep only the exception's text in a suppressed record, because a traceback keeps all its frames alive.
+        # Keep only the exception's text in a suppressed log record, because a traceback keeps all its frames alive.
         if error:
             record.error, record.exc_info = _describe(error), None
         record.count = getattr(record, "count", 1) + getattr(self._repeats[kind], "count", 0)
@@ -180,8 +180,8 @@ class LogHandler(logging.Handler):
         fields = vars(record)
         if "command" not in fields:
             return ()
-        # The error text may quote a client's input. To bound the number of tracked kinds, ignore the digits in the
-        # text, and ignore the whole text once _MAX_KINDS kinds are tracked.
+        # The error text may quote a client's input. To bound the table of log messages whose repeats are suppressed,
+        # ignore the digits in the text, and ignore the whole text once the table has _MAX_KINDS messages.
         reason = re.sub("[0-9]+", "", str(fields.get("error"))) if len(self._repeats) < _MAX_KINDS else ""
         return fields.get("protocol"), fields["command"], reason
 
@@ -232,13 +232,13 @@ class FaultReporter:
         self._counts: Counter[str] = Counter()
 
     def report(self, kind: str, detail: str, count: int = 1) -> None:
-        """Counts `count` faults of one kind, and logs a warning with the message `kind` and the error `detail`."""
+        """Counts `count` peer or network faults under the fixed phrase `kind`, and logs it with the error `detail`."""
         with self._lock:
             self._counts[kind] += count
         faults_log.warning(kind, extra={"error": detail} if count == 1 else {"error": detail, "count": count})
 
     def report_all(self, faults: Iterable[tuple[str, str, int]]) -> None:
-        """Counts and logs several faults, each given as (kind, detail, count)."""
+        """Counts and logs several peer or network faults, each given as (fixed log message, error text, count)."""
         for kind, detail, count in faults:
             self.report(kind, detail, count)
 
@@ -254,6 +254,6 @@ class FaultReporter:
 
     @property
     def counts(self) -> dict[str, int]:
-        """Number of faults since the node started, by kind."""
+        """Number of peer and network faults since the node started, by their log message."""
         with self._lock:
             return dict(self._counts)

@@ -59,12 +59,12 @@ class LabelledCounter:
 
     @property
     def totals(self) -> dict[str, int]:
-        """The current count of each label."""
+        """This metric's current count for each label value, such as each protocol."""
         return {label: counter.total for label, counter in self._counters.items()}
 
     @property
     def total(self) -> int:
-        """The sum of the counts of all labels."""
+        """This metric's count, summed over all label values."""
         return sum(self.totals.values())
 
 
@@ -225,8 +225,8 @@ class Metrics:
         self.own_pushes_dropped = Counter()
         """Number of replication pushes that were not sent, because too many were queued for a slow peer."""
         self.pushes_dropped = Counter()
-        """Number of replication pushes that were not relayed, because the queue was full. Anti-entropy delivers their
-        entries later."""
+        """Number of peers' replication pushes that were not relayed to other peers, because the relay queue was full.
+        Anti-entropy delivers their entries later."""
 
 
 class ReplicationLag:

@@ -65,7 +65,7 @@ class ValueType(NamedTuple):
     """The type of a setting: the parser for its text, and a description of the allowed values."""
 
     unit: str
-    """The name of the value in `--help`, such as "seconds" or "port"."""
+    """The placeholder for a setting's value in `--help`, such as "seconds" or "port"."""
     allowed: str
     """Describes the allowed values, to complete the error message "<setting> is not allowed: give <allowed>"."""
     parse: Callable[[str], Any]
@@ -361,7 +361,7 @@ class Settings:
 
     @property
     def is_permissive(self) -> bool:
-        """Whether a node with a secret also accepts unsigned peers."""
+        """Whether a node that signs its messages with a shared secret also accepts unsigned messages from peers."""
         return self.peer_secret_mode == "permissive"  # noqa: S105
 
     @property
@@ -371,7 +371,7 @@ class Settings:
 
     @property
     def checks_admission(self) -> bool:
-        """Whether unsigned requests are admitted only from the nodes that discovery lists."""
+        """Whether the peer port accepts unsigned requests only from the nodes that peer discovery lists."""
         return self.peer_admission == "discovered" and not self.authenticates_peers
 
     @property
@@ -509,7 +509,7 @@ def _first_line(text: str) -> str:
 
 
 def _check_limits(settings: Settings) -> None:
-    """Raises SettingError if TOMBSTONE_TTL is too short for GOSSIP_INTERVAL, or MAX_VALUE_BYTES exceeds the store."""
+    """Raises SettingError if TOMBSTONE_TTL is too short for GOSSIP_INTERVAL, or MAX_VALUE_BYTES > MAX_STORE_BYTES."""
     if settings.tombstone_ttl < MIN_ROUNDS_PER_TOMBSTONE * settings.gossip_interval:
         shown, minimum = (
             f"TOMBSTONE_TTL={settings.tombstone_ttl:g}",

@@ -90,7 +90,7 @@ class AccessControl:
         )
 
     def version(self) -> object:
-        """Returns the valid bearer tokens, as a version: when they change, cached access decisions are outdated."""
+        """Returns the valid bearer tokens. When they change, the server must check cached requests for access again."""
         return self._tokens()
 
     def __call__(self, head: RequestHead) -> Endpoint:
@@ -170,7 +170,7 @@ class _TokenCheckedFeed:
         self._head = head
         self._tokens = tokens
         self._checked: tuple[bytes, ...] = ()
-        """The valid tokens at the last check. The request's token is checked again only when they have changed."""
+        """The valid bearer tokens at the last check. The stream's own token is rechecked only when they change."""
         self.ended = False
 
     @property

@@ -31,7 +31,7 @@ _SANDBOXED: Headers = (
     ("Content-Security-Policy", "sandbox"),
     ("X-Content-Type-Options", "nosniff"),
 )
-"""Response headers that keep a stored HTML value from running scripts, which would have the status page's rights."""
+"""Response headers that keep a stored HTML value from running scripts, which could act as the node's status page."""
 
 MAX_JSON_BYTES = 32 * 2**20
 """Maximum size in bytes of the JSON in one response."""

@@ -2,7 +2,7 @@
 
 - Encode once: each change is encoded once for all watchers, and each page of changes once for all watchers with the
   same key filter.
-- Same cut-off: within one turn of the streaming thread, all watchers are served up to the same change, so that they can
+- Same cut-off: in each pass of the streaming thread, all watchers are served up to the same change, so that they can
   share pages.
 - Single thread: only the streaming thread uses `EventEncoder`, except for the method `parse_id`.
 """
@@ -53,7 +53,7 @@ class EventEncoder:
         self._store = store
         self._changes = store.changes
         self._until = 0
-        """The sequence number of the last map change that watchers get in the streaming thread's current pass."""
+        """The sequence number of the last map change to send while the streaming thread serves each watcher once."""
         self._pages: BoundedDict[tuple[int, KeyFilter], tuple[bytes, int] | None] = BoundedDict(_CACHED_PAGES)
         """Cached batches of events for watchers.
 
@@ -126,7 +126,7 @@ class EventEncoder:
                     break
                 events.append(event)
             number = change.number
-        # A large event gets a page of its own, and `join` does not copy a single item.
+        # A large server-sent event is alone in its batch, so `join` returns the event without copying it.
         return b"".join(events), number
 
     def _visible(self, key: bytes, change: Change) -> Entry:

@@ -30,8 +30,8 @@ _BROWSER_HEADERS = {b"origin", b"sec-fetch-site"}
 POST."""
 
 _RECENT_SECONDS = 60.0
-"""Seconds after its last exchange during which this node can't be stale (out of sync for so long that it may have
-missed deletes). A stale node drops its entries before it answers, which is too slow for the event loop."""
+"""Seconds after a sync with a peer during which this node can't be stale (out of sync for so long that it may have
+missed deletes). A stale node drops its entries before it answers a peer, which is too slow for the event loop."""
 
 _answering = threading.Lock()
 """Lets only one worker thread at a time decompress and answer a peer's message. This bounds memory, as a few
@@ -50,8 +50,8 @@ def exchange_limit(services: ApiServices) -> BodyLimit:
 def needs_worker_thread(services: ApiServices, request: Request) -> bool:
     """Returns whether a peer's message needs a worker thread.
 
-    The event loop answers only small, uncompressed messages that are pushes or whose fingerprint matches this store's,
-    and only while this node is bootstrapped and has synced recently. Admitting an unknown sender takes a thread, too.
+    The event loop answers only small, uncompressed messages that push writes or carry this store's Merkle root hash,
+    and only while this node is bootstrapped and has synced recently. Verifying an unknown sender takes a thread, too.
     """
     length, last = request.head.framing.length, services.gossiper.last_exchange
     synced_recently = (
@@ -96,7 +96,7 @@ def answer_peer(services: ApiServices, request: Request) -> Response:
 
 
 def token_hash(services: ApiServices, request: Request) -> Response:
-    """Returns the hash of the random token in this node's requests, so that a peer can verify their sender.
+    """Returns the hash of the random token that this node sends to peers, so that they can verify a request's sender.
 
     The status is 404 if this node sends no token.
     """
@@ -106,7 +106,7 @@ def token_hash(services: ApiServices, request: Request) -> Response:
 
 
 def _admit(services: ApiServices, request: Request) -> str:
-    """Returns the IP address of a request's sender. Raises HttpError if admission finds that it is no known peer.
+    """Returns the IP address of a request's sender. Raises HttpError if the sender must be a known peer but isn't.
 
     The status is 503, because a node that gets 403 takes this node for one of another cluster, and starts without its
     map. A new pod is refused, too, until DNS lists it.
@@ -133,8 +133,8 @@ def _claim(request: Request) -> str:
 
 
 def _is_signed(services: ApiServices, request: Request) -> bool:
-    """Returns whether this node verifies a request's signature: always if its secret is required, and in permissive
-    mode if the request has a signature."""
+    """Returns whether this node verifies the signature of a peer's request: always if peers must sign with the shared
+    secret, and if signing is optional (permissive mode), only if the request has a signature."""
     signer = services.signer
     return signer is not None and (not signer.permissive or _SIGNATURE_FIELD in request.head.headers)
 
@@ -187,8 +187,8 @@ def _answer(
 ) -> Response:
     """Returns the signed answer to a message from the IP address `host`, compressed if possible and worthwhile.
 
-    `challenge` has the request's values that the signature covers; with None, the answer is unsigned. With `briefly`,
-    the answer leaves out its entries if they are large. Raises PeerFault.
+    `challenge` has the request's method, path, time and nonce, which the signature covers; with None, the answer is
+    unsigned. With `briefly`, the answer leaves out the map entries for the peer if they are large. Raises PeerFault.
     """
     body = services.receiver.answer(message, host, briefly)
     headers, coding = ACCEPTED_CODING, ""

@@ -50,14 +50,14 @@ Parsing 1 MB of JSON may take 30 MB of memory, and because of the GIL two thread
 
 
 class _Evaluation(NamedTuple):
-    """The result of evaluating all flags: the JSON body of the response, and its ETag."""
+    """The values of all feature flags, as the JSON body of a response, and the body's ETag."""
 
     content: bytes
     etag: str
 
 
 class _Snapshot(NamedTuple):
-    """An evaluation of all feature flags, with the store's `id()` and the time of the read in monotonic seconds."""
+    """The JSON of all feature flags, with the `id()` of their store and when they were read, in monotonic seconds."""
 
     store_id: int
     read_at: float
@@ -78,7 +78,7 @@ class _EvaluationError(Exception):
 
 
 def context_limit(_: ApiServices) -> BodyLimit:
-    """Returns the size limit for the body of a flag evaluation request, which holds the evaluation context."""
+    """Returns the size limit for the body of a flag evaluation request, which has OpenFeature's user attributes."""
     return BodyLimit(SMALL_BODY_BYTES, "the context is too long (limit {} bytes); send fewer attributes")
 
 
@@ -117,9 +117,9 @@ def evaluate_flags(services: ApiServices, request: Request) -> Response:
     store, arrival = services.store, services.monotonic()
 
     def read() -> _Evaluation:
-        """Evaluates all flags, or reuses an evaluation that began after this request had arrived.
+        """Builds the JSON of all feature flags, or reuses JSON that was read after this request had arrived.
 
-        Many clients ask at once after a change, and so share one evaluation.
+        Many clients ask at once after a change, and so share one read of the flags.
         """
         global _latest
         with _evaluation_lock:
@@ -172,7 +172,7 @@ class _FlagWatcher(Watcher):
 
     def next_chunk(self, now: float) -> bytes:
         chunk = super().next_chunk(now)
-        # A chunk that starts with a colon is a keep-alive comment and not a change, so it passes unchanged.
+        # In server-sent events, a leading colon marks a keep-alive comment, which is passed on to the client as it is.
         if not chunk or chunk.startswith(b":"):
             return chunk
         return self.events.encode(self.last or 0, "message", {"type": "refetchEvaluation"})
@@ -226,7 +226,7 @@ def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
         try:
             value = parse_json(text.encode())
         except ValueError:
-            # A single line loses its final line break, which editors and `echo` add.
+            # A one-line flag value loses its final line break, which editors and `echo` add.
             line = text.rstrip("\r\n")
             value = text if "\n" in line else line
     # A flag set to JSON null means "use the application's default", which OFREP expresses by omitting the value.

@@ -147,9 +147,9 @@ def check_structure(body: bytes, max_items: int) -> None:
 
 
 def _check_form(items: object) -> None:
-    """Raises HttpError 422 unless parsed JSON is an object of entries by key.
+    """Raises HttpError 422 unless the parsed JSON of a bulk write is an object of entries by key.
 
-    A page of `/keys` and a single event, which users paste by mistake, get error messages of their own.
+    A response of `/keys` and an event from `/watch`, which users paste by mistake, get error messages of their own.
     """
     if not isinstance(items, dict):
         raise HttpError(422, _FORM)

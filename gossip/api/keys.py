@@ -22,7 +22,7 @@ DEFAULT_LIMIT, MAX_LIMIT = 1_000, 10_000
 """The default and the maximum number of keys on one page of a listing."""
 
 PAGE_BYTES = 4 * 2**20
-"""A page of a listing ends early when its keys, and its values if requested, reach this many bytes."""
+"""A page of a key listing ends early when its keys, and its values if requested, reach this many bytes."""
 
 _BOOLEANS = {"": False, "0": False, "false": False, "1": True, "true": True}
 

@@ -138,7 +138,7 @@ def write_many(services: ApiServices, request: Request) -> Response:
         created = write.keyspace.put_all(items, condition)
     except WriteRefused as error:
         raise write_error(store, error) from None
-    # Release the body's memory budget now: the values are stored, and the wait for acks may be long.
+    # Release the memory reserved for the request body: the values are stored, and the wait for acks may be long.
     request.reserve_memory(0)
     return write.respond(json_response({"created": created, "overwritten": len(items) - created}))
 
@@ -151,7 +151,7 @@ def read_value(services: ApiServices, request: Request) -> Response:
         return ABSENT
     headers = request.head.headers
     if has_condition(headers) or b"if-modified-since" in headers:
-        # Last-Modified misses two changes: one node's share of a counter expiring, and an edit of the initial values.
+        # Last-Modified stays the same when one node's additions to a counter expire, or when SEED_FILE is edited.
         has_date = not keyspace.is_counter(key) and entry.stamp > REVISED_SEED_TIME
         if is_not_modified(headers, entry, has_date):
             return Response(304, headers=entry_headers(entry))
@@ -190,7 +190,7 @@ def _write(
     except WriteRefused as error:
         raise write_error(store, error) from None
     if write.waits:
-        # Release the body's memory budget now: the value is stored, and the wait for acks may be long.
+        # Release the memory reserved for the request body: the value is stored, and the wait for acks may be long.
         request.reserve_memory(0)
     return write.respond(Response(201 if created else 204, headers=(("ETag", etag(entry)),)))
 

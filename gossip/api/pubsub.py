@@ -29,7 +29,7 @@ from gossip.store.errors import WriteRefused
 _BOOTSTRAP_POLL_SECONDS = 0.1
 
 _BATCH_SECONDS = 0.005
-"""Minimum seconds between two chunks for one subscriber, so that a burst of messages is batched into few sends."""
+"""Minimum seconds between two socket writes to one pub/sub subscriber, so that a burst of messages is batched."""
 
 _NAME_BYTES = SUBSCRIPTION_BYTES + 100
 """Estimated memory overhead in bytes of one subscribed channel or pattern, in the broker and the HTTP stream."""
@@ -61,7 +61,7 @@ def publisher_must_wait(services: ApiServices, request: Request) -> bool:
     try:
         return services.broker.must_wait(_parse_channel(request.head.query), request.body)
     except WriteRefused:
-        # A refused message does not block. The endpoint meets the same error, and reports it to the client.
+        # A pub/sub message that the broker rejects does not block. `publish` gets the same error, and reports it.
         return False
 
 
@@ -94,7 +94,7 @@ def subscribe(services: ApiServices, request: Request) -> Response:
     feed_bytes = sum(_NAME_BYTES + len(name) for name, _ in names)
     try:
         if request.head.method != "HEAD":
-            # Subscribe on this worker thread, because a refusal needs an HTTP status, and compiling patterns is slow.
+            # Subscribe on this worker thread, because an error needs an HTTP status, and glob patterns compile slowly.
             subscription.subscribe()
         stream = services.streamer.open(request.head, STREAM, subscription, feed_bytes, subscription.queue)
     except TooManySubscriptions as error:
@@ -163,7 +163,7 @@ class Subscription:
         """Registers the subscriptions with the broker. Raises TooManySubscriptions; `close` must be called even
         then.
         """
-        # Each access creates a new bound method, so one is created here and shared by all subscriptions.
+        # Each use of `self._receive` creates a new bound method, so this client's channels and patterns share one.
         receive = self._receive
         for name, is_pattern in self._names:
             self._broker.subscribe(name, receive, is_pattern)
@@ -177,7 +177,7 @@ class Subscription:
         if not self._is_connected:
             return self._connect(now)
         if now >= self._next_at:
-            # Cleared before the queue is read, so that a message that arrives meanwhile wakes the streaming thread.
+            # Clear the flag before reading the send queue, so that a new pub/sub message wakes the streaming thread.
             self._is_awake = False
         if self._is_too_slow:
             log.warning("subscriber disconnected, because too many messages were waiting for it")
@@ -186,8 +186,8 @@ class Subscription:
             return _TOO_SLOW
         chunk = self._backlog.take(self.queue) or (_KEEPALIVE if now >= self._keepalive_at else b"")
         if chunk:
-            # During a burst more messages are likely, so the thread polls again after the batching delay without a
-            # wake-up.
+            # During a burst, more pub/sub messages are likely, so the streaming thread checks this subscriber again
+            # after _BATCH_SECONDS, and publishers need not wake the thread.
             self._is_awake = now < self._next_at + _BATCH_SECONDS
             self._keepalive_at, self._next_at = now + KEEPALIVE_SECONDS, now + _BATCH_SECONDS
         return chunk
@@ -207,7 +207,7 @@ class Subscription:
         self._backlog.close(self.queue)
 
     def _receive(self, messages: tuple[Publication, ...], _: bytes | None) -> Wake | None:
-        """Appends messages to the send queue. Returns a callback that wakes the streaming thread, if it needs waking.
+        """Queues pub/sub messages for the subscriber. Returns a callback that wakes the streaming thread, if needed.
 
         The broker calls this method on any thread, but never concurrently.
         """

@@ -220,16 +220,14 @@ def _covers_whole_body(content_range: bytes, body_length: int | None) -> bool:
 
 
 def _blocks_now(route: Route, services: ApiServices) -> Callable[[Request], bool] | None:
-    """Returns a route's per-request check of whether a worker thread is needed; None if the route needs no such
-    check.
-    """
+    """Returns a predicate that says whether a request to `route` needs a worker thread; None if no check is needed."""
     rule, long_transactions = route.blocks_now, services.keyspace.long_transactions
     uses_keys = route.has_etags or route.reads_map
     if not (rule or uses_keys):
         return None
 
     def blocks_now(request: Request) -> bool:
-        # A slow transaction on another thread may have reserved the request's keys, and the event loop must not wait.
+        # A slow transaction on another thread may have locked the request's keys, and the event loop must not wait.
         if uses_keys and long_transactions:
             return True
         try:

@@ -109,7 +109,7 @@ def take_value(services: ApiServices, request: Request) -> Response:
     taken: list[Entry | None] = []
 
     def take(entry: Entry | None) -> bool:
-        # The store calls this condition under its lock, just before the delete, so no other client gets the same value.
+        # The store calls this function under its lock, just before it deletes the key, so only one client gets `entry`.
         taken.append(entry)
         return condition is None or condition(entry)
 

@@ -51,7 +51,7 @@ class Watcher:
         self.events = events
         self._filter = filter
         self.last = last
-        """The sequence number of the last change that the client has been brought up to; None if it is unknown."""
+        """The sequence number of the last map change that was sent to this watcher or filtered out; None if unknown."""
         self._polls = poll_until is not None
         self._keepalive_at = poll_until or 0.0
         """When to send a keep-alive comment unless an event is sent earlier, in monotonic seconds."""
@@ -83,7 +83,7 @@ class Watcher:
 
 
 def watch(services: ApiServices, request: Request) -> Response:
-    """Starts a stream or a long poll of changes, by raising the StreamResponse that hands over the connection."""
+    """Starts a stream or a long poll of changes, by raising a StreamResponse for the streaming thread to send."""
     head, events = request.head, services.events
     keys, parameters = parse_query(head.query)
     prefixes = tuple(prefix.encode() for prefix in all_values(head.query, "prefix"))

@@ -99,7 +99,7 @@ class Write:
     def respond(self, response: Response, after_wait: Callable[[Response], Response] | None = None) -> Response:
         """Returns the response to the write. With `wait=`, the connection holds it back until peers have acked.
 
-        `after_wait` may then change the response once more.
+        `after_wait` is called with the response after the wait for acks, and returns the response to send.
         """
         if self._wait is None:
             return response
@@ -108,7 +108,7 @@ class Write:
 
 
 class _AckWait:
-    """The wait of one HTTP response for the acks of its write: a `gossip.http.response.Pending`."""
+    """Holds an HTTP response back until peers have acked its write. Implements `gossip.http.response.Pending`."""
 
     _write: PendingWrite
 

@@ -46,7 +46,7 @@ class AsyncioStream:
     def __init__(self, reader: Reader, transport: asyncio.WriteTransport) -> None:
         self._reader, self._transport = reader, transport
         self._open = _abort_at_the_end(transport)
-        # Advance the generator to its `yield`, so that the event loop tracks it and closes it at shutdown.
+        # Start the async generator that closes the socket, so that the event loop finalizes it at shutdown.
         run(anext(self._open))
 
     @property
@@ -104,7 +104,7 @@ async def within(seconds: float, awaited: Awaitable[T]) -> T:
     """
     task, loop, expired = asyncio.current_task(), asyncio.get_running_loop(), False
     assert task
-    # From Python 3.11 on, a task counts its cancellation requests, which tells the timer's request from any other.
+    # From Python 3.11 on, a task counts its cancellations, which distinguishes a timeout from an outside `cancel()`.
     cancels_before = task.cancelling() if hasattr(task, "cancelling") else 0
 
     def expire() -> None:
@@ -263,7 +263,7 @@ class AsyncKept(KeptKey):
         await self._write()
         closed = asyncio.Event()
         task = asyncio.create_task(self._renew_until(closed))
-        # The cleanup is registered for this process only, so that a forked child does not delete the key on exit.
+        # Only this process deletes the key at the end of the `async with` block; a forked child must not.
         self._cleanup = PerProcess[Any](AsyncExitStack)
         self._cleanup.get().push_async_callback(self._stop, closed, task)
         return self

@@ -46,7 +46,7 @@ _followers = WeakSet[PerProcess[object]]()
 
 
 def _no_link() -> None:
-    """Returns the initial value of a stream's connection in each process: None. A lambda could not be pickled."""
+    """Returns None: an event stream starts without a connection in each process. A lambda could not be pickled."""
 
 
 class EventStream:
@@ -80,7 +80,7 @@ class EventStream:
         """The ID of the last completely received event, which a reconnect sends as `Last-Event-ID` to resume the
         stream."""
         self._buffered_event: Event | None = None
-        """An event that `_connect` read while it waited for the stream's first ID. `next_event` returns it first."""
+        """A server-sent event that `_connect` read while it waited for an event ID. `next_event` returns it first."""
         self._link = PerProcess[tuple[Connection, AsyncIterator[Event | None]] | None](_no_link)
         """This process's open connection and the iterator over its events, or None while disconnected."""
         self.closed = False
@@ -127,8 +127,8 @@ class EventStream:
         connection, chunks = await self.connections.open_stream(request)
         events = self._parse(chunks)
         self._link.set((connection, events))
-        # Read the comment that a node sends first: it may carry an event ID, from which a reconnect or a forked child
-        # can resume even before the first event.
+        # Read the server-sent events comment that opens a node's stream: it may carry an event ID, from which a
+        # reconnect or a forked child can resume even before the first event.
         if self._last_id is None:
             with suppress(OSError, StopAsyncIteration):
                 self._buffered_event = await connection.stream.within(self.connections.timeout, events.__anext__())
@@ -147,7 +147,7 @@ class EventStream:
                 if name or colon:
                     fields[name] = value.removeprefix(" ")
                     continue
-                # An empty line completes the event, so only now may a reconnect resume after the event's ID.
+                # An empty line completes a server-sent event, so only now may a reconnect resume after its ID.
                 self._last_id = fields.get("id", self._last_id)
                 data = fields.get("data")
                 yield None if data is None else Event(fields.get("event", ""), self._last_id or "", json.loads(data))
@@ -353,7 +353,7 @@ class KeptKey:
         self._renewal_delay = ttl / RENEWALS
         """Seconds to wait before the next renewal of the key's TTL."""
         self._etag: str | None = None
-        """The ETag of the last version that this object wrote or renewed; None before the first write."""
+        """The key's ETag after this object last wrote the key or renewed its TTL; None before the first write."""
 
     async def _write(self) -> None:
         """Renews the key's TTL, or writes the value on the first call and whenever the key has disappeared.

@@ -33,7 +33,7 @@ def _method(
     def method(client: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return run(operation(client._operations, *args, **kwargs))
 
-    # Copy the operation's name and docstring to the wrapper, so that `help(Client)` shows them.
+    # Copy the async method's name and docstring to its blocking wrapper, so that `help(Client)` shows them.
     return update_wrapper(method, operation)
 
 
@@ -192,7 +192,7 @@ class BlockingEvents(EventStream, Closing, Iterator[T]):
             connection, _ = link
             if isinstance(connection.stream, BlockingStream):
                 connection.stream.shut_down()
-        # If another thread holds the read lock, the shutdown wakes that thread up, and it disconnects by itself.
+        # If another thread is reading the stream, the socket shutdown wakes that thread, which then disconnects.
         if reading.acquire(blocking=False):
             self._disconnect()
             reading.release()
@@ -250,7 +250,7 @@ class Kept(KeptKey, Closing):
         closed = threading.Event()
         thread = threading.Thread(target=self._renew_until, args=(closed,), name=f"keep {key}", daemon=True)
         thread.start()
-        # The cleanup is registered for this process only, so that a forked child does not delete the key on exit.
+        # Only this process deletes the key at the end of the `with` block; a forked child must not.
         self._cleanup = PerProcess[Any](ExitStack)
         self._cleanup.get().callback(self._stop, closed, thread)
 

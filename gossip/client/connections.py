@@ -34,10 +34,10 @@ DEFAULT_URLS = ("http://localhost:80", "http://localhost:8080")
 HANG_SECONDS = 1.0
 """Default timeout: seconds after which a request to an unresponsive node fails."""
 PATIENCE_SECONDS = 5.0
-"""Default seconds to wait for a response from a node that answers the liveness probe. A bootstrapping node holds
-requests for up to 4 s."""
+"""Default seconds to wait for a response from a slow node that still answers a liveness probe (`GET /stats`). A
+bootstrapping node holds requests for up to 4 s."""
 JUST_ARRIVED_SECONDS = 0.01
-"""Seconds to wait for a response after the liveness probe has failed, in case the response arrived during the probe."""
+"""Seconds to wait for a slow request's response after a liveness probe of the node fails, in case it just arrived."""
 
 MAX_TIMEOUT_SECONDS = 1_000_000.0
 """Cap for a client's timeout, in seconds. Longer or infinite timeouts are reduced to it, because sockets accept no
@@ -118,8 +118,8 @@ class HttpResponse(NamedTuple):
         """
         if self.status == 202 and needs_acks:
             raise NotConfirmed(self.confirmed or 0)
-        # A 429 with a RateLimit header is a normal result of `limit`. A 429 without it comes from a proxy, and is an
-        # error.
+        # A 429 with a RateLimit header is a normal result of the rate limit check `Client.limit`. A 429 without that
+        # header comes from a proxy, and is an error.
         if self.status >= 300 and not (self.status == 429 and "ratelimit" in self.headers):
             refused = refusal(self.status, self.body)
             if refused.sentence != _KEY_ABSENT:

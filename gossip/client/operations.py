@@ -56,7 +56,7 @@ _LIMIT_HEADERS = ("RateLimit", "RateLimit-Policy", "Retry-After")
 
 
 class Operations:
-    """The map operations of both clients. The examples are for `Client`; with `AsyncClient`, add `await`."""
+    """The map operations of `Client` and `AsyncClient`. The examples are for `Client`; otherwise, add `await`."""
 
     def __init__(self, connections: Connections) -> None:
         self._connections = connections

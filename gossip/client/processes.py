@@ -29,7 +29,7 @@ class PerProcess(Generic[T]):
         self._values: dict[Any, T] = {}
 
     def get(self) -> T:
-        """Returns the calling process's value, which is created on first use."""
+        """Returns the calling process's own instance of the resource, such as a lock. Creates it on first use."""
         owner = self._owner()
         if owner not in self._values:
             with _locks.setdefault(os.getpid(), threading.RLock()):
@@ -38,11 +38,11 @@ class PerProcess(Generic[T]):
         return self._values[owner]
 
     def set(self, value: T) -> None:
-        """Replaces the calling process's value."""
+        """Replaces the calling process's own instance of the resource, such as a connection, by `value`."""
         self._values[self._owner()] = value
 
     def _owner(self) -> object:
-        """Returns the key under which the caller's value is stored: the process ID."""
+        """Returns the process ID, the dict key under which each process keeps its own sockets, locks or threads."""
         # Read the PID on each access, because uWSGI forks without running the hooks of `os.register_at_fork`.
         return os.getpid()
 

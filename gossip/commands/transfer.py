@@ -38,7 +38,7 @@ def _export(client: Client, output: Callable[[bytes], object], show_progress: bo
     keys = 0
     with _explaining_old_nodes(), _progress("exported", show_progress) as report:
         pages = client.export_records()
-        # The file's header is written only after the node's first response, so that a refused export writes nothing.
+        # Write the export file's header only after the node's first response, so that a refused export writes nothing.
         page = next(pages, b"")
         output(HEADER)
         while page:
@@ -108,7 +108,7 @@ def _evictions(client: Client) -> int:
 
 
 class _Import:
-    """Sends the batches of one import to a node, and adds up the results."""
+    """Sends the lines of an export file to a node in batches, and counts the imported and the expired keys."""
 
     def __init__(self, client: Client, wait: str, ack_seconds: float) -> None:
         self._client, self._wait, self._ack_seconds = client, wait, ack_seconds
@@ -130,7 +130,7 @@ class _Import:
         self.is_acked &= result.is_acked
 
     def locate(self, error: RequestRefused) -> str:
-        """Returns the node's error for a refused import. If it names no line number, adds the batch's first line."""
+        """Returns the node's error for a refused import, with the line number of the failed batch if it has none."""
         is_located = error.status == 404 or str(error).startswith("line ")
         return str(error) if is_located else f"line {self._first_line}: {error}"
 

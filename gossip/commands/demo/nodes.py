@@ -16,7 +16,7 @@ from pathlib import Path
 from gossip.client import Client, GossipcarError
 
 STARTING, UP, KILLED, ENDED = "starting", "up", "killed", "ended"
-"""States of a demo node, as the table shows them. KILLED means killed by the demo; ENDED means that the process
+"""States of a demo node, as the demo displays them. KILLED means killed by the demo; ENDED means that the process
 exited."""
 
 GREETING = "greeting"

@@ -63,7 +63,7 @@ class Row(NamedTuple):
 
 
 def format_table(rows: Sequence[Row]) -> list[str]:
-    """Returns the lines of the table, with headings."""
+    """Returns the lines of the demo's table of nodes, with column headings."""
     columns = []
     for cells in zip(_HEADINGS, *rows, strict=True):
         pad = str.rjust if cells[0] in _ALIGNED_RIGHT else str.ljust
@@ -199,7 +199,7 @@ class Write:
             time.sleep(0.001)
 
     def status_at(self, node: DemoNode) -> str:
-        """Returns the text of the table's "last write" column for `node`, such as the replication lag."""
+        """Returns the "last write" cell for `node` in the demo's table of nodes, such as the replication lag."""
         if node is self.node:
             return "wrote it"
         if node.number in self._seconds:
@@ -295,7 +295,7 @@ class Demo:
     def _update_write(self) -> None:
         up = [node for node in self._nodes if node.state == UP]
         if up and not self._replicating and time.monotonic() >= self._next_write:
-            # If the write fails, the next iteration of the main loop tries again.
+            # If the demo's test write fails, the next iteration of the main loop tries again.
             with suppress(GossipcarError):
                 number = self._write.number + 1 if self._write else 1
                 self._write = self._replicating = Write(number, random.choice(up), self._nodes)

@@ -17,10 +17,10 @@ class Finding(NamedTuple):
     text: str
 
     def __str__(self) -> str:
-        """Returns the finding as one line, with unprintable characters replaced, because the text may quote a peer."""
+        """Returns one line of the doctor's report, with unprintable characters replaced, as it may quote a peer."""
         line = f"{self.level:<7}  {self.subject}: {self.text}".replace("\n", " ")
         return "".join(c if c.isprintable() else "?" for c in line)
 
 
 ok, warning, wrong = partial(Finding, OK), partial(Finding, WARNING), partial(Finding, WRONG)
-"""Constructors for a finding of each severity, called as `ok(subject, text)`."""
+"""Constructors for a result of the doctor's checks, one per severity, called as `ok(subject, text)`."""

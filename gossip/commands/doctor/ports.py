@@ -59,7 +59,7 @@ class PortCheck:
         """Whether a node listens on the client port."""
 
     def check(self) -> Iterator[Finding]:
-        """Yields findings about the client ports and the peer port, and about HEALTH_PORT if no node is running."""
+        """Yields the doctor's diagnoses of the client ports, the peer port and, if no node runs, HEALTH_PORT."""
         yield from self._check_client_port()
         yield self._check_peer_port()
         node_runs = self.node_id is not None or self._serves_clients
@@ -144,8 +144,8 @@ class PortCheck:
         return finding
 
     def _would_be_stranger(self) -> bool:
-        """Returns whether a local node of this cluster admits only discovered peers, and so would refuse the doctor's
-        message from loopback and log a warning."""
+        """Returns whether a local node of this cluster accepts only the peers that its discovery lists, and so would
+        refuse the `doctor` command's test message from loopback and log a warning."""
         return self._settings.checks_admission and self._stats.get("cluster") == self._settings.cluster_name
 
     def _may_be_node(self, address: Address, fault: PeerFault) -> bool:
@@ -198,7 +198,7 @@ def _query_node(url: str, token: str | None) -> tuple[dict[str, int], dict[str, 
     """
     try:
         with Client(url, _TIMEOUT_SECONDS, token) as client:
-            # The peer port rejects this request, so a peer port is not mistaken for the client port.
+            # The peer port rejects `GET /stats`, so a peer port is not mistaken for the client port.
             stats = client.stats()
             peers = client.peers()
         sizes = {name: int(stats[name]) for name in ("bytes", "entries")}

@@ -23,7 +23,7 @@ def check_memory(stats: Mapping[str, int], max_store_bytes: int) -> Iterator[Fin
 
 
 def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:
-    """Yields a finding if the running node is not ready: an error (WRONG) or a warning.
+    """Yields an error or a warning for the doctor's report if the running node's `stats` say that it is not ready.
 
     It is an error if BOOTSTRAP_POLICY=strict keeps the node from starting without its peers' data.
     """

@@ -35,8 +35,8 @@ from gossip.sync.links import MAX_LINKS
 
 
 def run_doctor(flags: Mapping[str, str | None]) -> int:
-    """Prints all findings and a summary. Returns the exit status: 1 if something is wrong."""
-    # Silence the log output of the node's modules, because the findings report the same problems.
+    """Runs `gossipcar doctor`: prints each check's result and a summary. Returns exit status 1 on errors, else 0."""
+    # Silence the log output of the node's modules, because the doctor's report shows the same problems.
     logging.basicConfig(handlers=[logging.NullHandler()])
     counts: Counter[str] = Counter()
     for finding in _findings(flags):
@@ -91,7 +91,7 @@ def _is_own(address: Address, settings: Settings) -> bool:
 
 
 def check_settings(settings: Settings) -> Finding:
-    """Returns a finding that lists the names of the settings that the user has set.
+    """Returns a line of the doctor's report that lists the names of the settings that the user has set.
 
     Values are left out: they may be secret.
     """
