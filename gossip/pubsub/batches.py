@@ -153,7 +153,8 @@ class Batches:
         self._own_size = 0
         """Bytes of this node's pub/sub messages that use capacity: not yet written, or stored and not yet emptied."""
         self._retired: list[int] = []
-        """Sequence numbers of old batches of pub/sub messages, whose entries the next `take` empties."""
+        """Sequence numbers of this node's old batches of pub/sub messages, whose entries in the store are to be
+        emptied."""
         self._last_written_at = -REORDER_TIMEOUT_MICROS
 
     # Publications of this node's clients
@@ -191,8 +192,8 @@ class Batches:
             self._pending[-1] += encoded
 
     def seal(self) -> int:
-        """Closes the pending batches, so that later publications start a new one. Returns the size of the closed
-        batches in bytes."""
+        """Closes the batches of pub/sub messages that are not yet stored, so that later messages start a new batch.
+        Returns the size of the closed batches in bytes."""
         self._sealed = len(self._pending)
         return sum(map(len, self._pending))
 
@@ -203,8 +204,8 @@ class Batches:
         return bool(self._pending or self._retired or self.notice)
 
     def _begins_batch(self, size: int) -> bool:
-        """Returns whether a publication of `size` bytes needs a new batch, because no batch is open or the open one is
-        too full."""
+        """Returns whether a pub/sub message of `size` bytes must start a new batch of messages, because no batch is
+        being filled or that batch is too full."""
         return len(self._pending) == self._sealed or len(self._pending[-1]) + size > self.max_bytes
 
     def _is_oldest_older_than(self, micros: int) -> bool:

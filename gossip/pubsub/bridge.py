@@ -39,7 +39,7 @@ class Bridge:
     # For the broker
 
     def has_capacity_for(self, publication: Publication) -> bool:
-        """Returns whether the outgoing buffer has capacity for a publication.
+        """Returns whether the buffer for pub/sub messages to peers has room for a publication.
 
         Raises StoreDraining while the node shuts down, or PublicationTooLong.
         """

@@ -64,16 +64,16 @@ _UNSUBSCRIBE_CHUNK = 500
 """Number of subscriptions that `unsubscribe_all` ends per acquisition of the lock, which takes about 1 ms."""
 
 _PIN_ATTEMPTS = 20
-"""Number of attempts, 0.25 s apart, to start tracking channels' subscriber counts at peers, while other clients'
-requests use up the limit on tracked channels."""
+"""Number of attempts, 0.25 s apart, to start tracking channels' subscriber counts at peers, while other clients already
+wait for the counts of the maximum number of channels."""
 
 MAX_STALL_MICROS = 30 * MICROS
-"""Microseconds after which blocked publishers fail if none of them has been able to publish. Buffer capacity normally
-frees up within 3 s."""
+"""Microseconds after which clients that wait for room in the pub/sub buffer get an error, if none of them has been able
+to publish. Room normally frees up within 3 s."""
 
 _POLL_SECONDS = 0.01
-"""Seconds between the first blocked publisher's checks for buffer capacity. It polls, because capacity frees up without
-a signal: as batches age, and through merges on other threads."""
+"""Seconds between the longest-waiting publisher's checks for room in the pub/sub buffer. It polls, because room frees
+up without a signal: as stored messages age, and as other threads merge peers' entries."""
 
 log = logging.getLogger("gossipcar.streams")
 
@@ -91,16 +91,17 @@ class Broker:
     to use from any thread."""
 
     def __init__(self, store: Store, is_alone: Callable[[], bool] = lambda: False) -> None:
-        """`is_alone` returns whether the node has no peers. Without peers, publishers never wait for capacity."""
+        """`is_alone` returns whether the node has no peers. Without peers, publishers never wait for room in the buffer
+        for pub/sub messages to peers."""
         self.bridge = Bridge(store, self._on_arrival)
         """Carries publications and subscriber counts to and from peers, as entries in the store."""
         self._is_alone = is_alone
         self._clock = store.clock
         self._lock = threading.RLock()
         self._waiting_publishers: deque[threading.Condition] = deque()
-        """FIFO queue with one condition variable for each publisher that is blocked until there is capacity."""
+        """FIFO queue with one condition variable for each publisher that waits for room in the pub/sub buffer."""
         self._progress_at = 0
-        """When a blocked publisher last got capacity, in microseconds on the monotonic clock."""
+        """When a blocked publisher last got room in the pub/sub buffer, in microseconds on the monotonic clock."""
         self.published = 0
         """Number of publications by this node's clients."""
         self.delivered = 0
@@ -115,7 +116,7 @@ class Broker:
         self._reorder_buffers: dict[bytes, ReorderBuffer] = {}
         """The reorder buffer of each peer that has published recently, by the peer's node ID in hex."""
         self._pending_buffers: dict[ReorderBuffer, None] = {}
-        """Ordered set of the reorder buffers that hold undelivered batches."""
+        """Ordered set of the per-peer reorder buffers that hold undelivered batches of pub/sub messages."""
         self._counts = SubscriberCounts(store, self.bridge, self._count_local)
 
     def tick(self) -> None:
@@ -129,7 +130,7 @@ class Broker:
     def try_publish(self, channel: bytes, data: bytes) -> int | None:
         """Publishes without blocking, and returns the number of local subscriptions that got the publication.
 
-        Returns None and sends nothing if the publisher would have to wait for capacity.
+        Returns None and sends nothing if the publisher would have to wait for room in the pub/sub buffer.
         """
         publication = Publication(channel, data)
         with self._lock:
@@ -175,10 +176,10 @@ class Broker:
         return not (has_room or self._is_alone())
 
     def publish_now(self, channel: bytes, data: bytes) -> int:
-        """Publishes without blocking, even beyond the capacity. Returns the number of local subscriptions that got the
-        publication.
+        """Publishes without blocking, even if the pub/sub buffer is full. Returns the number of local subscriptions
+        that got the publication.
 
-        This is for a caller that has checked `must_wait`, and can't block if another thread has used the capacity
+        This is for a caller that has checked `must_wait`, and can't block if another thread has filled the buffer
         since. Later publishers wait longer as a result.
         """
         count = self.try_publish(channel, data)
@@ -398,8 +399,8 @@ class Broker:
             self._counts.tick()
 
     def _deliver_pending(self, now: int) -> None:
-        """Delivers the batches in the reorder buffers. Waits for a missing batch only if this node has subscribers and
-        the buffered batches are within the pub/sub capacity."""
+        """Delivers peers' batches of pub/sub messages to subscribers, in sequence order. Waits for a missing batch only
+        if this node has subscribers, and the undelivered batches are within pub/sub's memory quota."""
         has_subscribers = bool(self._by_channel or self._by_pattern)
         size = sum(len(batch.encoded) for buffer in self._pending_buffers for batch in buffer.pending.values())
         wait_for_gaps = has_subscribers and size <= self.bridge.batches.limit

@@ -13,14 +13,14 @@ from gossip.pubsub.batches import REORDER_TIMEOUT_MICROS, Batch
 
 
 class ReorderBuffer:
-    """One peer's batches that have arrived and are not yet delivered. Times are monotonic, in microseconds."""
+    """Puts one peer's undelivered batches of pub/sub messages in order. Times are monotonic, in microseconds."""
 
     def __init__(self) -> None:
         self.pending: dict[int, Batch] = {}
-        """The batches that are not yet delivered to subscribers, by sequence number."""
+        """A peer's batches of pub/sub messages that are not yet delivered to subscribers, by sequence number."""
         self.last_arrival = 0
         self._next_number = 0
-        """The sequence number of the batch to deliver next; 0 before the first delivery."""
+        """The sequence number of a peer's next batch of pub/sub messages to deliver; 0 before the first delivery."""
         self._waiting_since = 0
         """When the buffer began to wait for a peer's next batch of pub/sub messages, in monotonic microseconds."""
 
@@ -36,7 +36,8 @@ class ReorderBuffer:
             self.pending[batch.number] = batch
 
     def take(self, now: int, wait_for_gaps: bool) -> Iterator[tuple[Batch, int]]:
-        """Removes and yields the deliverable batches in order, each with the number of batches skipped before it.
+        """Removes and yields a peer's batches of pub/sub messages by sequence number, each with the number of missing
+        batches skipped before it.
 
         With `wait_for_gaps`, stops at a missing batch that may still be in flight, for up to 2 s
         (`REORDER_TIMEOUT_MICROS`). `now` is in microseconds on the monotonic clock.

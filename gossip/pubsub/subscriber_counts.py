@@ -98,8 +98,8 @@ class SubscriberCounts:
     # Queries of this node's clients
 
     def can_hold(self, channels: Collection[bytes]) -> bool:
-        """Returns whether the subscriber counts of all these channels can be tracked within the count and size
-        limits."""
+        """Returns whether this node can ask its peers for the subscriber counts of all these channels at once, within
+        the limits on the number of channels and the total length of their names."""
         return len(channels) <= MAX_QUERIES and _size(channels) <= self.max_query_bytes
 
     def is_answered(self, channel: bytes) -> bool:
@@ -113,7 +113,8 @@ class SubscriberCounts:
     def pin(self, channels: Collection[bytes]) -> bool:
         """Asks peers for the subscriber counts of distinct channels, and keeps tracking these channels until `unpin`.
 
-        Returns False and changes nothing if they don't fit beside the channels that are already pinned.
+        Returns False and changes nothing if these and the already pinned channels would exceed the limits on the number
+        of tracked channels or the total length of their names.
         """
         if not self.can_hold({*self._pinned, *channels}):
             return False

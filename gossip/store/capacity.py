@@ -32,7 +32,8 @@ class Capacity:
         self.max_memory = table.limits.memory_bytes
         """Bytes of estimated memory above which cache entries are evicted and tombstones are dropped early."""
         self._admitted_threads: set[int] = set()
-        """IDs of the threads in a transaction whose space `admit` has checked. Their writes are not checked again."""
+        """IDs of the threads that run a client's transaction whose writes are known to fit into the store, so that each
+        write skips the capacity check."""
 
     # Usage
 
@@ -83,7 +84,7 @@ class Capacity:
             new_bytes -= self._lru.size
             new_entries -= self._lru.count
         for key, old in table.find_all(keys):
-            # The space of a tombstone or of an evictable entry counts as free already, so replacing it frees nothing.
+            # The bytes of a tombstone or of an evictable entry count as free already, so replacing it frees nothing.
             if old.value is None or (may_evict and key[0] != INTERNAL and last_use(old)):
                 new_bytes += entry_size(key, old)
                 new_entries += 1
@@ -101,7 +102,7 @@ class Capacity:
         the lock itself.
         """
         table, thread = self._table, get_ident()
-        if thread in self._admitted_threads:  # a nested transaction is covered by the check of the enclosing one
+        if thread in self._admitted_threads:  # the outer transaction's capacity check covers a nested one
             yield
             return
         growths = [table.growth(key, value=None, attributes=b"") for key in sizes]

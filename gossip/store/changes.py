@@ -35,16 +35,16 @@ class Changes:
     def __init__(self, lock: threading.Lock) -> None:
         """Creates an empty log that is guarded by `lock`, the store's lock."""
         self.recording = False
-        """Whether changes are recorded. False until a client watches for the first time."""
+        """Whether changes of keys are logged for the clients that watch keys. False until the first client watches."""
         self.latest = 0
-        """The sequence number of the latest change; 0 before the first change."""
+        """The sequence number of the latest logged change of a key; 0 before the first change."""
         self._lock = lock
         self._changes: deque[Change] = deque()
         self._bytes = 0
         self._wake: Callable[[], None] = lambda: None
         self._wake_wanted = False
         self._unannounced = False
-        """Whether changes were recorded since watchers were last woken."""
+        """Whether changes of keys were logged since the clients that watch keys were last woken."""
 
     def start(self, wake: Callable[[], None]) -> None:
         """Starts recording changes for the clients that watch keys.
@@ -56,14 +56,16 @@ class Changes:
             self._wake = wake
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Records a key's new entry, unless only its attributes have changed. Call this with the lock held."""
+        """Logs a key's new entry for the clients that watch keys, unless only attributes such as its TTL have changed.
+        Call this with the store's lock held."""
         if not self.recording or new is None or not client_key(key):
             return
         if old is None or old.write_id != new.write_id or old.value != new.value:
             self._add(key, new)
 
     def on_drop(self, key: bytes, old: Entry) -> None:
-        """Records a value that was removed without a tombstone as deleted. Call this with the lock held."""
+        """Logs a delete for the clients that watch keys, after a value was removed without a tombstone. Call this with
+        the store's lock held."""
         if self.recording and old.value is not None and client_key(key):
             self._add(key, old._replace(value=None))
 
@@ -77,7 +79,7 @@ class Changes:
         self._unannounced = True
 
     def reset(self) -> None:
-        """Empties the log and skips a sequence number, so that all watchers must read the map again."""
+        """Empties the log of key changes and skips a sequence number, so that watching clients must reread the map."""
         with self._lock:
             self.latest += 1
             self._changes.clear()
@@ -92,7 +94,7 @@ class Changes:
             return self.latest
 
     def since(self, number: int, until: int, limit: int) -> list[Change] | None:
-        """Returns up to `limit` changes with sequence numbers above `number` and up to `until`.
+        """Returns up to `limit` logged changes of keys, with sequence numbers above `number` and up to `until`.
 
         Returns None if some of these changes are no longer in the log.
         """
@@ -103,7 +105,8 @@ class Changes:
             return [self._changes[at - first] for at in range(number, min(until, number + limit, self.latest))]
 
     def notify(self) -> None:
-        """Wakes the watching clients if they asked for it and there are new changes. Call this without the lock."""
+        """Wakes the clients that watch keys, if they wait for a change and a key has changed. Call this without the
+        store's lock."""
         if self._unannounced and self._wake_wanted:
             self._unannounced = self._wake_wanted = False
             self._wake()

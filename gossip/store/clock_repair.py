@@ -59,7 +59,7 @@ class ClockRepair:
         table, clock, max_skew = self._table, self._table.clock, self._table.limits.skew_micros
         if self.lead <= max_skew or abs(peers_wall - clock.wall()) > max_skew:
             return
-        # Evicted entries must be removed before the time up to which entries are evicted is reset below.
+        # Evicted entries must be removed first, because resetting the LRU eviction cutoff would make them valid again.
         self._maintenance.sweep()
         with table.lock:
             set_back, latest_known = clock.backward_step_micros(), table.max_time + max_skew

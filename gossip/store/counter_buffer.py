@@ -36,8 +36,8 @@ RECENT_MICROS = 10 * MICROS
 microseconds. So it doesn't crowd other keys out."""
 
 MAX_SUPERSEDED_AT_ONCE = 500
-"""Number of counter shards that become tombstones in one step, about 3 ms, after a write or delete has restarted their
-counter. The background sweep does the rest."""
+"""Maximum number of a counter's per-node shards that are replaced by tombstones at once, in about 3 ms, after a write
+or delete has reset the counter. The background expiry thread replaces the rest."""
 
 _MakeEntry = Callable[[bytes, Entry | None], Entry | None]
 """A function that gets the key and stored entry of a counter shard that has changed in memory only, and returns its new
@@ -60,8 +60,8 @@ class CounterBuffer:
         """The keys of this node's counter shards that have changed in memory only, with the function that encodes
         each."""
         self._is_rebasing = False
-        """Whether `_follow_ttl_change` is storing a counter's shards with a new TTL. Keeps each stored shard from
-        starting the same update again, through `reconcile`."""
+        """Whether a counter's per-node shards are being rewritten with a new TTL. Guards against recursion, because
+        storing each shard would start the same rewrite again."""
 
     # Buffering
 
@@ -72,7 +72,7 @@ class CounterBuffer:
         """
         if key not in self.shards.shards_of(name):
             return False
-        self._mark_dirty(key, self.shards.make_entry)  # this may flush the buffer, so it must precede the change
+        self._mark_dirty(key, self.shards.make_entry)  # may flush buffered increments, so it comes first
         self.shards.change(name, key, shard)
         return True
 
@@ -178,7 +178,9 @@ class CounterBuffer:
         superseded = self.shards.superseded_keys(name, plain, MAX_SUPERSEDED_AT_ONCE)
         for key, shard_entry in table.find_all(superseded):
             table.set(key, superseded_shard(shard_entry, plain))
-        if superseded:  # partitioned nodes may still increment the old counter, so tombstone GC must keep this entry
+        # Partitioned nodes may still increment the old counter, so tombstone GC must keep the write or delete that has
+        # reset it.
+        if superseded:
             attributes = add_shadowed_expiry(plain.attributes, NEVER)
             if attributes != plain.attributes:
                 table.set(name, plain._replace(attributes=attributes))

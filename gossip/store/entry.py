@@ -31,10 +31,10 @@ from typing import NamedTuple
 from gossip.clock import MICROS
 
 MAX_KEY_BYTES = 65_535
-"""Maximum length of a key. The wire format encodes the length in two bytes."""
+"""Maximum length of a key in bytes. The wire format encodes the length in two bytes."""
 
 MAX_TYPE_BYTES = 255
-"""Maximum length of a content type that is stored with a value."""
+"""Maximum length in bytes of the HTTP content type that is stored with a value."""
 
 MAX_TTL_SECONDS = 10**9
 """The longest TTL, about thirty years. An entry with a later expiry expires this long after its timestamp."""
@@ -52,11 +52,11 @@ _CACHE = 4  # a cache entry's memcached flags (4 bytes), then its last use (8 by
 # An XOR mask for the value's version (8 bytes), then flags for which memcached client recomputes it (1 byte).
 _VERSION = 5
 _NO_EVICT = 6  # no content: a Redis client wrote the value without a TTL
-_REVISION = 7  # the revision number, which counts the TTL changes that were not made in place (4 bytes)
+_REVISION = 7  # the number of TTL changes that have each added 1 to the entry's node ID to win merges (4 bytes)
 _REBASES = 8  # no content: the node that owns this counter shard keeps it across TTL changes
 
 _ATTRIBUTE = struct.Struct(">BH")
-"""The header of an attribute: its tag, and the length of its content."""
+"""The header of an entry's attribute, such as its expiry: a type tag, and the content's length in bytes."""
 _MICROS = struct.Struct(">Q")
 _FLAGS = struct.Struct(">I")
 _MASK_AND_LEASE_FLAGS = struct.Struct(">QB")
@@ -132,8 +132,8 @@ class Entry(NamedTuple):
     origin: int
     """The ID of the node that wrote the entry: 64 random bits, drawn at each process start.
 
-    A TTL change that can't be made in place adds 1, so that the changed entry wins merges. `write_of` returns the ID
-    without these additions.
+    A TTL change that would otherwise lose merges, such as a shorter TTL, adds 1 to the ID so that it wins. `write_of`
+    returns the ID without these additions.
     """
     value: bytes | None
     """The value; None marks a tombstone."""
@@ -194,7 +194,8 @@ def replace_expiry(attributes: bytes, expiry: int) -> bytes:
 
 
 def encode_revision(number: int) -> bytes:
-    """Returns the attribute that holds an entry's revision number: its count of TTL changes not made in place."""
+    """Returns the attribute that holds an entry's revision number: how many TTL changes have each added 1 to the
+    entry's node ID in order to win merges."""
     return _REVISION_HEAD + _REVISION_NUMBER.pack(number)
 
 
@@ -204,7 +205,8 @@ def has_revision(attributes: bytes) -> bool:
 
 
 def revision_of(attributes: bytes) -> int:
-    """Returns an entry's revision number, which counts its TTL changes that were not made in place; 0 if none."""
+    """Returns an entry's revision number: how many TTL changes have each added 1 to the entry's node ID in order to win
+    merges; 0 if none."""
     if _REVISION_HEAD not in attributes:
         return 0
     return int.from_bytes(_find(attributes, _REVISION, _REVISION_NUMBER.size), "big")
@@ -258,7 +260,7 @@ def replace_lease_flags(attributes: bytes, lease_flags: int) -> bytes:
     """
     mask, _ = _version_mask_and_lease_flags(attributes)
     others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag not in (_EXPIRY, _VERSION)]
-    if mask or lease_flags:  # this attribute goes first, where its high tag makes the attributes compare greater
+    if mask or lease_flags:  # memcached's recompute flags go first, so that their high tag wins the merge tie-break
         others.insert(0, (_VERSION, _MASK_AND_LEASE_FLAGS.pack(mask, lease_flags)))
     return encode_attributes(expiry_of(attributes)) + _join(others)
 
@@ -391,7 +393,7 @@ def replace_last_use(attributes: bytes, time: int) -> bytes:
     `time` is in microseconds since the Unix epoch, and orders LRU eviction. Attributes with a later last use compare
     greater, so they win a merge on every node.
     """
-    if len(attributes) == _FLAGS_BYTES and attributes.startswith(_FLAGS_HEAD):  # fast path: only flags so far
+    if len(attributes) == _FLAGS_BYTES and attributes.startswith(_FLAGS_HEAD):  # fast path: only memcached flags
         return _FLAGS_AND_USE_HEAD + attributes[-_FLAGS.size :] + _MICROS.pack(time)
     renewed = b""
     for tag, content in _decode_attributes(attributes):
@@ -528,7 +530,7 @@ def add_shadowed_expiry(attributes: bytes, expiry: int, even_if_permanent: bool 
     others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag != _SHADOWED_EXPIRY]
     others.append((_SHADOWED_EXPIRY, _MICROS.pack(expiry)))
     added = _join(others)
-    # Malformed attributes from a peer could compare smaller after re-encoding, or get too long to send. Keep those.
+    # A peer's malformed attributes stay unchanged if re-encoding would make them lose merges or too long to send.
     return added if attributes < added and len(added) <= MAX_ATTRIBUTES_BYTES else attributes
 
 
@@ -542,7 +544,7 @@ def inherits_nothing(attributes: bytes, old: bytes) -> bool:
         return True
     if len(attributes) != len(old) or old > attributes:
         return False
-    # The expiry is encoded first, so with the same layout, greater bytes mean a later expiry.
+    # The expiry is encoded first, so if two entries have the same attribute types, greater bytes mean a later expiry.
     return len(attributes) == EXPIRY_BYTES or attributes[_FLAGS_HEAD_AT_END] == old[_FLAGS_HEAD_AT_END] == _FLAGS_HEAD
 
 

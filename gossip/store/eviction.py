@@ -113,8 +113,8 @@ class LruEvictor:
         self.watermark_heard_at = 0
         """Monotonic time, in microseconds, at which a peer last reported how far it has evicted; 0 without peers."""
         self._peer_flush: Entry | None = None
-        """The entry that announced a peer's cache flush, until this node has deleted the entries that escaped the flush
-        because this node had just advanced their last use."""
+        """The internal entry that announced a peer's cache flush. It is kept until this node has deleted the cache
+        entries that survived the flush because this node had just refreshed their LRU time."""
         self._promotions: deque[tuple[bytes, int, int]] = deque(maxlen=min(REMEMBERED_PROMOTIONS, table.max_entries))
         """The cache entries whose last use this node has lately advanced to a read, as (key, last use before, last use
         after). The times are in microseconds since the Unix epoch."""
@@ -124,7 +124,8 @@ class LruEvictor:
         self._measured_fill = 0.0
         """The fraction of the store that was in use when this node last computed which entries are near eviction."""
         self._promotion_cursor: _Cursor | None = None
-        """The LRU position reached by the pass that replicates reads of entries near eviction; None between passes."""
+        """The position in the LRU order that the background scan has reached, which tells peers of local reads of
+        entries near eviction; None between scans."""
 
     @property
     def count(self) -> int:
@@ -250,7 +251,7 @@ class LruEvictor:
             return False
         self.watermark = self.flushed_until = until
         self._update_is_flushing()
-        # Peers learn the time of the flush with a replication message, and such a message needs an entry.
+        # Peers learn the time of a cache flush with a replication message, and such a message needs an entry to carry.
         self._table.write(_FLUSH_KEY, value=None, attributes=_EXPIRED_LONG_AGO)
         return True
 
@@ -387,7 +388,7 @@ class LruEvictor:
         `fill` is the fraction of the store that values take. Reads don't count as a change, because every read would
         then be replicated.
         """
-        if self._near_eviction_until > self._table.clock.latest:  # this time dates from before the clock was set back
+        if self._near_eviction_until > self._table.clock.latest:  # the LRU cutoff predates a clock set-back
             return True
         if self._lru.turnover * PROMOTION_PASSES > self._lru.count:
             return True
@@ -400,15 +401,16 @@ class LruEvictor:
         """
         table, lru = self._table, self._lru
         cache_fill = max(lru.size / table.max_bytes, lru.count / table.max_entries)
-        available = cache_fill + max(0.0, 1 - fill)  # the cache can't use the space of values that are never evicted
+        available = cache_fill + max(0.0, 1 - fill)  # the cache can't use memory taken by non-evictable values
         near_fraction = 1 - (1 - PROMOTION_MARGIN) * available / cache_fill if cache_fill else 0
         self._near_eviction_until = lru.by_use.time_at(int(lru.count * near_fraction))
         self._measured_fill, lru.turnover = fill, 0
 
     def _continue_promotion_pass(self, fill: float) -> None:
-        """Replicates the reads of the next batch of entries near eviction, and starts a new pass if one is due.
+        """Tells peers of local reads of the next batch of cache entries near eviction, so that peers keep them. Starts
+        a new scan of the LRU order if one is due.
 
-        `fill` is the fraction of the store that values take. Writes call this, so the pass keeps pace with writes
+        `fill` is the fraction of the store that values take. Writes call this, so the scan keeps pace with writes
         however fast the cache turns over.
         """
         if self._has_turned_over(fill):
@@ -428,7 +430,7 @@ class LruEvictor:
         cursor: _Cursor | None = _START
         with self._table.lock:
             self._date_reads()
-            batches = len(self._lru.pending) // LOCK_BATCH_SIZE  # counted up front, because clients keep adding reads
+            batches = len(self._lru.pending) // LOCK_BATCH_SIZE  # fixed now, as clients keep reading more keys
         for _ in range(batches):
             with self._table.lock:
                 self._lru.index_reads(LOCK_BATCH_SIZE)

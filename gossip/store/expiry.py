@@ -80,7 +80,7 @@ class Expiry:
         self._drop_shed()
 
     def expire_early(self) -> bool:
-        """Frees one batch of expired values without waiting for the next sweep. Returns whether there were any."""
+        """Frees one batch of expired values now, ahead of the background expiry. Returns whether there were any."""
         now = self._table.clock.wall()
         if not self.queue.has_until(now):
             return False
@@ -118,10 +118,11 @@ class Expiry:
     def _raise_watermark(self, pool: Pool) -> bool:
         """Marks one more batch of the oldest tombstones in `pool` to be dropped early. Returns whether it marked any.
 
-        The mark is the pool's watermark: a replicated time up to which all nodes drop that kind of tombstones.
+        The mark is the pool's watermark: a replicated time up to which all nodes drop the pool's tombstones. A pool
+        holds either the tombstones of deletes, or those of expired and evicted keys.
         """
         table, watermark, size = self._table, 0, 0
-        # Tombstones that must be kept forever are dated later than this, and so are not dropped.
+        # Tombstones that must be kept forever are dated in the future, so a cutoff of at most `now` spares them.
         now = max(table.clock.wall(), table.clock.latest)
         for count, (key, tombstone) in enumerate(table.find_all(pool.by_age.until(now, LOCK_BATCH_SIZE))):
             if not pool.exceeds_reserve(count, size):
@@ -134,7 +135,8 @@ class Expiry:
         return True
 
     def _drop_shed(self) -> bool:
-        """Drops a batch of each kind of tombstones that a full store has given up early. Returns False if none."""
+        """Drops a batch of the tombstones that a full store has marked for early removal: of deletes, and of expired or
+        evicted keys. Returns False if there were none."""
         table, has_found = self._table, False
         for pool in self.tombstones.pools:
             if not pool.has_shed:
@@ -158,11 +160,12 @@ class Expiry:
         return absent_since(tombstone) <= pool.watermark and not self._is_spared(pool, tombstone)
 
     def _is_spared(self, pool: Pool, tombstone: Entry) -> bool:
-        """Returns whether a tombstone must stay, although a full peer has dropped those of its age and kind (`pool`).
+        """Returns whether a tombstone must stay, although a peer with a full store has dropped equally old tombstones
+        of `pool`, which holds either deletes or expired and evicted keys.
 
         It stays if this node made the delete, and the peer may never have seen it.
         """
-        # Resetting the age gives a tombstone an expiry, so each tombstone escapes an early drop only once.
+        # A tombstone that has escaped an early drop gets an expiry as its new age for GC, so it escapes only once.
         if pool is not self.tombstones.deletes or not self._is_unsynced(tombstone) or expiry_of(tombstone.attributes):
             return False
         watermark = self._table.find(pool.watermark_key)

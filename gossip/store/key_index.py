@@ -96,9 +96,10 @@ class KeyListing:
         self._table = table
         self._counter_keys = counter_keys
         self._index: KeyIndex | set[bytes] | None = None
-        """The sorted index; None until the first listing. While the index is being built, the set of changed keys."""
+        """The sorted index of keys; None until a client first lists keys. While the index is being built, the set of
+        keys that have changed meanwhile."""
         self._full_index: KeyIndex | None = None
-        """The sorted index once it is complete and may answer listings; None before."""
+        """The sorted index of keys, once it is complete and may answer requests to list keys; None before."""
 
     def keys_from(self, first: bytes, limit: int, exclusive: bool = False) -> list[bytes]:
         """Returns up to `limit` sorted keys from `first` on, or after it if `exclusive`.
@@ -155,7 +156,7 @@ class KeyListing:
             self._index = changed
         try:
             threading.Thread(target=self._build, args=(changed,), name="index", daemon=True).start()
-        except RuntimeError:  # the process is at its thread limit, so the next listing tries again
+        except RuntimeError:  # the process is at its thread limit, so the next request to list keys tries again
             self._index = None
 
     def _build(self, changed: set[bytes]) -> None:
@@ -170,13 +171,13 @@ class KeyListing:
                     index.discard(key)
 
         try:
-            # A prime step, because Merkle leaves whose indexes share bits hold similar keys.
+            # Samples every 251st Merkle leaf: a prime, because leaves whose indexes share bits hold similar keys.
             sample = [*table.keys(251)]
             index.fill(table.keys(), sample)
             with table.lock:
                 self._index = index
             table.in_batches([*changed, *self._counter_keys], update)
         except BaseException:
-            self._index = None  # an incomplete index must not be used
+            self._index = None  # an incomplete sorted index of keys must not answer clients
             raise
         self._full_index = index

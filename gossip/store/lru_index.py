@@ -34,12 +34,13 @@ class LruIndex:
         self.size = 0
         """Bytes of the keys, values and attributes of all cache entries."""
         self.turnover = 0
-        """Number of cache entries added or evicted since the evictor last reset this count."""
+        """Number of cache entries added or evicted since this node last computed which entries are near eviction."""
         self.legacy_until = 0
         """Wall-clock time, in microseconds since the Unix epoch, until which eviction is off, because a node of a
         release without eviction was seen."""
         self.reads: set[bytes] = set()
-        """Keys that clients have read and whose read has no time yet. They need not belong to cache entries."""
+        """Keys that clients have just read, and that have yet to get a read timestamp for the LRU order. They need not
+        belong to cache entries."""
         self.pending: dict[bytes, int] = {}
         """Each key's latest read, in microseconds since the Unix epoch, for reads that are not in the LRU index yet."""
         self.by_use = TimeIndex()
@@ -96,12 +97,13 @@ class LruIndex:
             self.pending.pop(key, None)
 
     def date_reads(self, before: int) -> None:
-        """Gives each read that has no time yet a time just below `before`, or below the previous call's time if later.
+        """Timestamps the clients' latest reads for the LRU order: just below `before`, or below the previous call's
+        time if that is later.
 
         `before` is in microseconds since the Unix epoch. Each key gets a different time, because entries with the same
         time are evicted together.
         """
-        # A previous time beyond the clock's latest timestamp dates from before the clock was set back, and is ignored.
+        # If the last timestamp given to a read is ahead of the clock, the clock was set back, so it is ignored.
         if before < self._reads_dated_until <= self._table.clock.latest:
             before = self._reads_dated_until
         self._reads_dated_until = before

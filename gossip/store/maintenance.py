@@ -43,8 +43,8 @@ class Maintenance:
     def sweep(self, max_flushed: float = math.inf) -> None:
         """Expires values, drops tombstones that are no longer needed, and removes evicted and flushed cache entries.
 
-        During a flush, stops after about `max_flushed` entries. Also updates the Merkle tree, which frees the replaced
-        values that were waiting to be hashed.
+        While the whole cache is being flushed, stops after about `max_flushed` entries. Also updates the Merkle tree,
+        which frees the replaced values that were waiting to be hashed.
         """
         table, expiry, evictor, now = self._table, self._expiry, self._evictor, self._table.clock.wall()
         for batches in itertools.count(1):

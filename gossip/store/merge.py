@@ -124,7 +124,7 @@ class Merger:
                 table.catch_up([client_key(key)])
             is_internal = key[0] == INTERNAL
             if (is_internal or entry.stamp == REVISED_SEED_TIME) and entry.value is not None:
-                # The entry may belong to a new counter, which an outdated entry under the counter's key must not reset.
+                # A peer's entry may be part of a new counter, which an outdated entry under its key must not reset.
                 self._restart_guard.drop_leftover(key, entry, now)
             if is_internal:
                 admitted = self._counters.admit(key, entry, now)
@@ -137,7 +137,8 @@ class Merger:
             self._merge_entry(key, entry, now, result)
 
     def _merge_entry(self, key: bytes, entry: Entry, now: int, result: MergeResult) -> None:
-        """Stores a peer's entry if it wins against the stored entry and is acceptable. Counts the outcome in `result`.
+        """Stores a peer's entry if it is newer than the stored entry, unless it is too large, too far in the future, or
+        the store is full. Counts it in `result` as applied, stale or refused.
 
         `now` is in microseconds since the Unix epoch.
         """
@@ -204,7 +205,8 @@ class Merger:
         return self._tombstones.is_shed_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
 
     def _refusal(self, key: bytes, entry: Entry, lead: int) -> tuple[str, str] | None:
-        """Returns (reason, log message) if a peer's entry must be refused; None if it is acceptable.
+        """Returns (reason, log message) if a peer's entry must be refused, because it is too large, too far in the
+        future, or the store is full; otherwise None.
 
         `lead` is the number of microseconds by which the entry is ahead of this node's wall clock.
         """

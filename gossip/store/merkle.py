@@ -81,7 +81,8 @@ class MerkleTree:
         # An anonymous mmap takes no memory until its pages are written. A dict would take ten times as much when full.
         self._fingerprints = memoryview(mmap(-1, 8 * SUBTREES)).cast("Q")
         self.pending: dict[int, int] = {}
-        """XOR deltas by parent subtree that `propagate` has yet to apply. There are at most 4,096, or 1 ms of work."""
+        """Changes of Merkle hashes, as XOR deltas by parent subtree, that have yet to be applied up to the root. There
+        are at most 4,096, or 1 ms of work."""
 
     def fingerprint(self, subtree: int) -> int:
         """Returns the hash of the Merkle subtree with this number; 0 if the subtree is empty."""
@@ -105,7 +106,7 @@ class MerkleTree:
                 pending[parent] = pending.get(parent, 0) ^ change
 
     def propagate(self) -> None:
-        """Applies the pending deltas to all ancestors of the changed leaves, up to the root."""
+        """Applies the pending XOR deltas of changed Merkle leaves to the hashes of their ancestors, up to the root."""
         while len(changes := self.pending) > _FEW_CHANGES:
             self.pending = {}
             self.toggle(changes)

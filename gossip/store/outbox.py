@@ -23,7 +23,8 @@ MAX_FULL_BATCHES = 1_000
 
 
 class Outbox:
-    """Queues keys in batches. The store calls `add` and `postpone` with its lock held; other methods take that lock."""
+    """Queues written keys for replication, in batches. The store calls `add` and `postpone` with its lock held; other
+    methods take that lock."""
 
     def __init__(self, lock: threading.Lock) -> None:
         """Creates an empty queue of keys to replicate, guarded by `lock`, the store's lock."""
@@ -33,13 +34,15 @@ class Outbox:
         self._full_batches: deque[list[bytes]] = deque(maxlen=MAX_FULL_BATCHES)
         """The earlier batches of keys that wait for replication, oldest first. On overflow, the oldest is dropped."""
         self._claimed: dict[bytes, None] = {}
-        """Keys whose writer is about to wait for acks. Its group commit sends them, so `take` leaves them out."""
+        """Written keys that background replication skips, because their client is about to wait for acks, and they are
+        sent to peers for that wait."""
         self._took_latest = False
         """Whether `take` last returned the newest batch of keys to replicate. It alternates with the older batches."""
         self._wake: Callable[[], None] | None = None
 
     def start(self, wake: Callable[[], None]) -> None:
-        """Starts queuing written keys. `wake` is called when a batch has got its first key, and must not block."""
+        """Starts queuing written keys for replication. `wake` is called when a new batch of keys has got its first key,
+        and must not block."""
         self._wake = wake
 
     def add(self, key: bytes) -> None:
@@ -57,7 +60,7 @@ class Outbox:
 
     def postpone(self, keys: Collection[bytes]) -> None:
         """Lets other writes be sent to peers before these keys, which were just added as part of a bulk load."""
-        postponed = [key for key in keys if key in self._latest]  # the others are in full batches already
+        postponed = [key for key in keys if key in self._latest]  # other keys are in older replication batches
         for key in postponed:
             del self._latest[key]
         if postponed:

@@ -23,8 +23,8 @@ MAX_PATTERNS, MAX_PATTERN_BYTES = 2_000, 128 * 1024
 """Limits on the number and total length of the distinct patterns in an index, which bound it to about 4 MiB."""
 
 MAX_SEARCHED_BYTES = 2 * 1024
-"""Limit on the bytes between a pattern's first and last `*`, summed over an index. Only these bytes are searched for
-within a name, which takes up to the product of both lengths."""
+"""Limit on the bytes between the first and last `*` of a glob pattern, summed over all indexed patterns. Only these
+bytes are searched for within a channel name or key, which takes up to the product of both lengths."""
 
 _ANY = b"."
 _NONE = b"[^\\x00-\\xff]"
@@ -40,12 +40,13 @@ class PatternIndex:
     def __init__(self) -> None:
         self._by_prefix: dict[bytes, dict[bytes, re.Pattern[bytes]]] = {}
         self._prefix_lengths: Counter[int] = Counter()
-        """The number of distinct literal prefixes by their length. `matching` looks up a name's prefix of each
-        length."""
+        """For each length, the number of distinct literal prefixes (the bytes before the first wildcard) of the glob
+        patterns. A name is matched by looking up its prefix of each of these lengths."""
         self._count = self._bytes = self._searched_bytes = 0
 
     def exceeded_limit(self, pattern: bytes) -> str:
-        """Returns a description of the limit that adding this pattern would exceed; empty if the pattern fits."""
+        """Returns a description of the limit on the number or size of indexed glob patterns that adding this pattern
+        would exceed; empty if the pattern fits."""
         if self._count >= MAX_PATTERNS or self._bytes + len(pattern) > MAX_PATTERN_BYTES:
             return f"{MAX_PATTERNS} distinct patterns of {MAX_PATTERN_BYTES} bytes together"
         if self._searched_bytes + _searched_bytes(pattern) > MAX_SEARCHED_BYTES:

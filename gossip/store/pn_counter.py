@@ -70,7 +70,7 @@ _PREFIX = re.compile(rb"\0(.)[0-9a-f]{16}:(?=.)", re.DOTALL)
 for the counter's type, and the node ID."""
 _PREFIX_BYTES = 19
 MAX_COUNTER_KEY_BYTES = MAX_KEY_BYTES - _PREFIX_BYTES
-"""Maximum length of the key of a counter or rate limit, so that the internal keys of its shards are still valid."""
+"""Maximum bytes in the key of a counter or rate limit, so that the longer keys of its per-node shards still fit."""
 
 MAX_DECODED = 1_000
 """Number of recently changed counters whose shards are cached in decoded form."""
@@ -115,11 +115,12 @@ class CounterShard(NamedTuple):
     amount: int
     base: Base
     expiry: int
-    """When the shard stops counting, in microseconds since the Unix epoch; 0 for never."""
+    """When one node's share of a counter drops out of the total, in microseconds since the Unix epoch; 0 for never."""
     write: WriteId
     """The (timestamp, node ID) of the entry in which this share of the counter is stored."""
     is_cached: bool = False
-    """Whether the shard adds to a cache entry. It then counts only while that entry exists, and is evicted with it."""
+    """Whether this share of a counter adds to an evictable cache entry. It then counts only while that entry exists,
+    and is evicted with it."""
     no_evict: bool = False
     """Whether a Redis client began the counter, so that `FLUSHDB` deletes it (see `NO_EVICT`)."""
     is_bound: bool = False
@@ -292,7 +293,7 @@ class CounterShards:
         self._decoded[name][key] = shard
 
     def trim_decoded(self) -> None:
-        """Empties the cache of decoded shards if it is too large.
+        """Empties the cache of decoded counter shards if it holds too many counters.
 
         Call this only when no shard has unwritten changes.
         """
@@ -325,7 +326,8 @@ class CounterShards:
         return name
 
     def _share(self, prefixes: tuple[bytes, ...]) -> tuple[bytes, ...]:
-        """Returns an interned copy of the tuple, so that counters with shards from the same nodes share its memory."""
+        """Interns `prefixes`, the internal key prefixes of a counter's per-node shards, so that counters with shards
+        from the same nodes share one tuple."""
         if prefixes not in self._shared:
             self._shared[prefixes] = prefixes
         return self._shared[prefixes]

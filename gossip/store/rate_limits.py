@@ -33,7 +33,7 @@ MAX_WINDOW_SECONDS = 86_400
 _KEY = re.compile(rb"\0#[0-9a-f]{16}:(([1-9][0-9]{0,4}):.+)", re.DOTALL)
 """Matches the internal key of a node's rate-limit hits. Group 1 is the limit's name, group 2 its window in seconds."""
 MAX_LIMIT_BYTES = MAX_COUNTER_KEY_BYTES - len(b"%d:" % MAX_WINDOW_SECONDS)
-"""Maximum length of the key that a client may give a rate limit."""
+"""Maximum length in bytes of the key that a client may give a rate limit."""
 
 _HITS = re.compile(rb"([0-9]{1,18}) ([0-9]{1,18}) ([0-9]{1,18})")
 """Matches the value of an entry with a node's hits: the window number, the current hits and the previous hits."""
@@ -43,14 +43,15 @@ class NodeHits(NamedTuple):
     """The hits that one node has counted for one rate limit."""
 
     window: int
-    """The number of the window in which the hits were counted, starting at the Unix epoch."""
+    """The number of the rate limit's time window in which the requests were counted, starting at the Unix epoch."""
     current: int
-    """The total cost of the requests that the node admitted in `window`."""
+    """Rate-limit hits (requests, weighted by their cost) that one node admitted in the time window `window`."""
     previous: int
-    """The total cost of the requests that the node admitted in the window before `window`."""
+    """Rate-limit hits (requests, weighted by their cost) that one node admitted in the previous time window."""
 
     def at(self, window: int) -> tuple[int, int]:
-        """Returns the (current, previous) hits as seen from `window`, which is the hits' window or a later one."""
+        """Returns a node's rate-limit hits in the time window number `window`, and in the window before. `window` must
+        not be earlier than the window in which the hits were counted."""
         if window == self.window:
             return self.current, self.previous
         return 0, self.current if window == self.window + 1 else 0
@@ -88,7 +89,7 @@ class SharedHits:
         self.current = 0
         self.previous = 0
         self.unwritten = 0
-        """Hits that are included in `current`, but not yet in this node's stored entry."""
+        """Rate-limit hits of the current time window that this node has counted in memory, but not yet stored."""
         self.nodes = 0
         """Number of nodes that have a stored entry for this rate limit."""
 
@@ -106,7 +107,7 @@ class SharedHits:
         allowed, remaining quota, seconds until more quota is available). After a refusal, the seconds are those until
         the same request would be allowed.
         """
-        left = (self.window + 1) * micros - now  # microseconds until the current window ends
+        left = (self.window + 1) * micros - now  # microseconds until the rate limit's current window ends
         used = self.current
         if self.previous:
             used += math.ceil(self.previous * left / micros - 0.5)  # rounds to the nearest whole hit
@@ -138,7 +139,7 @@ class RateLimits:
 
     def now(self) -> int:
         """Returns the time in microseconds since the Unix epoch. Unlike the wall clock, this time never goes back."""
-        wall = self._clock.wall()  # read first, so that a pause between the two readings can't put the result ahead
+        wall = self._clock.wall()  # before the monotonic clock, so that a pause in between can't put the time ahead
         now = self._clock.monotonic() + self._offset
         if wall > now:
             self._offset += wall - now
@@ -159,7 +160,7 @@ class RateLimits:
         if hits is None:
             hits = self.by_name[name] = SharedHits(window)
         hits.advance(window)
-        latest = max(self._clock.wall() // micros, after.window)  # a peer's clock may be a window ahead
+        latest = max(self._clock.wall() // micros, after.window)  # a peer may be one rate-limit window ahead
         (current, previous), (old_current, old_previous) = after.at(latest), before.at(latest)
         hits.current += current - old_current
         hits.previous += previous - old_previous
@@ -179,10 +180,10 @@ class RateLimits:
         assert match, "this node made the key"
         hits, micros = self.by_name[match[1]], int(match[2]) * MICROS
         issued = self._clock.issue()
-        window = issued // micros  # peers accept only hits whose window has begun by the entry's timestamp
+        window = issued // micros  # peers ignore hits of a rate-limit window later than the entry's timestamp
         current, previous = decode_hits(old, micros).at(window)
         new, late = NodeHits(hits.window, current=hits.unwritten, previous=0).at(self.now() // micros)
-        hits.current -= hits.unwritten  # `on_change` adds these hits again when the entry is stored
+        hits.current -= hits.unwritten  # the buffered rate-limit hits are added back once their entry is stored
         hits.unwritten = 0
         value, attributes = encode_hits(NodeHits(window, current + new, previous + late), micros)
         return Entry(issued, self._node_id, value, attributes)

@@ -61,7 +61,7 @@ class Store:
     """All entries of this node. Safe to use from any thread."""
 
     def __init__(self, node_id: int, clock: HybridClock | None = None, limits: StoreLimits | None = None) -> None:
-        # Keep fewer than 30 attributes here: CPython reads the attributes of a larger object a quarter slower.
+        # Keep `Store` below 30 instance attributes: CPython reads the attributes of a larger object a quarter slower.
         self._table = table = Table(node_id, clock or HybridClock(), limits or StoreLimits())
         self.node_id, self.clock, self.limits = node_id, table.clock, table.limits
         self.lock, self.outbox = table.lock, table.outbox
@@ -123,7 +123,7 @@ class Store:
         while True:
             stored = self.get_stored(key)
             visible = self._visible(key, stored)
-            if self.get_stored(key) is stored:  # otherwise a write has raced with reading the shards, so read again
+            if self.get_stored(key) is stored:  # otherwise a write raced with summing the counter, so read again
                 return visible
 
     def get_stored(self, key: bytes) -> Entry | None:
@@ -236,8 +236,8 @@ class Store:
         with self.lock:
             self._check_writable(items)
             for key, (value, attributes) in items.items():
-                # An expiry counts only within 30 years of the timestamp, so an initial value with a TTL needs the later
-                # stamp.
+                # A TTL ends at most 30 years after its entry's timestamp, so an initial value with a TTL is dated in
+                # 2020, not 1970.
                 stamp = REVISED_SEED_TIME if expiry_of(attributes) else SEED_TIME
                 entry = Entry(stamp=stamp, origin=0, value=value, attributes=attributes)
                 self._table.set(key, entry._replace(origin=fingerprint(key, entry)))
@@ -342,7 +342,7 @@ class Store:
             if entry:
                 self.capacity.check({key: (entry.value, entry.attributes)})
                 self._ttl_changer.apply(key, entry)
-                # The caller gets the changed value even if its new expiry has passed already.
+                # The caller gets the value back even if the expiry that it has just set has passed already.
                 visible = self._visible(key, entry) or entry._replace(value=visible.value)
             if flags_of(visible.attributes) is not None:
                 self.touch(key)

@@ -30,16 +30,16 @@ class Sweeper:
         self._thread = threading.Thread(target=self._run, name="sweep", daemon=True)
 
     def start(self) -> None:
-        """Starts the sweeper thread."""
+        """Starts the background thread that removes expired and evicted entries."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Asks the sweeper thread to end, without waiting for it."""
+        """Asks the thread that removes expired and evicted entries to end, without waiting for it."""
         self._stopping.set()
 
     @property
     def alive(self) -> bool:
-        """Whether the sweeper thread is running."""
+        """Whether the background thread that removes expired and evicted entries is running."""
         return self._thread.is_alive()
 
     def _run(self) -> None:
@@ -59,7 +59,7 @@ class Sweeper:
                         log.warning("the map is full, so it drops cached values and sessions; see MAX_STORE_BYTES")
                     if next(sweeps) % self.RELEASE_EVERY == 0:
                         _release_free_memory()
-            except Exception:  # a bug may cost one sweep, but must not end the thread
+            except Exception:  # a bug may cost one round of expiry, but must not end the thread
                 log.exception("removing expired keys failed")
 
     def _next_second(self) -> float:

@@ -28,7 +28,8 @@ from gossip.store.outbox import Outbox
 T = TypeVar("T")
 
 LOCK_BATCH_SIZE = 100
-"""Entries that a long job handles per acquisition of the lock. That takes about 0.5 ms, so writers hardly wait."""
+"""Entries that a long job, such as expiry or a merge, handles per acquisition of the store's lock. That takes about 0.5
+ms, so writers hardly wait."""
 
 MIN_ENTRY_LIMIT = 1_000
 """Number of entries that a store may hold however small its byte limit is. They take a third of a megabyte."""
@@ -68,7 +69,7 @@ class StoreLimits(NamedTuple):
     skew_micros: int = 60 * MICROS
     """Microseconds by which the timestamp of a peer's entry may be ahead of this node's wall clock."""
     tombstone_micros: int = 24 * 3600 * MICROS
-    """Microseconds for which a tombstone is kept, unless tombstones exceed their quota."""
+    """Microseconds for which a tombstone is kept, unless tombstones take more than their share of the store."""
     min_tombstone_micros: int = 300 * MICROS
     """Microseconds for which a tombstone is kept at least, unless `tombstone_micros` is less or the store is full."""
 
@@ -132,7 +133,7 @@ class Listeners:
     catch_up: list[Callable[[bytes], None]] = field(default_factory=list)
     """Callbacks that apply a running cache flush or timestamp correction to one key that is about to be written."""
     unlocked: list[Callable[[], None]] = field(default_factory=list)
-    """Callbacks for the follow-up work of a change, which run once the lock is released."""
+    """Callbacks that run after entries have changed, once the store's lock is released, e.g. to wake watchers."""
 
 
 class Table:
@@ -205,7 +206,7 @@ class Table:
             while start < stop:
                 branch = start // _LEAVES_PER_BRANCH
                 end = min(stop, (branch + 1) * _LEAVES_PER_BRANCH)
-                if self.merkle_tree.fingerprint(1 + branch):  # an empty branch has the fingerprint 0, and is skipped
+                if self.merkle_tree.fingerprint(1 + branch):  # skips an empty subtree, whose Merkle hash is 0
                     yield from compress(range(start, end), self.leaves[start:end])
                 start = end
 
@@ -387,7 +388,7 @@ class Table:
             index = leaf_index(key)
             leaf, subtree = self.leaves[index] or {}, FIRST_LEAF + index
             if len(leaf) <= 1:
-                # Recomputing a leaf with one entry takes one hash; removing the old entry's hash would take a second.
+                # Rehashing a Merkle leaf with one entry takes one hash; XORing the old entry out would take another.
                 delta = self.merkle_tree.fingerprint(subtree)
                 for only_key in leaf:
                     delta ^= fingerprint(only_key, leaf[only_key])

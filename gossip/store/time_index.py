@@ -20,7 +20,7 @@ MAX_UNSORTED = 500
 """Number of added keys that may wait to be sorted into the index. Sorting them in takes up to half a millisecond."""
 
 MAX_BLOCK_LENGTH = 1_000
-"""Maximum number of keys in one block of the index. A longer block is split in two."""
+"""Maximum number of keys in one block (sorted run) of the index of keys by time. A longer block is split in two."""
 
 
 class _Block:
@@ -43,7 +43,8 @@ class TimeIndex:
         """The last (time, key) of each block, or sorted run of keys, for finding a key's block by bisection."""
         self._unsorted: dict[bytes, int] = {}
         self._first_unsorted = NEVER
-        """A lower bound for the times, in microseconds, of the keys that wait to be sorted in."""
+        """A lower bound for the times, such as expiries, of the keys that were added to the index but are not sorted
+        yet. It is in microseconds."""
 
     def add(self, key: bytes, time: int) -> None:
         """Adds a key to the index at a time in microseconds, such as its expiry. Does nothing if the time is 0."""
@@ -169,10 +170,10 @@ class TimeIndex:
         return found
 
     def sort(self) -> None:
-        """Sorts all recently added keys into the index."""
+        """Sorts all recently added keys into the index, by their time, such as expiry or last use."""
         if self._unsorted:
             items = sorted(zip(self._unsorted.values(), self._unsorted, strict=True))
-            # Times mostly grow, so most items come after all sorted keys and can be appended in bulk.
+            # Expiry and last-use times mostly grow, so most new keys sort last, and can be appended in bulk.
             first_appended = bisect_right(items, self._last_items[-1]) if self._last_items else 0
             for item in items[:first_appended]:
                 self._insert(item)
@@ -181,7 +182,7 @@ class TimeIndex:
         self._first_unsorted = NEVER
 
     def _append(self, items: list[tuple[int, bytes]]) -> None:
-        """Appends sorted (time, key) items that all come after the last key of the last block."""
+        """Appends sorted (time, key) pairs to the index. They must all come after its last sorted key."""
         while items:
             if not self._blocks or len(self._blocks[-1].keys) >= MAX_BLOCK_LENGTH:
                 self._blocks.append(_Block(times=array("Q"), keys=[], read_times=array("Q")))
@@ -196,7 +197,8 @@ class TimeIndex:
             self._last_items[-1] = appended[-1]
 
     def _insert(self, item: tuple[int, bytes]) -> None:
-        """Inserts a (time, key) item that belongs within the existing blocks. Splits a block that gets too long."""
+        """Inserts a (time, key) pair into the block (sorted run of keys) whose range covers it. Splits a block that
+        gets too long."""
         time, key = item
         at = bisect_left(self._last_items, item)
         block = self._blocks[at]
@@ -216,7 +218,8 @@ class TimeIndex:
             self._last_items.insert(at, (first.times[-1], first.keys[-1]))
 
     def _find(self, key: bytes, time: int) -> tuple[int, _Block, int] | None:
-        """Returns (block number, block, position in the block) of the key with this time; None if no block holds it."""
+        """Finds the key indexed at `time`, in microseconds. Returns the number of its block (sorted run of keys), the
+        block, and its position in the block; None if no block holds it."""
         at = bisect_left(self._last_items, (time, key))
         if at == len(self._blocks):
             return None
@@ -229,7 +232,8 @@ class TimeIndex:
         return (at, block, position) if block.times[position] == time else None
 
     def _on_removed(self, at: int) -> None:
-        """Updates the recorded last item of block number `at` after a removal, or deletes the block if it is empty."""
+        """Updates the cached last (time, key) of block number `at`, a sorted run of keys, after a key was removed from
+        it. Deletes the block if it is empty."""
         block = self._blocks[at]
         if block.keys:
             self._last_items[at] = block.times[-1], block.keys[-1]
@@ -264,9 +268,9 @@ class ExpiryQueue(TimeIndex):
 
 
 def _position(block: _Block, time: int, key: bytes) -> int:
-    """Returns the position at which (time, key) belongs in a block.
+    """Returns the position at which (time, key) belongs in `block`, a run of keys sorted by time in microseconds.
 
-    The item must not come after the block's last item.
+    The pair must not come after the block's last pair.
     """
     position = bisect_left(block.times, time)
     if block.times[position] != time or block.keys[position] >= key:

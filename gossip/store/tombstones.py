@@ -69,19 +69,22 @@ class Pool:
 
     def __init__(self, watermark_key: bytes, limits: StoreLimits, quota: int) -> None:
         self.watermark_key = watermark_key
-        """The internal key that stores and replicates the time up to which this kind of tombstones is dropped early."""
+        """The internal key that replicates the time up to which a full store drops one group of tombstones early:
+        either those of deletes, or those of expired and evicted keys."""
         self.watermark = 0
-        """Tombstones of this kind are dropped early if their delete or expiry was at or before this time, in
-        microseconds since the Unix epoch."""
+        """Time up to which a full store drops one group of tombstones early (either of deletes, or of expired and
+        evicted keys), in microseconds since the Unix epoch. It applies to the time of the delete or expiry."""
         self.count = 0
         self.size = 0
-        """Bytes of the keys and attributes of the pool's tombstones."""
+        """Bytes of the keys and attributes of one group of tombstones: of deletes, or of expired and evicted keys."""
         self.by_age = ExpiryQueue()
-        """The keys of the pool's tombstones, ordered by the time of the delete or expiry."""
+        """The keys of one group of tombstones (of deletes, or of expired and evicted keys), ordered by the time of the
+        delete or expiry."""
         self._reserved_count, self._reserved_size = limits.entries // quota, limits.store_bytes // quota
 
     def exceeds_reserve(self, shed_count: int = 0, shed_size: int = 0) -> bool:
-        """Returns whether this kind of tombstones exceeds the reserve that even a full store keeps.
+        """Returns whether this group of tombstones (of deletes, or of expired and evicted keys) exceeds the number or
+        bytes that even a full store keeps.
 
         `shed_count` tombstones of `shed_size` bytes in total are taken as dropped already.
         """
@@ -119,9 +122,10 @@ class Tombstones:
 
     def __init__(self, limits: StoreLimits) -> None:
         self.lifetime = limits.tombstone_micros
-        """Microseconds for which a tombstone is kept, unless tombstones exceed their quota."""
+        """Microseconds for which a tombstone is kept, unless tombstones take more than their share of the store."""
         self.min_lifetime = min(limits.min_tombstone_micros, self.lifetime)
-        """Microseconds for which a tombstone is kept even above the quota, unless a full store needs its space."""
+        """Microseconds for which a tombstone is kept even if tombstones take more than their share of the store, unless
+        a full store needs the memory for values."""
         self._max_count, self._max_size = limits.entries // TOMBSTONE_QUOTA, limits.store_bytes // TOMBSTONE_QUOTA
         self.count = 0
         self.size = 0
@@ -139,7 +143,7 @@ class Tombstones:
         """Tombstones of expired and evicted values, and of internal keys."""
         self.deletes = Pool(b"\0-deletes", limits, TOMBSTONE_QUOTA)
         self.pools = self.leftovers, self.deletes
-        """The two kinds of tombstones, in the order in which a full store drops them early."""
+        """The tombstones of expired and evicted keys, then those of deletes: a full store drops them in this order."""
         self._by_watermark_key = {pool.watermark_key: pool for pool in self.pools}
         self._by_need = ExpiryQueue()
         """The keys of tombstones that hide only expiring values, ordered by when the last such value expires."""
@@ -201,7 +205,7 @@ class Tombstones:
         return absent_since(tombstone) <= self.leftovers.watermark and not _is_delete(key, tombstone)
 
     def is_due(self, now: int) -> bool:
-        """Returns whether there may be tombstones to drop, for their age or to free space. Needs no lock.
+        """Returns whether there may be tombstones to drop, for their age or because the store is full. Needs no lock.
 
         `now` is in microseconds since the Unix epoch.
         """
@@ -258,7 +262,7 @@ class Tombstones:
         """
         gc_watermark = self._clamp(gc_watermark, now)
         if gc_watermark <= max(self.gc_watermark, now - self.lifetime):
-            return []  # the next sweep drops all tombstones up to this time anyway
+            return []  # regular tombstone GC is about to drop all tombstones of that age anyway
         return [key for pool in self.pools for key in pool.by_age.until(gc_watermark, pool.count)]
 
     def _clamp(self, gc_watermark: int, now: int) -> int:

@@ -83,10 +83,11 @@ class TtlChanger:
         if plain and plain.write_id == base.write_id and has_value(plain, now):
             if not unbound:
                 return self._change_plain(plain, wanted)
-            # Counter shards with their own expiry take on the new TTL only if the entry is replaced, not changed in
-            # place. Partitioned nodes may still have these shards without an expiry.
+            # Counter shards with their own expiry take on a new TTL only if the counter's entry gets a new revision
+            # number (count of TTL changes). Partitioned nodes may still have these shards without an expiry.
             return self._revise(plain, wanted, shadowed_expiry=NEVER)
-        # A counter shard that shares a value's TTL proves that the value exists, so no placeholder may replace it.
+        # A counter shard that shares the TTL of the counter's start value proves that this value exists, so no entry
+        # with the value 0 may stand in for it.
         if len(unbound) < len(shards):
             raise BaseMissing
         return self._anchor(base.write_id, wanted)
@@ -114,7 +115,8 @@ class TtlChanger:
     def _change_plain(self, plain: Entry, wanted: bytes) -> Entry:
         """Returns the unexpired entry `plain` with the `wanted` attributes, such that it wins merges against `plain`.
 
-        The attributes change in place if that is enough. Otherwise the entry is also ordered right after `plain`.
+        Attributes that win the merge tie-break anyway, such as a later expiry, are simply replaced. Otherwise 1 is also
+        added to the entry's node ID, which orders it right after `plain`.
         """
         old_expiry, expiry = expiry_of(plain.attributes), expiry_of(wanted)
         _, history = split_attributes(plain.attributes)
