@@ -45,8 +45,9 @@ class HybridClock:
         """The greatest timestamp issued or observed so far, in microseconds since the Unix epoch; 0 before the
         first."""
         self._checkpoint = self.monotonic(), wall()
-        """Readings of (monotonic clock, wall clock) from the last time that `latest` was not far ahead of the wall
-        clock. `backward_step_micros` compares them with new readings to measure a backward step of the wall clock."""
+        """Readings of (monotonic clock, wall clock) from the last time that no timestamp issued or observed was far
+        ahead of the wall clock. `backward_step_micros` compares them with new readings to measure a backward step of
+        the wall clock."""
 
     def issue(self) -> int:
         """Returns a new timestamp: the greater of the wall clock time and the latest timestamp plus 1 microsecond."""
@@ -70,16 +71,18 @@ class HybridClock:
             self._checkpoint = self.monotonic(), wall
 
     def backward_step_micros(self) -> int:
-        """Returns the microseconds by which the wall clock was stepped back since `check` last saved its readings.
+        """Returns the microseconds by which the wall clock was stepped back since `_checkpoint` recorded both clocks.
 
-        Returns 0 until those readings are 5 s old (STEP_SETTLE_MICROS), because the wall clock may be stepped forward
-        again. The result is rounded to 0.1 s, so that all nodes on one machine get the same result. It is rounded down,
-        so that a corrected timestamp is not below the timestamp of an earlier write.
+        Returns 0 until the checkpoint is 5 s old (STEP_SETTLE_MICROS), because the wall clock may be stepped forward
+        again. Clock repair subtracts the result from timestamps that are now in the future. It is rounded to 0.1 s, so
+        that nodes that share a machine's clock give an entry the same new timestamp. It is rounded down, so that the
+        new timestamp is not below that of an earlier write.
         """
         monotonic_then, wall_then = self._checkpoint
         elapsed = self.monotonic() - monotonic_then
         if elapsed < STEP_SETTLE_MICROS:
             return 0
-        # If the wall clock jumped ahead and back between two saved readings, only the latest timestamp shows the jump.
+        # If the wall clock jumped ahead and back since the checkpoint, comparing it with the monotonic clock shows
+        # nothing. But a timestamp issued in between is still ahead, so take `latest` into account.
         expected_wall = max(wall_then + elapsed, self.latest)
         return (expected_wall - self.wall() - _ROUNDING_MICROS // 2) // _ROUNDING_MICROS * _ROUNDING_MICROS

@@ -98,8 +98,8 @@ class Tally:
 
     def __init__(self) -> None:
         self._own_starts: list[float] = []
-        """Monotonic start times, in seconds, of counted requests that began before the other requests that the next
-        call of `time` measures together."""
+        """Monotonic start times, in seconds, of answered requests that began before the current batch of requests, such
+        as those that waited for acks. The next call of `time` records their durations."""
         self.counts: dict[str, dict[int, int]] = {}
         """Number of requests by method label and status."""
         self.durations = [0] * (len(DURATION_BOUNDS) + 1)
@@ -107,7 +107,7 @@ class Tally:
         self.seconds = 0.0
         """Sum of the durations of all timed requests, in seconds."""
         self.untimed = 0
-        """Number of requests that `count` has counted, but whose duration `time` has not recorded yet."""
+        """Number of requests in the current batch: answered, but not yet in the duration histogram."""
 
     def count(self, method: str, status: int) -> None:
         """Counts one answered request by method label and status. The next call of `time` records its duration."""
@@ -118,16 +118,18 @@ class Tally:
             self.counts.setdefault(method, {})[status] = 1
 
     def set_own_start(self, start: float) -> None:
-        """Gives the last counted request its own `start`, in monotonic seconds, because it began before the other
-        requests that the next call of `time` measures together."""
+        """Makes the duration of the request just passed to `count` begin at `start`, in monotonic seconds.
+
+        Without this call, a request's duration begins when its batch of requests began.
+        """
         self.untimed -= 1
         self._own_starts.append(start)
 
     def time(self, start: float) -> float:
-        """Records the durations of all requests that are counted but not yet timed. Returns the current monotonic time.
+        """Records the durations of the requests answered since the last call. Returns the current monotonic time.
 
-        Each request is taken to have run from the monotonic time `start` until now, unless `set_own_start` gave it its
-        own start time.
+        Each request is taken to have run from the monotonic time `start` until now, unless an earlier start was
+        recorded for it with `set_own_start`.
         """
         now = monotonic()
         if self._own_starts:
@@ -207,7 +209,8 @@ class Metrics:
         self.cache_misses = Counter()
         """Number of keys that memcached and Redis clients read and that had no value."""
         self.exchanges_started = LabelledCounter("agreed", "complete", "partial")
-        """Number of anti-entropy exchanges that this node initiated and finished, by result."""
+        """Number of anti-entropy exchanges that this node initiated and finished, by result: `agreed` (equal stores),
+        `complete` (equal but for writes made meanwhile) or `partial` (entries were left out or refused)."""
         self.exchanges_failed = Counter()
         """Number of anti-entropy exchanges that this node initiated and that failed because of the peer."""
         self.exchanges_answered = Counter()

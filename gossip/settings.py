@@ -178,7 +178,8 @@ _OPTIONAL_PORT = _PORT._replace(parse=lambda text: _PORT.parse(text) if text els
 _FILE = _text_type("file", "the path of a file that can be read")
 # A name has at most 255 bytes, because the wire format encodes its length in one byte.
 _NAME = _text_type("name", "up to 255 printable bytes", max_bytes=255)
-# The cluster name keeps its quotes, because peers compare it byte for byte, and nodes of release 0.3.0 keep them.
+# Quotes around the configured cluster name are not stripped, unlike those of other settings: release 0.3.0 treats them
+# as part of the name, and peers compare names byte for byte.
 _VERBATIM_NAME = _NAME._replace(is_verbatim=True)
 _LISTEN_HOSTS = ValueType(
     "addresses", "IP addresses or localhost without port, separated by commas; :: means all", _parse_listen_hosts

@@ -53,7 +53,8 @@ class EventEncoder:
         self._store = store
         self._changes = store.changes
         self._until = 0
-        """The sequence number of the last map change to send while the streaming thread serves each watcher once."""
+        """The sequence number of the newest map change that watchers may be sent. It stays fixed during each pass of
+        the streaming thread over the watchers, so that they can share the encoded events."""
         self._pages: BoundedDict[tuple[int, KeyFilter], tuple[bytes, int] | None] = BoundedDict(_CACHED_PAGES)
         """Cached batches of events for watchers.
 

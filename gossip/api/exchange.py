@@ -108,8 +108,8 @@ def token_hash(services: ApiServices, request: Request) -> Response:
 def _admit(services: ApiServices, request: Request) -> str:
     """Returns the IP address of a request's sender. Raises HttpError if the sender must be a known peer but isn't.
 
-    The status is 503, because a node that gets 403 takes this node for one of another cluster, and starts without its
-    map. A new pod is refused, too, until DNS lists it.
+    A new pod is refused, too, until DNS lists it. The status is 503, so that it retries. After a 403, it would assume
+    that this node is in another cluster, and begin to serve clients without copying this node's map.
     """
     admission, source = services.admission, request.client_ip
     if not admission or _is_signed(services, request):
@@ -188,7 +188,8 @@ def _answer(
     """Returns the signed answer to a message from the IP address `host`, compressed if possible and worthwhile.
 
     `challenge` has the request's method, path, time and nonce, which the signature covers; with None, the answer is
-    unsigned. With `briefly`, the answer leaves out the map entries for the peer if they are large. Raises PeerFault.
+    unsigned. An answer may carry map entries that the sender lacks. With `briefly`, they are left to a later gossip
+    round if they exceed MAX_BRIEF_BYTES in total. Raises PeerFault.
     """
     body = services.receiver.answer(message, host, briefly)
     headers, coding = ACCEPTED_CODING, ""

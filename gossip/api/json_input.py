@@ -165,7 +165,8 @@ def parse_item(
     """Returns (value, encoded expiry and content type) for `item`, the JSON object of one key. Raises HttpError.
 
     `expiry_after` converts the object's `ttl` in seconds to an expiry time, in microseconds since the Unix epoch.
-    Without a `ttl`, the expiry is `default_expiry`, or if that is 0, the object's own `expiry` field.
+    `default_expiry` is the expiry time that the request sets for all its keys without a `ttl`, or 0 for none. It
+    overrides the object's `expiry` field, which may be left over from an earlier read of the key.
     """
     if not isinstance(item, dict) or (item.get("value") is None) == (item.get("base64") is None):
         raise HttpError(422, f"the value of {key[:100]!r} must be an object such as {_ITEM}")

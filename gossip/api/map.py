@@ -32,10 +32,10 @@ SMALL_VALUE_BYTES = 1024
 """Values under this many bytes are copied into their `key=value` response line. Larger values are sent without a copy.
 """
 _FEW_KEYS = COALESCE_BYTES // SMALL_VALUE_BYTES
-"""The maximum number of keys in a read for which small values are copied into the response lines.
+"""The maximum number of keys in a read for which small values are copied into the response's `key=value` lines.
 
-A response for more keys only references the stored values, so it needs none of the server's memory budget for bodies in
-flight. If a slow reader held budget for such a response, all large request bodies would have to wait.
+With more keys, the copies would have to be charged to the server's memory budget, and a slow reader could then keep
+other clients' large requests waiting for memory. So such a response only references the stored values.
 """
 MAX_JSON_VALUES = 16 * 2**20
 """Maximum total size in bytes of the values in one JSON response, which is built in memory before it is sent."""
@@ -151,7 +151,9 @@ def read_value(services: ApiServices, request: Request) -> Response:
         return ABSENT
     headers = request.head.headers
     if has_condition(headers) or b"if-modified-since" in headers:
-        # Last-Modified stays the same when one node's additions to a counter expire, or when SEED_FILE is edited.
+        # If-Modified-Since is honoured only if Last-Modified changes with every change of the value (`has_date`). That
+        # is not so for a counter, parts of which can expire, or for initial values from SEED_FILE, whose fixed
+        # timestamps (at most REVISED_SEED_TIME) stay the same when the file is edited.
         has_date = not keyspace.is_counter(key) and entry.stamp > REVISED_SEED_TIME
         if is_not_modified(headers, entry, has_date):
             return Response(304, headers=entry_headers(entry))

@@ -61,7 +61,7 @@ def publisher_must_wait(services: ApiServices, request: Request) -> bool:
     try:
         return services.broker.must_wait(_parse_channel(request.head.query), request.body)
     except WriteRefused:
-        # A pub/sub message that the broker rejects does not block. `publish` gets the same error, and reports it.
+        # A refused message needs no worker thread: `publish` will hit this WriteRefused, too, and report it at once.
         return False
 
 
@@ -163,7 +163,8 @@ class Subscription:
         """Registers the subscriptions with the broker. Raises TooManySubscriptions; `close` must be called even
         then.
         """
-        # Each use of `self._receive` creates a new bound method, so this client's channels and patterns share one.
+        # Each use of `self._receive` creates a new bound method object. Create it once, so that all subscriptions of
+        # this client store the same callback, which saves memory.
         receive = self._receive
         for name, is_pattern in self._names:
             self._broker.subscribe(name, receive, is_pattern)
@@ -177,7 +178,8 @@ class Subscription:
         if not self._is_connected:
             return self._connect(now)
         if now >= self._next_at:
-            # Clear the flag before reading the send queue, so that a new pub/sub message wakes the streaming thread.
+            # Mark this subscriber as needing a wake-up before reading its queue. A message that arrives after the read
+            # then makes `_receive` wake the streaming thread, instead of going unnoticed.
             self._is_awake = False
         if self._is_too_slow:
             log.warning("subscriber disconnected, because too many messages were waiting for it")
@@ -186,8 +188,8 @@ class Subscription:
             return _TOO_SLOW
         chunk = self._backlog.take(self.queue) or (_KEEPALIVE if now >= self._keepalive_at else b"")
         if chunk:
-            # During a burst, more pub/sub messages are likely, so the streaming thread checks this subscriber again
-            # after _BATCH_SECONDS, and publishers need not wake the thread.
+            # If this chunk closely follows the previous one, more messages are likely. `_is_awake` then makes the
+            # streaming thread call `next_chunk` again after _BATCH_SECONDS, so that publishers need not wake it.
             self._is_awake = now < self._next_at + _BATCH_SECONDS
             self._keepalive_at, self._next_at = now + KEEPALIVE_SECONDS, now + _BATCH_SECONDS
         return chunk

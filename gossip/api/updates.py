@@ -109,7 +109,8 @@ def take_value(services: ApiServices, request: Request) -> Response:
     taken: list[Entry | None] = []
 
     def take(entry: Entry | None) -> bool:
-        # The store calls this function under its lock, just before it deletes the key, so only one client gets `entry`.
+        # The store calls `take` and deletes the key under one lock, so of concurrent POST /take requests, only one gets
+        # the value.
         taken.append(entry)
         return condition is None or condition(entry)
 

@@ -263,7 +263,8 @@ class AsyncKept(KeptKey):
         await self._write()
         closed = asyncio.Event()
         task = asyncio.create_task(self._renew_until(closed))
-        # Only this process deletes the key at the end of the `async with` block; a forked child must not.
+        # The key that this object keeps alive is deleted when the `async with` block ends. Register that cleanup for
+        # this process only, so that a forked child that leaves the block does not delete its parent's key.
         self._cleanup = PerProcess[Any](AsyncExitStack)
         self._cleanup.get().push_async_callback(self._stop, closed, task)
         return self

@@ -258,7 +258,8 @@ class MirroredKeys(Mapping[str, bytes]):
         return self._values
 
     def _follow_again(self) -> threading.Thread:
-        # Reload the client-side copy of the keys, because the parent may have forked while it applied a change.
+        # This runs in a forked child. Reload all keys from the node, because the fork may have happened while the
+        # parent's thread was halfway through updating `_values`.
         self._complete = False
         return self.follow_in_thread()
 
@@ -353,7 +354,7 @@ class KeptKey:
         self._renewal_delay = ttl / RENEWALS
         """Seconds to wait before the next renewal of the key's TTL."""
         self._etag: str | None = None
-        """The key's ETag after this object last wrote the key or renewed its TTL; None before the first write."""
+        """The ETag from the latest write or TTL renewal that `_write` made for `_key`; None before the first write."""
 
     async def _write(self) -> None:
         """Renews the key's TTL, or writes the value on the first call and whenever the key has disappeared.

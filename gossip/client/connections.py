@@ -37,7 +37,8 @@ PATIENCE_SECONDS = 5.0
 """Default seconds to wait for a response from a slow node that still answers a liveness probe (`GET /stats`). A
 bootstrapping node holds requests for up to 4 s."""
 JUST_ARRIVED_SECONDS = 0.01
-"""Seconds to wait for a slow request's response after a liveness probe of the node fails, in case it just arrived."""
+"""Seconds to still wait for a slow request's response after a liveness probe of the node has failed, because the
+response may have arrived during the probe."""
 
 MAX_TIMEOUT_SECONDS = 1_000_000.0
 """Cap for a client's timeout, in seconds. Longer or infinite timeouts are reduced to it, because sockets accept no
@@ -267,7 +268,8 @@ class Connections:
         self._idle = per_owner(list)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # Pickle only the constructor's arguments, so that a copy without a URL looks for the node on its own machine.
+        # Pickle only the constructor's arguments, not the node URL that was found by trying DEFAULT_URLS. If the caller
+        # gave no URL, the unpickled object then searches again on the machine where it is unpickled.
         return Connections, self._arguments
 
     async def send(self, request: HttpRequest) -> HttpResponse:

@@ -44,7 +44,8 @@ _MAX_BACKLOG_BYTES = 64 * 1024
 """With more bytes of unsent replies than this, a connection is backed up, and its further commands wait."""
 
 _MAX_UNREAD_BYTES = 64 * 1024
-"""A backed-up client with more bytes of unparsed input than this is assumed to be pipelining without reading."""
+"""A client whose commands wait for it to read replies, and that has more bytes of unparsed input than this, is assumed
+to send without reading. Its replies are then queued further, because waiting would deadlock."""
 
 STALL_SECONDS = 1.0
 """Seconds that a client with a full reply queue may read nothing before its commands get errors instead of running."""
@@ -102,7 +103,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._call = Call(0.0)
         """The current command's label, keys and start time, for metrics and the access log."""
         self._blocking_step: Callable[[], None] | None = None
-        """The call, such as a wait for acks, that would have blocked the event loop. A worker thread runs it first."""
+        """A call, such as a wait for acks, that would have blocked the event loop. A worker thread makes this call
+        before it runs the client's further commands."""
         self._may_block = False
         """Whether a worker thread, rather than the event loop, is serving the connection now."""
         self._has_input = False
@@ -118,7 +120,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Whether commands get an error reply instead of running (load shedding), until the client reads its
         replies."""
         self._errors_owed = 0
-        """Number of error replies still to send for commands that load shedding refused. A mere count bounds memory."""
+        """Number of error replies still to send for commands refused under overload. The replies are counted instead of
+        queued, so that they take no memory."""
         self._work_started = 0.0
         self._is_idle = False
         """Whether all input is processed, and no reply waits for acks or for the socket.
@@ -224,7 +227,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         return True
 
     def flush(self) -> bool:
-        if self._is_idle:  # a single GET or SET has run on the fast path, so only its reply needs handling
+        # Still idle after input: a single GET or SET has bypassed the parser, and only its reply is left to send.
+        if self._is_idle:
             self._output.send()
             if not self._output.backlog_bytes:
                 return True
@@ -249,14 +253,16 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _park(self) -> None:
         """Sends the client's writes to the peers, and has the event loop resume the client on their acks or timeout."""
-        # A worker thread waits for the acks if the connection is closing, at EOF or shedding load (the event loop would
-        # spin), or if the writes need several messages.
+        # A worker thread waits for the acks if the connection is closing, at EOF or refusing commands, because the
+        # event loop would busy-poll its socket. It also does if the written keys don't fit in one message to the peers.
         if self._is_closing or self._input_has_ended or self._is_shedding or self._replies.record.is_large:
             self._block(self._await_acks)
             return
         self._send_writes()
         self.deadline = self._replies.deadline
-        if not self._may_block:  # only the event loop may set the ack timer; it does so when a worker hands back
+        # Only the event loop may schedule its wake-up for the ack timeout. If a worker thread is serving the
+        # connection, the loop does so when it gets the connection back.
+        if not self._may_block:
             self.server.wake_at(self.deadline)
 
     def prepare_for_thread(self) -> None:
@@ -480,7 +486,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Logs unparsable input, queues a final error reply, and marks the connection for closing."""
         self._is_closing, self._call = True, Call(time.monotonic())
         self._release_input()
-        if self._errors_owed:  # the client would take a parse error for the reply to an earlier, refused command
+        # Commands refused under overload still await their error replies. The client would take the parse error for one
+        # of those, so disconnect it without a reply.
+        if self._errors_owed:
             raise ClientGone
         if isinstance(error, ForeignProtocol):
             log.warning(error.warning)
@@ -550,8 +558,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _set_deadlines(self) -> None:
         """Starts or clears the timeouts for a partly received command, and for a client that does not read."""
-        # The command timeout does not run while the client is waiting for this node: for a held reply, or for its input
-        # to be parsed. Unparsed input does time out if it holds reserved memory, which other clients may need.
+        # The timeout for a partly received command does not run while this node causes the delay: a reply waits for
+        # acks, or input waits to be parsed. Unparsed input does time out if it has reserved part of the server's memory
+        # budget for large requests, which other clients may need.
         is_waiting_for_node = self._replies.held or (self._has_input and not self._reserved)
         if not self._parser.is_within_command or is_waiting_for_node or self._is_closing:
             self._command_deadline = 0.0

@@ -37,18 +37,21 @@ class ClientMemory:
     """The memory accounts of all Redis and memcached clients, their total, and its limits. Thread-safe."""
 
     def __init__(self, max_value_bytes: int, evictions: Counter, max_reply_bytes: int = MAX_REPLY_BYTES) -> None:
-        """`evictions` is the metric that counts the clients disconnected for holding too much memory."""
+        """Sets the memory limits for all clients' buffers. The metric `evictions` counts the clients that are
+        disconnected to keep these limits."""
         self.max_reply_bytes = max(max_reply_bytes, 2 * max_value_bytes)
         self.max_queued_bytes = self.max_reply_bytes + _QUEUE_SLACK_BYTES
-        """While all clients together hold fewer bytes, replies are queued for clients that pipeline without reading."""
+        """While the buffers of all clients together take fewer bytes than this, replies are queued even for clients
+        that send commands without reading."""
         self.max_bytes = self.max_queued_bytes + _RESERVE_BYTES
-        """When all clients together hold more bytes, the client that holds the most is disconnected."""
+        """When the buffered input and replies of all clients together take more bytes than this, the client that uses
+        the most is disconnected."""
         self.total = 0
         self.lock = threading.Lock()
         self.accounts: set[Account] = set()
         self.holders: dict[int, int] = {}
-        """For each value or message that is queued for clients, the number of references to it, by the object's
-        `id`."""
+        """How many times each value or message is in clients' queues, by the object's `id`, so that its size counts
+        only once in `total`."""
         self._evictions = evictions
 
     def evict_larger(self, account: "Account", needed: int, limit: int) -> bool:
@@ -96,7 +99,7 @@ class Account:
             memory.accounts.add(self)
 
     def set_private(self, size: int) -> None:
-        """Sets the number of bytes that only this client holds, and updates the total of all clients."""
+        """Sets the bytes of this client's unshared memory, such as its unparsed input. Updates all clients' total."""
         with self._memory.lock:
             if not self.is_closed:
                 growth, self.private_bytes = size - self.private_bytes, size
@@ -111,7 +114,10 @@ class Account:
         self._count(objects, 1)
 
     def release(self, objects: Iterable[tuple[object, int]]) -> None:
-        """Stops charging these (object, size in bytes) pairs to this client's memory. Also works after `close`."""
+        """Subtracts values or messages that are no longer queued for this client from its memory use.
+
+        `objects` are (object, size in bytes) pairs that were passed to `hold`. Also works after `close`.
+        """
         self._count(objects, -1)
 
     def _count(self, objects: Iterable[tuple[object, int]], sign: int) -> None:
@@ -151,7 +157,10 @@ class Account:
             self._memory.evict(self)
 
     def close(self) -> bool:
-        """Stops counting the bytes that only this client holds. Returns False if `close` was called before."""
+        """Subtracts this client's unshared memory, such as its unparsed input, from the total of all clients.
+
+        Returns False if `close` was called before.
+        """
         with self._memory.lock:
             was_open, self.is_closed = not self.is_closed, True
             self.size -= self.private_bytes

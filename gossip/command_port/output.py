@@ -50,7 +50,7 @@ class Output:
         self._account = account
         self._new: list[bytes] = []
         self.new_bytes = 0
-        """Number of bytes added since the last `send`."""
+        """Bytes of the replies that were buffered since the last attempt to write to the socket (`send`)."""
         self._backlog: deque[bytes] = deque()
         self._offset = 0
         """Number of bytes of the oldest queued reply chunk that the socket has accepted already."""

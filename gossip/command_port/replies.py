@@ -59,8 +59,8 @@ class _Held(NamedTuple):
     is_write: bool
     size: int
     shared: Sequence[tuple[bytes, int]]
-    """The (chunk, length) pairs of a large reply. A chunk counts once toward the memory limit, however many clients it
-    is queued for."""
+    """For a large reply, each chunk with its length in bytes, as `Account.hold` takes them; otherwise empty. A chunk
+    counts once toward the memory limit for all clients, however many clients it is queued for."""
 
 
 class Replies:
@@ -81,19 +81,22 @@ class Replies:
         self._waits: deque[tuple[PendingWrite, int]] = deque()
         """The writes that were sent to peers, oldest first, each with the number of replies that wait for its acks."""
         self._unsent = 0
-        """Number of the newest held-back replies that are not yet tied to a write that was sent to the peers."""
+        """Number of replies added to `held` since `send_writes` last sent this client's writes to the peers."""
         self._unsent_deadline = math.inf
-        """Monotonic ack deadline of the oldest write that was not sent to the peers yet; infinite if there is none."""
+        """Monotonic time at which the wait for acks will time out for the writes that are yet to be sent to the peers.
+        It counts from when the oldest of them ran; infinite if there is none."""
         self._reachable_peers = 0
-        """Number of peers that had acked when a long pipeline last timed out waiting for acks."""
+        """Number of peers that had acked at the last timeout that paused this client's pipelined commands. Until
+        `impatient_until`, its writes wait for only this many acks."""
         self.impatient_until = 0.0
-        """Monotonic time, in seconds, until which a long pipeline waits for only as many acks as it got before its last
-        timeout, so that a hung peer delays it only once. The connection sets it to 0 when the pipeline ends."""
+        """Monotonic time, in seconds, until which this client's writes wait for acks from only `_reachable_peers`
+        peers, so that a hung peer delays pipelined commands only once. Reset to 0 when all input is processed."""
         self.input_bytes = 0
-        """Bytes that the client has sent since its replies began to be held back for acks."""
+        """Bytes that the client has sent since its replies began to wait for peers to ack its writes."""
         self.held_bytes = 0
         self.private_bytes = 0
-        """Bytes of the replies that wait for acks, without large values, which other clients may share."""
+        """Bytes that the replies waiting for acks take for this client alone. The chunks of large replies are counted
+        separately, because several clients may reference the same stored value."""
 
     def add(self, chunks: Sequence[bytes], call: Call | None = None, status: int = 200) -> None:
         """Passes a command's reply to the send buffer, or holds the reply if it must wait for acks.
@@ -119,7 +122,9 @@ class Replies:
         if self.held and call.wants_acks:
             return True
         if self._unsent_deadline < math.inf:
-            return False  # a write that gets no reply goes to the peers with the earlier writes that need acks
+            # This write gets no reply (`noreply`), so there is nothing to hold back. It goes to the peers together with
+            # the client's earlier writes that are not sent yet.
+            return False
         if wait in ("all", "majority") and self._port.services.peers.is_alone():
             self.record.mark_acked()
             return False
@@ -167,7 +172,8 @@ class Replies:
             is_impatient = self.impatient_until > time.monotonic()
             wanted = str(self._reachable_peers) if is_impatient else self._port.wait
             self._waits.append((self.record.start(wanted, self._unsent_deadline, on_done), self._unsent))
-        elif self._unsent:  # replies to reads are released when the client's last write before them is acked
+        # No new writes, only replies to reads: they go to the client once its preceding write is acked.
+        elif self._unsent:
             write, count = self._waits.pop()
             self._waits.append((write, count + self._unsent))
         self._unsent, self._unsent_deadline = 0, math.inf
@@ -182,11 +188,11 @@ class Replies:
             self._finish_oldest(no_majority)
 
     def await_acks(self, no_majority: Sequence[bytes]) -> None:
-        """Blocks until every wait for acks has ended, and passes the replies that waited to the send buffer.
+        """Blocks until the peers ack the client's writes or time out, then passes all replies to the send buffer.
 
-        If the port waits for a majority and misses it, each write gets the error `no_majority` instead of its reply.
-        With `all` or a number of peers, a write keeps its reply, so that the application keeps working while a pod is
-        down.
+        If the port is set to wait for a majority of pods and too few ack, each write gets the error `no_majority`
+        instead of its reply. With `all` or a number of peers, a write keeps its reply, so that the application keeps
+        working while a pod is down.
         """
         is_full = self.is_full
         if not self.record.is_large:
@@ -194,7 +200,8 @@ class Replies:
         while self._waits:
             acks = self._finish_oldest(no_majority)
             if is_full and not acks.is_enough and self.impatient_until < time.monotonic():
-                # The rest of the pipeline has been waiting in the socket, so a hung peer must not delay it again.
+                # The client's further commands sat unread in the socket during this timeout. So that a hung peer does
+                # not delay them again, wait only for as many acks as just arrived, for the next WAIT_SECONDS.
                 self._reachable_peers, self.impatient_until = acks.peers, time.monotonic() + WAIT_SECONDS
         if self.held:
             self._unsent, self._unsent_deadline = 0, math.inf
@@ -206,7 +213,8 @@ class Replies:
         if write.wanted != self._port.wait:
             acks = Acks(acks.peers, is_enough=False)
         if not self._waits and self._unsent_deadline == math.inf:
-            count, self._unsent = count + self._unsent, 0  # replies after the last write need no further acks
+            # No other write waits for acks, so also send the replies to the reads that followed this write.
+            count, self._unsent = count + self._unsent, 0
         self._release(count, acks, no_majority)
         return acks
 

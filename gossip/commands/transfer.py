@@ -118,7 +118,10 @@ class _Import:
         """Whether enough peers have acked each batch of imported keys so far."""
 
     def send(self, batch: Batch) -> None:
-        """Imports a batch of keys. After one missed ack, later batches don't wait, so a hung peer costs one timeout."""
+        """Writes a batch of keys to the node, and waits for the node's peers to ack it.
+
+        Once a batch has got too few acks, later batches don't wait for acks, so a hung peer costs only one timeout.
+        """
         self._first_line = batch.first_line
         wait = self._wait if self.is_acked else None
         with _explaining_old_nodes():

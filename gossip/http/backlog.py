@@ -19,7 +19,7 @@ MAX_QUEUED_BYTES = 12 * 2**20
 """Memory limit in bytes for the unread events of all send queues together."""
 
 _ALL_CHUNKS_BYTES = 4 * 2**20
-"""Memory in bytes for the chunks that are being sent. It is divided evenly among the open send queues."""
+"""Bytes of memory for the batches of events being written to sockets, divided evenly among the streaming clients."""
 
 _MIN_CHUNK_BYTES, _MAX_CHUNK_BYTES = 4 * 1024, 64 * 1024
 
@@ -28,7 +28,7 @@ _EVENT_BYTES, _REFERENCE_BYTES = 140, 9
 
 
 class _Event:
-    """An encoded event, with its sequence number and the number of send queues that still hold it."""
+    """Bytes to stream to clients, such as encoded pub/sub messages. `readers` counts the clients yet to get them."""
 
     __slots__ = ("content", "number", "readers")
 
@@ -52,7 +52,7 @@ class SendQueue:
         """Whether this send queue was dropped because its client reads too slowly. The client must then be disconnected
         at once, to free the bytes that are being sent to it."""
         self.last_number = 0
-        """The sequence number of the last event added, so that the queue gets no event twice."""
+        """The sequence number of the last event appended to `events`, so that this client gets no message twice."""
 
 
 class Backlog:
@@ -65,12 +65,13 @@ class Backlog:
         self._queues: set[SendQueue] = set()
         self._size = 0
         self._source: object = None
-        """The object, such as a publication, that the latest `add` call encoded as an event. Send queues that are given
-        the same object share the encoded event."""
+        """The object, such as a batch of pub/sub messages, that was last passed to `add`. If it is added for several
+        clients in a row, they share its encoded bytes."""
         self._number = 0
-        """The sequence number of the newest event. It grows whenever `add` is given a different object to encode."""
+        """The sequence number of `_source`. It grows by 1 whenever `add` gets another `source` than in its last
+        call."""
         self._newest: dict[Hashable, _Event] = {}
-        """The unread events that encode the object last given to `add`, by the function that encoded them."""
+        """The encoded forms of `_source` that some client has yet to get, by the function that encoded them."""
 
     def open(self, queue: SendQueue) -> None:
         """Registers a send queue, so that `add` accepts events for it."""
@@ -83,9 +84,10 @@ class Backlog:
             self._close(queue)
 
     def add(self, queue: SendQueue, source: T, encode: Callable[[T], bytes]) -> None:
-        """Appends `encode(source)` to a send queue, unless the queue's latest event is from the same source object.
+        """Queues the bytes `encode(source)` for one client, unless this very `source` was just queued for it.
 
-        Queues that are given the same `source` and `encode` in a row share one encoded event.
+        `source` is what to send, such as a batch of pub/sub messages. Consecutive calls with the same `source` and
+        `encode` share one copy of the bytes.
         """
         with self._lock:
             if source is not self._source:
@@ -123,7 +125,7 @@ class Backlog:
             return b"".join([event.content for event in sending])
 
     def discard_waiting(self, queue: SendQueue) -> None:
-        """Frees the events that wait in a send queue. The events of the chunk that is being sent stay."""
+        """Frees the messages that wait in one client's send queue, except those already being written to its socket."""
         with self._lock:
             self._discard_waiting(queue)
 

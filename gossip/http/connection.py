@@ -183,8 +183,8 @@ class Connection(PipelinedConnection):
         version = cache.version
         head = parse_head(raw, self.server.limits)
         routed = RoutedHead(head, self.server.route(head))
-        # A request that cannot be answered right now will be looked up again, so its head is cached now, instead of
-        # only when it repeats.
+        # A head is normally cached only once the same bytes arrive again. But a request that cannot be answered right
+        # now will be looked up in the request cache again when it resumes, so its head is cached at once.
         is_deferred = not routed.is_simple or routed.body_length > bytes_after_head
         if is_deferred or cache.record_miss(raw):
             cache.add(raw, routed, version)

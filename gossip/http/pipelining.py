@@ -215,5 +215,6 @@ class PipelinedConnection(TlsConnection):
                 self.reader.release_memory()
                 if self.reader.may_block:
                     self.work_started = self.server.requests.of_this_thread.time(self.work_started)
-        # No request is pending any more. A partial request may have been only the CR of an empty line between requests.
+        # All input is consumed, so clear `partial`. It may still be set if what looked like the start of a request was
+        # only the CR of an empty line between requests.
         self.partial = None

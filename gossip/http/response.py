@@ -51,9 +51,9 @@ class Response(NamedTuple):
     """The event to wait for before the response is sent; None for a response that is final."""
 
     def completed(self) -> "Response":
-        """Returns the final response, after blocking for its `pending` event, such as the acks of a write, if any.
+        """Starts the wait in `pending`, such as for a write's acks, blocks until it ends, and returns the response.
 
-        The wait for that event must not have been started yet.
+        The caller must not have called `pending.start`. Without `pending`, returns this response at once.
         """
         if self.pending is None:
             return self
@@ -124,7 +124,10 @@ class StreamResponse(Takeover):
         """
 
     def take_over(self) -> None:
-        """Hands the client's connection from the worker thread to the streaming thread."""
+        """Passes the connection that requested this response to the thread that sends all streamed responses.
+
+        The worker thread that handled the request calls this method once it has stopped using the connection.
+        """
         # Drop the reference to the connection, so that no reference cycle keeps the connection alive.
         connection, self.connection = self.connection, None
         assert connection is not None

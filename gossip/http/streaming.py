@@ -28,7 +28,7 @@ from gossip.net.connection import ClientConnection
 from gossip.net.poller import Waker
 
 MAX_BACKLOG_BYTES = 32 * 2**20
-"""Memory limit in bytes for the partly sent chunks of all streams together."""
+"""Memory limit in bytes for the partly sent data of all streamed HTTP responses (watches, subscriptions) together."""
 
 _FEED_BYTES, _MIN_FEEDS_BYTES = 32 * 1024, 8 * 2**20
 """The memory limit for the watched keys and subscribed channels of all streams: bytes for each allowed stream, and the

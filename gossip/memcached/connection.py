@@ -48,8 +48,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         super().__init__(port, parser, login, client, address, server)
         self._items = Items(port.services, self._keyspace, outcomes)
         self._noreply_call: Call | None = None
-        """The log and metrics record of the latest command with `noreply`, by which `_encode` knows to drop its
-        reply."""
+        """The latest command that had `noreply`. `_encode` drops the reply if this is the current command, `_call`."""
 
     def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
         line, command, value = request
@@ -132,7 +131,8 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
                 assert part.spec, "a line that was validated has a known command"
                 yield from _split_values(cast(Reply, self._run(part.spec, part.parse(), b"")))
 
-        # Sending has a time limit, because other clients may be waiting for the memory that this command's line holds.
+        # Sending has a time limit, because the long list of keys occupies part of the server's memory budget for large
+        # requests until then, and other clients may be waiting for that memory.
         return self._stream_reply(value_replies(), self.server.limits.request_seconds)
 
     def _stream_reply(self, items: Iterator[Reply], seconds: float = math.inf) -> Reply:

@@ -51,8 +51,8 @@ _REFUSALS = {
 
 CLAIMED, STALE = 1, 2
 """Flags on a value for memcached's leases, which let only one client recompute it. CLAIMED: a client holds the lease.
-STALE: the value is invalidated, but can still be read. Both flags together give the greatest number, so a claim on a
-stale value wins when nodes merge."""
+STALE: the value is invalidated, but can still be read. If nodes change a value's flags concurrently, the merge keeps
+the greater number, so CLAIMED | STALE (3) wins over either flag alone."""
 
 _NUMBER = re.compile(rb"-?[0-9]{1,100} *")
 _MAX_NUMBER = 2**64 - 1
@@ -122,7 +122,8 @@ class Items:
         found: Found = []
         for key in keys:
             found += self.read((key,))
-            with suppress(WriteRefused):  # a missing key is a miss, not an error
+            # `touch` raises WriteRefused if the key has no value, but for a read that is only a miss.
+            with suppress(WriteRefused):
                 self.touch(key, exptime)
         return found
 
@@ -137,7 +138,8 @@ class Items:
 
     def seconds_unused(self, entry: Entry) -> int:
         """Returns the seconds since an entry was written or read. Reads count only while the cache is nearly full."""
-        # Both times are truncated to seconds first, as in memcached. Otherwise slight clock skew turns 1 into 0.
+        # Truncate the current time and the time of last use to seconds before subtracting, as memcached does. Otherwise
+        # slight clock skew would report 0 for an entry that was used 1 second ago.
         return max(0, self._keyspace.now() // MICROS - max(entry.stamp, last_use(entry)) // MICROS)
 
     def all(self) -> Iterator[tuple[bytes, Entry]]:
@@ -238,7 +240,8 @@ class Items:
         try:
             self._keyspace.change_attributes(key, lambda _: claimed, partial(eq, seen))
         except WriteRefused:
-            return self.find(key) is None  # if the value has expired meanwhile, this client may recompute it
+            # The entry has changed or gone. If it has gone, nobody holds the lease, so this client wins it.
+            return self.find(key) is None
         return True
 
     def add_claimed(self, key: bytes, exptime: int) -> Entry | None:
@@ -271,9 +274,11 @@ class Items:
         self._update(key, change, NOT_FOUND)
 
     def set_stale(self, key: bytes, value: bytes, flags: int, exptime: int, cas: int) -> Entry:
-        """Replaces an existing value, and marks the new value as stale unless the old one has the CAS ID `cas`.
+        """Replaces an existing value, for the meta command `ms` with the flag `I` (invalidate).
 
-        `flags` and `exptime` are memcached's opaque client flags and its expiration time in seconds.
+        If `cas` is not the old value's CAS ID, the new value may be outdated. It is stored anyway, but marked as stale,
+        which tells readers to recompute it. `flags` and `exptime` are memcached's opaque client flags and its
+        expiration time in seconds.
         """
         attributes = encode_attributes(self._expires_at(exptime), flags=flags)
 

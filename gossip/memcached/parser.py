@@ -71,11 +71,15 @@ class Line(NamedTuple):
     names_internal_key: bool = False
     """Whether a key begins with a zero byte, which is reserved for internal entries."""
     batches: Callable[[], Iterator["Line"]] | None = None
-    """For a read of many keys, yields one line per batch of keys; otherwise None. One invalid key fails the read."""
+    """For a read of many keys, splits it into shorter commands, such as `get <some of the keys>`; otherwise None. One
+    invalid key fails the whole read."""
 
     @property
     def is_login(self) -> bool:
-        """Whether the line may be a login: a `set` with a short value. Some clients send `set _ _ _ <length>`."""
+        """Whether the line may be a login, which memcached clients send as a `set` of the value `<user> <token>`.
+
+        Only the value's length is checked, because some clients send `_` for the key, flags and expiration time.
+        """
         return self.args[:1] == [b"set"] and self.length is not None and self.length <= _MAX_LOGIN_BYTES
 
     def parse(self) -> Command:
@@ -97,7 +101,8 @@ def _split_keys(line: bytes | bytearray, leading_args: list[bytes], at: int) -> 
         latest = at + _SPLIT_BYTES + MAX_KEY_BYTES + 1
         end = line.find(b" ", at + _SPLIT_BYTES, latest)
         if end < 0:
-            end = min(latest, len(line))  # no space was found: the line ends here, or a key is too long
+            # No space to split at: the line ends within the searched range, or a key is too long and will be refused.
+            end = min(latest, len(line))
         text = bytes(line[at - 1 : end])
         keys = [*filter(None, text.split(b" "))]
         for first in range(0, len(keys), KEYS_PER_BATCH):
@@ -135,7 +140,8 @@ def _data_length(args: list[bytes], at: int) -> int | None:
 
     The length is `args[at]`, or a later argument if the client has sent a key with spaces.
     """
-    before = at - 2  # how many numeric arguments (flags, exptime) stand between the key and the length
+    # `args` starts with the command and the key, so this many numbers (flags, exptime) precede the length at `at`.
+    before = at - 2
     places = [end for end in range(at, len(args)) if all(map(_NUMBER, args[end - before : end + 1]))]
     named = args[places[0] if places else at :][:1]
     return int(named[0]) if named and _NUMBER(named[0]) and int(named[0]) >= 0 else None
@@ -146,8 +152,8 @@ class Request(NamedTuple):
 
     line: Line
     command: Command | CommandError
-    """The validated command, or the error that its line gets. A read of so many keys that it runs in batches has no
-    keys here."""
+    """The validated command, or the error to reply with if the command line is invalid. For a read of very many keys,
+    the command's list of keys is empty, and `line.batches` yields them instead."""
     value: bytes | None = b""
     """The value after the command line, without its CRLF; None if the parser skips it, for example as too large."""
 
@@ -233,7 +239,8 @@ class MemcachedParser(Parser[Request]):
                 "protocol, for example with OPT_BINARY_PROTOCOL=false or binary=False"
             )
         if self._buffer[self._position] == _TLS_HANDSHAKE:
-            # With a reply, a TLS client reports that the server lacks TLS. Without one, it reports a network failure.
+            # Answer the TLS handshake with plain text, so that the client reports that the server lacks TLS. If the
+            # connection were just closed, the client would report a network failure.
             raise ForeignProtocol(_NOT_FOR_HTTP, b"ERROR\r\n")
         line: bytes | bytearray | None = yield from self._read_line(_MAX_LINE_BYTES)
         if line is None:

@@ -15,7 +15,7 @@ class Limits(NamedTuple):
     """The resource limits of one port. A number in parentheses is the HTTP status for exceeding that limit."""
 
     connections: int = 512
-    """Maximum number of open connections (503). Each connection may temporarily need a worker thread."""
+    """Maximum number of open connections; further ones get HTTP 503. Each may temporarily need a worker thread."""
     reserved_files: int = 0
     """File descriptors kept free for the rest of the process, capped at half of `ulimit -n`. New connections that
     would use them are rejected (503)."""
@@ -52,7 +52,8 @@ class Limits(NamedTuple):
 
 
 SMALL_BODY_BYTES = 64 * 1024
-"""Messages of up to this many bytes bypass the memory budget, because the connection limit bounds their total size."""
+"""Request and response bodies of up to this many bytes need no reservation in a `MemoryBudget`, because the limit on
+connections bounds their total size."""
 
 
 class MemoryBudget:

@@ -107,7 +107,8 @@ class Poller:
         """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
         self._notified.append(connection)
         if self._is_waiting:
-            self._is_waiting = False  # wake the event loop only once, even if one ack resumes many clients
+            # Later calls now skip `wake`, so notifying many connections at once wakes the event loop only once.
+            self._is_waiting = False
             self.wake()
 
     def wake_at(self, deadline: float) -> None:

@@ -203,7 +203,9 @@ class Server(socketserver.ThreadingTCPServer):
                 self._warn_about_files()
             return
         is_full = len(self._connections) >= self.limits.connections
-        files_run_out = client.fileno() >= self._first_reserved  # the OS assigns the lowest free descriptor
+        # Descriptors from `_first_reserved` up are kept for the rest of the process. The OS assigns the lowest free
+        # number, so getting one of them means that all lower ones are in use.
+        files_run_out = client.fileno() >= self._first_reserved
         if files_run_out and not is_full:
             self._warn_about_files()
         elif is_full:

@@ -91,8 +91,9 @@ class RedisParser(Parser[Request]):
             if request:
                 yield request
             del request
-            # Parsing many commands at once by splitting at CRLF has just failed, and probably would again. So only the
-            # next command's lines are split.
+            # The fast `_split_commands` could not parse the last command, and may fail again. To waste little work, let
+            # it split off only the next command's lines. Their number follows from the array header, such as `*3`,
+            # which is looked for in the next 6 bytes.
             first_line = self._buffer[self._position : self._position + 6].partition(b"\r")[0]
             max_lines = _LINE_COUNTS.get(first_line, 0) if first_line else _MAX_SPLIT_LINES
 

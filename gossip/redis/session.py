@@ -103,7 +103,8 @@ class Session:
     def subscribe(self, *names: bytes, is_pattern: bool = False) -> Reply:
         """SUBSCRIBE and PSUBSCRIBE: subscribes to channels or patterns, and returns a confirmation for each."""
         if any(name.startswith(_KEYSPACE_EVENTS) for name in names):
-            # The subscription succeeds, because an error would crash applications that work without notifications.
+            # Redis announces key changes on these channels (keyspace notifications), but Gossipcar does not. Subscribe
+            # anyway, because an error would crash applications for which the announcements are optional.
             command = "psubscribe" if is_pattern else "subscribe"
             self._port.report_refusal(command, "Gossipcar has no keyspace notifications; this channel stays silent")
         try:

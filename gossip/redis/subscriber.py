@@ -101,7 +101,9 @@ class Subscriber:
         """Ends all subscriptions of a connection that has ended."""
         self.unsubscribe_all()
         self.discard_messages()
-        self._wake = lambda: None  # breaks the cycle with the connection, which would leak after `gc.freeze`
+        # `_wake` references the connection, which references this object. Break that cycle, because the garbage
+        # collector never frees cycles among objects that existed when `gc.freeze` was called.
+        self._wake = lambda: None
 
     def push(self, messages: tuple[Publication, ...], pattern: bytes | None) -> Wake | None:
         """Queues published messages for this client, or disconnects the client if its queue is full.
@@ -126,7 +128,10 @@ class Subscriber:
         return wake
 
     def take_batch(self) -> tuple[tuple[Publication, ...], bytes | None]:
-        """Dequeues and returns the oldest batch of messages, empty if there is none, and the pattern that matched."""
+        """Dequeues the oldest batch of messages, and returns (messages, pattern); no messages if the queue is empty.
+
+        `pattern` is the subscribed pattern that matched their channel, or None for a subscription by channel name.
+        """
         try:
             messages, pattern = self.waiting.popleft()
         except IndexError:  # another thread has disconnected the client and emptied the queue

@@ -67,7 +67,7 @@ class Transaction:
         """Returns the keys that the queued commands use, and how large their values may become.
 
         `database` is the one selected before the first command. Raises WriteRefused for a key that Redis accepts but
-        Gossipcar does not, so that the other commands do not run without that key's command.
+        Gossipcar does not, so that the whole transaction fails instead of being applied in part.
         """
         keys: set[bytes] = set()
         sizes: dict[bytes, int] = {}

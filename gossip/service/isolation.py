@@ -19,8 +19,9 @@ Keys = Collection[bytes] | None
 """The keys of an operation; None stands for all keys."""
 
 _RESERVATION_DELAY_SECONDS = 0.0005
-"""Seconds that a long transaction waits between adding its thread to `long_transactions` and locking its keys. An event
-loop that has just found that set empty finishes its command in this time, instead of blocking on the keys."""
+"""Seconds between announcing a transaction that runs on a worker thread (in `KeyLocks.long_transactions`) and locking
+its keys. An event loop that checked just before the announcement may be starting a command on these keys. The delay
+lets it finish, instead of blocking until the transaction ends."""
 
 
 class KeyLocks:
@@ -74,7 +75,8 @@ class KeyLocks:
         Blocks, so it must not be called on an event loop.
         """
         thread = threading.get_ident()
-        if thread in self.long_transactions:  # nested: the outer transaction has reserved the keys already
+        # This thread is already inside a `reserve` block, which has locked the keys.
+        if thread in self.long_transactions:
             yield
             return
         own = None if keys is None else frozenset(keys)

@@ -160,7 +160,8 @@ class Keyspace:
     def was_read(self, key: bytes) -> bool:
         """Whether a client of this node has read an evictable value since it was written.
 
-        Starts over when the node tells its peers that the value was used, which delays its LRU eviction there.
+        To delay a value's LRU eviction on peers, the node sometimes replicates the time of its last read. The result is
+        then False again until the next read.
         """
         return self._store.cache.was_read(key)
 

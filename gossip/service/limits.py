@@ -6,8 +6,9 @@ from gossip.net.limits import Limits
 from gossip.settings import Settings
 
 PEER_LIMITS = Limits(connections=128, idle_seconds=5.0, client_bytes=8 * 1024 * 1024)
-"""Limits of the peer port: enough for a persistent connection from each of 64 peers, gossip rounds and probes. An
-address that begins large messages but never finishes them can use up the memory of two messages, not of all."""
+"""Limits of the peer port: enough for a persistent connection from each of 64 peers, gossip rounds and probes. One IP
+address may reserve only `client_bytes`, enough for two large messages, so a sender that never finishes its messages
+cannot use up the port's whole memory budget."""
 
 _OTHER_FILES = 110
 """File descriptors that a node needs besides the connections to its ports: about 20 always, up to 64 persistent

@@ -15,7 +15,8 @@ WAIT_SECONDS, MAX_WAIT_SECONDS = 1.0, 30.0
 """Seconds that a write waits for acks by default, and the most that a client may ask for."""
 
 MAX_UNACKED_BYTES = 16 * 1024
-"""Bytes of memory for the list of a client's keys that some peer has not acked. A longer list is dropped."""
+"""Bytes of memory for remembering which keys of one client's writes some peer has not acked. Beyond it, the keys are
+forgotten, and Redis' WAIT may have to scan the whole store for changed entries instead."""
 _KEY_OVERHEAD_BYTES = 64
 
 _POLL_SECONDS = 0.002
@@ -45,12 +46,12 @@ class WriteRecord:
         self._claimed: dict[bytes, None] = {}
         """Keys whose acks the client will wait for. They are out of the background push queue, and not sent yet."""
         self._unacked: set[bytes] = set()
-        """Keys of earlier writes that some peer has not acked."""
+        """Keys that this client has written and that some peer had not acked when the client got its reply."""
         self._unacked_bytes = 0
         self._have_unlisted: Peers = None
-        """The peers known to have those earlier writes of the client that `_unacked`, a size-limited set, omits."""
+        """The peers known to have this client's writes whose keys were cleared from `_unacked`; None for all peers."""
         self._have_all: Peers = None
-        """The peers that are known to have all of the client's earlier writes."""
+        """The peers known to have every write for which this client has got its reply; None for all peers."""
         self._acked_until = store.clock.latest
         """The hybrid logical clock's timestamp up to which all peers have acked all writes of this client."""
 
@@ -140,8 +141,8 @@ class WriteRecord:
     def replicate_all(self, peers: int, seconds: float) -> int:
         """Waits up to `seconds` until `peers` peers (0 for all) have all writes of this client. Returns how many do.
 
-        Only a limited number of unacked keys is remembered. If too few peers have acked the forgotten ones, this sends
-        all entries that have changed since all peers last had all of the client's writes.
+        Normally this resends the keys in `_unacked`. If that set was cleared and too few peers have the writes that it
+        listed, this sends every entry changed since `_acked_until`, when no write of this client was unacked.
         """
         self.mark_unacked()
         cluster, began = self._count_peers(), self._store.clock.latest
@@ -156,7 +157,9 @@ class WriteRecord:
             have_all = _common(have_unlisted, _peers_with_all(acks)) | (self._have_all or frozenset())
             if not is_enough or len(have_all) >= needed or time.monotonic() >= deadline:
                 break
-            time.sleep(_POLL_SECONDS)  # too few of the peers that have acked also have the client's earlier writes
+            # Enough peers have acked the keys just sent, but some of them may lack older writes of this client. Acks
+            # from further peers still arrive in `acks`, so check again shortly.
+            time.sleep(_POLL_SECONDS)
         if len(have_all) >= cluster:
             self._have_all, self._acked_until = None, began
         elif self._have_all is not None:
@@ -166,7 +169,8 @@ class WriteRecord:
         return len(have_all)
 
     def _keys_changed_since(self, timestamp: int) -> Iterator[bytes]:
-        # Timestamps miss some changes: a new TTL keeps the entry's timestamp, and so may a node's share of a counter.
+        # Also yield entries that can change without a newer timestamp: those whose TTL was changed, and internal
+        # entries, which include each node's subtotal of a counter.
         for key, entry in self._store.items():
             if entry.stamp > timestamp or has_revision(entry.attributes) or is_internal(key):
                 yield key
@@ -187,11 +191,14 @@ class WriteRecord:
         is_enough = True
         # The first batch goes out even without keys, because any message tells peers of the latest cache flush.
         while (batch := [*islice(source, BATCH_KEYS)]) or not acks:
-            if not is_enough:  # after a timeout, wait only for as many peers as have acked every batch so far
+            # After a timeout, wait only for as many peers as have acked all batches of keys so far, so that a hung peer
+            # does not cost one timeout per batch.
+            if not is_enough:
                 wanted = str(len(_peers_with_all(acks)))
             left = min(seconds, deadline - time.monotonic())
             if acks and (left <= 0 or (not is_enough and wanted == "0")):
-                return [()], False  # no peer has acked this batch
+                # Give up with keys unsent. One empty set of acks tells the caller that no peer has all the keys.
+                return [()], False
             write = PendingWrite(batch, wanted, time.monotonic() + left)
             self._replicate(write)
             is_enough = write.wait().is_enough and is_enough

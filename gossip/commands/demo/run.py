@@ -99,7 +99,7 @@ class Screen(Lines):
         self._example = ""
 
     def introduce(self, example: str, addresses: Sequence[str]) -> None:
-        # `addresses` is not needed on a terminal, because the table shows each node's address.
+        # Keep the example `curl` command for `draw`. Ignore `addresses`, which the table of nodes shows anyway.
         self._example = example
 
     def say(self, message: str) -> None:
@@ -233,7 +233,8 @@ class Demo:
         self._write: Write | None = None
         """The most recent test write, whose replication lag the table shows; None before the first."""
         self._replicating: Write | None = None
-        """The test write that is still replicating, or None. No new write starts until it has finished."""
+        """The write that the demo made to measure replication lag, while it is still replicating; otherwise None. The
+        demo starts no new one until then."""
         self._sync_status = ""
         self._greeting: str | None = None
         self._typed = False
@@ -252,7 +253,7 @@ class Demo:
         self._typed = False
 
     def run_command(self, line: str) -> None:
-        """Runs one line that the user typed: `kill N`, `start N` or `quit`, or their short forms."""
+        """Runs a line that the user typed: `kill <node number>`, `start <node number>`, `quit`, or a short form."""
         self._typed = True
         typed = re.fullmatch(r"([a-z]*)\s*(?:node\s*)?([0-9]*)", line.strip().lower())
         word, number = typed.groups() if typed else ("", "")
