@@ -82,7 +82,8 @@ class ReloadingValue(Generic[_Value]):
         self._next_check = now() + CHECK_SECONDS
 
     def get(self) -> _Value:
-        """Returns the current value, after reloading it if a check is due and the files have changed."""
+        """Returns what was loaded from the credential files. First reloads them if they have changed on disk, which is
+        checked at most once in `CHECK_SECONDS`."""
         if self._now() >= self._next_check:
             with self._lock:
                 if self._now() >= self._next_check:

@@ -50,13 +50,14 @@ def read_secrets(path: str) -> tuple[bytes, ...]:
         raw_secrets = _check_secrets(path, _split(content))
         _warn_about_comments(path, lines)
     except UnusableFile:
-        # A node of release 0.3.0 would reject this file, so no such node signs with its undecoded lines.
+        # Release 0.3.0 would refuse the secret file at `path`, so no peer of that release uses the file's raw
+        # (undecoded) lines as signing secrets, and this node need not accept them.
         raw_secrets = []
         _check_secrets(path, secrets)
         _warn_about_comments(path, secrets)
     plain = list(filter(None, secrets))
-    # The node signs with the first secret, so the file's comment lines (secrets to release 0.3.0) go after its other
-    # lines.
+    # Release 0.3.0 takes even the secret file's comment lines for secrets, so they are accepted. They are sorted after
+    # the other lines, because this node signs with the first secret.
     found = [*sorted(raw_secrets, key=_is_comment), *plain, *chain.from_iterable(map(_with_byte_order_marks, plain))]
     return tuple(dict.fromkeys(found))
 

@@ -33,15 +33,15 @@ MAX_CLOCK_SKEW."""
 _SLOT = MAX_AGE // 20
 """The replay cache groups requests by their time, in slots of this many microseconds: 3 s."""
 _MAX_SESSIONS_PER_SLOT = 4_800
-"""Maximum number of sender sessions (nonce sequences) in one time slot of the replay cache. Bounds the whole cache to
-about 15 MB."""
+"""Maximum number of sessions that the replay cache tracks per 3 s slot of request times. A session is a series of
+requests whose nonces share a random ID. Bounds the whole cache to about 15 MB."""
 _MAX_SESSIONS_PER_DISTANT_SLOT = _MAX_SESSIONS_PER_SLOT // 8
-"""Limit on sender sessions (nonce sequences) in replay-cache time slots more than one slot away from now. It is lower,
-so that a sender with a wrong clock can't fill future slots."""
+"""Replaces `_MAX_SESSIONS_PER_SLOT` for requests whose signed time is more than one 3 s slot away from now. It is only
+an eighth as high, so that a sender with a wrong clock can't fill the replay cache's future slots."""
 
 _SESSION_BYTES, _COUNTER_BYTES = 10, 6
-"""Bytes of a nonce's session ID and of its counter. The 16 random bytes that releases up to 0.5 send count as a
-session with a single request."""
+"""Bytes of the two parts of a request's nonce: a random ID that a series of requests (a session) shares, and a counter
+that rises with each request. Releases up to 0.5 send 16 random bytes, so each of their requests has a new ID."""
 
 _ADVICE = "use the same PEER_SECRET_FILE on all nodes"
 
@@ -213,19 +213,23 @@ def _hash(body: bytes) -> str:
 
 
 class ReplayCache:
-    """Detects replayed requests, in bounded memory, by keeping the highest accepted nonce counter of each recent sender
-    session."""
+    """Detects replayed requests, in bounded memory.
+
+    A request's nonce is a random session ID, which a series of requests shares, plus a counter that rises with each
+    request. So it is enough to keep the highest accepted counter of each recent session.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._slots: dict[int, dict[bytes, int]] = {}
-        """The highest accepted nonce counter, by time slot and the sender's session ID. A request's time is signed, so
-        a replay falls into its original's slot."""
+        """Maps a request's signed time in units of 3 s (its slot), and then its nonce's random prefix (the session ID),
+        to the highest accepted value of the nonce's rest (the counter). A replay has the same time, and so the same
+        slot."""
         self._current = -1
         """Number of the replay cache's 3 s time slot in which the last request arrived."""
         self._oldest_slot = 0
-        """Number of the oldest 3 s time slot still cached. Older requests can't be checked for replays, and so are
-        refused."""
+        """The oldest signed request time, in units of 3 s, whose nonces are still kept in `_slots`. Older requests
+        can't be checked for replays, and so are refused."""
 
     def add(self, time: int, nonce: bytes, now: int) -> None:
         """Accepts a request once. Raises SignatureError if it may be a replay, or if the replay cache is full.
@@ -240,9 +244,9 @@ class ReplayCache:
                 self._oldest_slot = max(self._oldest_slot, (now - MAX_AGE) // _SLOT)
                 for old in [known for known in self._slots if known < self._oldest_slot]:
                     del self._slots[old]
-                # After the clock jumps back, the replay cache accepts request times again from `now + MAX_AGE` on:
-                # requests that were accepted before the clock ran ahead, and have since been dropped from the cache,
-                # are all older than that.
+                # If the clock ran ahead and was set back, `_oldest_slot` is far in the future and would refuse all
+                # requests. It is lowered only to `now + MAX_AGE`, the latest signed time that a request accepted before
+                # the clock ran ahead can have: those nonces are forgotten, so a replay would go unnoticed.
                 self._oldest_slot = min(self._oldest_slot, (now + MAX_AGE) // _SLOT + 1)
             if slot < self._oldest_slot:
                 raise SignatureError(

@@ -63,5 +63,7 @@ class PendingWrite:
         Blocks unless `is_done`."""
         if self._is_enough is None:
             self._finished.acquire(timeout=max(0.0, self.deadline - time.monotonic()))
-        is_enough = bool(self._is_enough)  # read before counting the acks, because more may still arrive
+        # Whether enough peers have acked is read before the acks are counted. In the other order, an ack that arrives
+        # in between could give a result that says "enough" with too low a count.
+        is_enough = bool(self._is_enough)
         return Acks(len(self.acked_by), is_enough)

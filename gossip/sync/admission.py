@@ -39,7 +39,8 @@ GRACE_SECONDS = 60.0
 DNS and the membership before it has handed its entries off."""
 
 RETRY_SECONDS = 0.5
-"""Minimum seconds between two DNS refreshes, or two identity checks at one peer, that unknown senders cause."""
+"""Minimum seconds between two DNS refreshes that requests from unknown IP addresses trigger, and between two calls to
+one peer to ask whether it sent such a request."""
 
 _LOOKUP_SECONDS = 0.2
 """Seconds that a request from an unknown sender waits for a DNS refresh."""
@@ -83,8 +84,12 @@ class Admission:
         now: Callable[[], float] = time.monotonic,
         fetch: Callable[[Address], str | None] = fetch_token_hash,
     ) -> None:
-        """`own_host` is this node's IP address (MY_POD_IP), which its requests name along with a random token; if it is
-        empty, they carry neither. `fetch` asks a peer for the hash of its token, to verify a request's sender."""
+        """`own_host` is this node's IP address (MY_POD_IP). Unless it is empty, this node's requests carry it in a
+        header, with a random token that is generated here.
+
+        `fetch` asks the node at an address for the hash of its own token. If the token in a request has that hash, that
+        node sent the request.
+        """
         token = secrets.token_hex(16)
         self.claim = f"{own_host} {token}" if own_host else ""
         """The header value by which this node's requests identify their sender: its IP address and a random token."""
@@ -103,8 +108,8 @@ class Admission:
         """By IP address: each former peer's address, and the monotonic time until which its requests are still
         admitted."""
         self._proven: BoundedDict[str, str] = BoundedDict(_MAX_HOSTS)
-        """The sender's IP address for each claim (a header with that address and a token) that the peer has
-        confirmed."""
+        """Maps verified sender headers ("<IP address> <random token>") to their IP address. A header is verified if the
+        peer at that address, when asked, has returned the hash of the same token."""
         self._callbacks: BoundedDict[Address, tuple[str | None, float]] = BoundedDict(_MAX_HOSTS)
         """For each peer: the token hash last fetched from it to verify a sender, and the monotonic time of the
         fetch."""
@@ -126,9 +131,10 @@ class Admission:
     def admit(self, source: str, claim: str, read_node_id: Callable[[], int | None]) -> str | None:
         """Returns the IP address of the peer that has sent a request; None if the sender is no known peer.
 
-        `source` is the connection's IP address, and `claim` the header in which the sender gives its own IP address and
-        token, or empty. May block for DNS, and for asking that peer to confirm the token. `read_node_id` returns the
-        node ID in the request's message, and is called only without a claim.
+        `source` is the connection's IP address. `claim` is the header with the sender's own IP address and the random
+        token that it chose at its start, or empty. May block for DNS, and to fetch the token's hash from that address
+        for comparison. `read_node_id` returns the node ID in the request's message, and is called only if `claim` is
+        empty.
         """
         if host := self._identify(source, claim, read_node_id):
             return host

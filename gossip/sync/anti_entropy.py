@@ -46,7 +46,8 @@ MAX_REQUESTS = 12
 most five."""
 
 PUSH_META_TTL_MICROS = 5 * MICROS
-"""Microseconds for which pushes reuse the same `NodeMeta`, so that receivers can skip decoding it again."""
+"""Microseconds for which pushes reuse the same metadata about this node (`NodeMeta`: its ID, clocks, limits and flags),
+so that receivers can skip decoding it again."""
 
 
 class Exchange:
@@ -60,8 +61,8 @@ class Exchange:
         self.result = result
         """The entry counts and outcome of the anti-entropy exchange so far; updated with each answer."""
         self.message: Message | None = next(messages)
-        """The next request to send; None once the exchange is over. The caller may also stop early at a request that is
-        flagged `opening`, because that request begins a new comparison of the Merkle trees."""
+        """The next request to send to the peer; None once the sync with it is over. A request with `opening` set starts
+        comparing the two maps from scratch, so the caller may stop before sending it and leaves no step half done."""
         self._messages = messages
 
     def receive(self, answer: Message) -> None:
@@ -136,9 +137,9 @@ class AntiEntropy:
     def _compare(self, message: Message, result: SyncResult) -> Generator[Message, Message, bool]:
         """Yields the requests of one comparison of the Merkle trees. Returns whether to run another comparison.
 
-        Another comparison is needed after a truncated message, unless this one refused at least as many entries as it
-        transferred: the next would only resend them. It is also needed if this node turned out to be stale (it may have
-        missed deletes), because the node has then dropped the entries that it described to the peer.
+        Another is needed if a message left data out (`truncated`), but only if this comparison transferred more entries
+        than were refused: otherwise the next would only resend them. It is also needed if this node finds that it may
+        have missed deletes: it then drops its old entries, so the hashes that it has sent are outdated.
         """
         progress_before = result.transferred - result.refused
         result.complete = truncated = False
@@ -153,7 +154,8 @@ class AntiEntropy:
                 return True
             merged, is_stale = self._merge(reply)
             result.merged += merged
-            # An empty reply ends the Merkle tree comparison, so no answer to it is built. This is the common case.
+            # If the peer's reply has nothing to answer (the common case), no next request is built. The reply only
+            # stands in for one, so that the `is_empty` check below ends the loop without sending it.
             message = reply if reply.is_empty else self._answer(reply, merged, is_stale)
             result.withheld += message.withheld
             truncated = truncated or message.truncated or reply.truncated
@@ -179,8 +181,8 @@ class AntiEntropy:
     def _answer(self, message: Message, merged: MergeResult, is_stale: bool) -> Message:
         """Builds the answer to a message whose entries are already merged, with the result `merged`.
 
-        If the sender `is_stale` (out of sync for so long that it may hold deleted keys), its hashes, digests and wanted
-        keys are ignored.
+        If the sender `is_stale` (out of sync for so long that it may hold deleted keys), the rest of its message is
+        ignored: its Merkle tree hashes, its lists of keys with their versions, and the keys that it asks for.
         """
         builder = self._builder(message.sender.max_value_bytes)
         if not is_stale:
@@ -188,8 +190,8 @@ class AntiEntropy:
             if message.sender.fingerprint != builder.message.sender.fingerprint:
                 builder.answer(message)
         builder.message.refused = sum(merged.refused.values())
-        # The hashes and digests of a peer that may have missed deletes were ignored, so the `truncated` flag makes that
-        # peer repeat the Merkle tree comparison.
+        # A peer that may have missed deletes gets no answer to its description of its map. Marking the reply as
+        # incomplete (`truncated`) makes that peer start comparing the maps again.
         builder.message.truncated |= is_stale
         return builder.message
 
@@ -210,8 +212,8 @@ class AntiEntropy:
         return self._cached_ack(self._store.draining, sum(merged.refused.values())), merged
 
     def _make_ack(self, leaving: bool, refused: int) -> Message:
-        """Returns an encoded ack for a push of which `refused` entries were refused. The ack has no times and no
-        fingerprint, so it can be cached and reused."""
+        """Returns an encoded ack for a push of which `refused` entries were refused. `leaving` says whether this node
+        is shutting down. The ack's clock readings and hash of the map are 0, so it can be cached and reused."""
         sender = NodeMeta(
             cluster=self._cluster,
             node_id=self._store.node_id,
@@ -243,13 +245,15 @@ class AntiEntropy:
     def is_stale(self, sender: NodeMeta) -> bool:
         """Returns whether a peer was disconnected for so long that it may hold deleted keys (see
         `gossip.sync.staleness`)."""
-        # A peer that sends no tombstone GC watermark (release 0.2.0) would not drop its entries because of this node's
-        # watermark, so the watermark must not make that peer count as having missed deletes.
+        # `gc_watermark` is the time up to which a node has dropped tombstones. Release 0.2.0 neither sends nor reads
+        # it, so such a peer would never learn from it that it must discard its old entries. It is therefore left out
+        # when judging whether such a peer has missed deletes.
         gc_watermark = self._store.tombstones.gc_watermark if sender.gc_watermark else 0
         return self.staleness.is_stale(sender.sync_window, gc_watermark)
 
     def _merge_watermarks(self, sender: NodeMeta) -> bool:
-        """Adopts the eviction and tombstone GC watermarks of a peer, and checks this node's staleness against the peer.
+        """Adopts a peer's watermarks, the times up to which it has evicted cache entries and dropped tombstones, and
+        checks whether this node is stale compared with the peer.
 
         Returns whether this node was stale (out of sync for so long that it may have missed deletes) and has dropped
         its old entries. Raises OtherCluster.
@@ -259,16 +263,16 @@ class AntiEntropy:
             raise OtherCluster(f"the nodes belong to different clusters, {names}; {OTHER_CLUSTER_ADVICE}")
         eviction = sender.eviction_watermark
         if eviction is None:
-            # A node without an eviction watermark runs release 0.3.0 or earlier, which suspends eviction. Acks (no
-            # time) and probes of a node's ID (no value size limit) also lack the watermark, but say nothing about the
-            # release.
+            # A sender that doesn't say how far it has evicted runs release 0.3.0 or earlier, which can't evict, so this
+            # node suspends its own eviction. Acks (`time` is 0) and requests that only ask for a node's ID
+            # (`max_value_bytes` is 0) don't say it in any release, and so suspend nothing.
             lacks_eviction = sender.time != 0 and sender.max_value_bytes != 0
             eviction = EvictionWatermark(until=0, legacy_until=NEVER if lacks_eviction else 0)
         self._store.cache.adopt_watermark(eviction.until, eviction.legacy_until, sender.latest_time)
         gc = sender.gc_watermark
         if gc is None:
-            # A node that announces a last sync time but no GC watermark runs release 0.2.0, which suspends early
-            # tombstone GC.
+            # A sender that says when it last synced, but not how far it has dropped tombstones, runs release 0.2.0.
+            # This node then stops dropping tombstones before `TOMBSTONE_TTL`.
             gc = GcWatermark(until=0, legacy_until=NEVER if sender.sync_window.until else 0)
         was_stale = self.staleness.on_peer_window(sender.sync_window, gc.until)
         self._store.expiry.adopt_gc_watermark(gc.until, gc.legacy_until, self.staleness.own_until)
@@ -287,8 +291,9 @@ class AntiEntropy:
     def push_message(self, keys: deque[bytes]) -> Message:
         """Returns a push with the entries for as many of `keys` as fit, and pops those keys from the queue.
 
-        Pushes reuse the same metadata for `PUSH_META_TTL_MICROS`, so that receivers need to decode only the entries.
-        The metadata is rebuilt at once when this node's starting or leaving flag or its eviction watermark changes.
+        Pushes reuse one description of this node (`NodeMeta`) for `PUSH_META_TTL_MICROS`, so that receivers need to
+        decode only the entries. It is rebuilt at once when this node's starting or leaving flag changes, or the time up
+        to which it has evicted cache entries.
         """
         store, sender = self._store, self._push_meta
         if not (

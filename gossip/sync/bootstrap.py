@@ -44,16 +44,16 @@ ANSWER_SECONDS = 10.0
 """How long the bootstrap waits for the first answer from any peer. It waits longer while discovery may be outdated,
 unless the peers refuse connections."""
 UNREACHABLE_TIMEOUT_SECONDS = 5.0
-"""How long the bootstrap waits for unreachable addresses, once all reachable peers have turned out to be newly started
-nodes with no more entries to offer.
+"""Seconds that a starting node waits for unreachable addresses, once all reachable peers have turned out to be
+starting, too, and it has copied what they have.
 
-A network policy may admit new pods to each other at once, but to older pods much later, and a rollout usually has more
-old pods than new ones. So this short timeout applies only if there are at least as many new nodes as unreachable
-addresses.
+The unreachable addresses may be older pods that have the map, behind a network policy that admits new pods late. That
+is likely if they outnumber the starting nodes, as old pods usually do in a rollout. `STALL_TIMEOUT_SECONDS` then
+applies instead.
 """
 JOIN_SECONDS = 10.0
-"""Time limit in seconds for joining the peers after the map is copied: asking them to wait for this node's acks.
-Joining usually takes milliseconds, or five seconds if a peer hangs."""
+"""Time limit in seconds for the step after a new node has copied the map: it asks each peer to make its `wait=all`
+writes wait for this node's ack, too. That usually takes milliseconds, or five seconds if a peer hangs."""
 UNREACHABLE_JOIN_SECONDS = 2.0
 """How long a node that has copied the map keeps trying to announce itself to unreachable addresses, in seconds. A
 network policy may admit a new pod to some peers later than to others."""
@@ -68,12 +68,13 @@ REQUEST_SECONDS = 4.0
 clients later, and an error that gives the reason helps more than a timeout."""
 
 CATCH_UP_SECONDS = 2.0
-"""Limit on how long reads are held while the node catches up after a process pause. It is below `REQUEST_SECONDS`, so
-that no held read fails."""
+"""Seconds for which reads are blocked at most while the node fetches the writes that it missed while its process was
+frozen. It is below the time after which a blocked read fails (`REQUEST_SECONDS`)."""
 
 HOLD_BACKOFF_SECONDS = 10.0
-"""After a process pause, reads are blocked while the node catches up. If that times out, further pauses block no reads
-for this many seconds. An overloaded node would otherwise hold most reads."""
+"""After its process was frozen, a node blocks reads while it fetches the missed writes. If that takes over
+`CATCH_UP_SECONDS`, further freezes block no reads for this many seconds. A node that is short of CPU freezes again and
+again, and would otherwise block most reads."""
 
 REPORT_SECONDS = 2.0
 """If the bootstrap takes longer than this, the node logs why it is not ready."""
@@ -113,7 +114,8 @@ class Bootstrap:
         """Until when reads are blocked at most after a process pause, in monotonic seconds; None if they are not."""
         self._backoff_until = -math.inf
         self._changed = threading.Condition()
-        """Held to change `serves_reads`, `_is_ready` or `_held_until`. Blocked reads wait on it."""
+        """Lock for changing the attributes that decide whether client reads are served: `serves_reads`, `_is_ready` and
+        `_held_until`. Blocked reads wait on it."""
         self._peers = peers
         self._discoveries = discoveries
         self._now = now
@@ -121,10 +123,11 @@ class Bootstrap:
         self.round_is_due = threading.Event()
         """Setting this event wakes the gossip thread, so that the next round starts at once."""
         self.on_reads_blocked: list[Callable[[], object]] = []
-        """Callbacks that run when reads become blocked again, by `restart` or `hold_reads`. They must not block. The
-        HTTP port clears its request caches here, because a cached request skips the check of `serves_reads`."""
+        """Callbacks that run when this node stops serving reads, to copy the map again or to fetch writes missed during
+        a process pause. They must not block. The HTTP port clears its request caches here, because a cached request is
+        answered without checking whether reads are allowed."""
         self._reset()
-        # Evaluating the bootstrap's state now makes a node without peers ready at once.
+        # Called for its side effect: it marks the node as ready if there is nothing to wait for, as without peers.
         self.read_delay_reason()
 
     def restart(self) -> None:
@@ -169,10 +172,11 @@ class Bootstrap:
     def _reset(self) -> None:
         self._started_at = self._last_progress = self._now()
         self._next_progress_bytes = 0
-        """Bytes that the map must reach for the bootstrap to count as progressing; 0 before the first entries
-        arrive."""
+        """Size in bytes to which the local map must grow to restart the timeout for copying it from peers; 0 before the
+        first entries arrive."""
         self._exhausted: set[Address] = set()
-        """The peers that have no more entries for this node, but don't prove that its copy of the map is complete."""
+        """The peers that have no more entries for this node, which may nevertheless still lack some: the peer is
+        starting itself, or the sync with it was incomplete."""
         self._has_met_peer = False
         """Whether another node of the cluster has answered."""
         self._synced_with_ready_peer = False
@@ -180,25 +184,25 @@ class Bootstrap:
         self._copied_at = math.inf
         """When this node finished copying the map from its peers, in monotonic seconds; infinite until then."""
         self._join_deadline = -math.inf
-        """Extended deadline, in monotonic seconds, for asking peers to include this node in their `wait=all` writes. It
-        is set when a peer refuses this node."""
+        """Monotonic time, in seconds, until which this node may go on asking peers to include it in their `wait=all`
+        writes, even after `JOIN_SECONDS`. Set when a peer rejects its requests, as DNS may not list it there yet."""
         self._joined: set[Address] = set()
-        """The peers that have answered this node's join request, so that their writes wait for this node."""
+        """The peers that have agreed to make their `wait=all` writes wait for this node's ack, too."""
         self._needs_sync_after_join = False
-        """Whether a peer has begun to wait for this node's acks since this node's last complete sync. This node may
-        then lack writes that were acked before."""
+        """Whether a peer has added this node to its `wait=all` writes since this node's last complete sync. Writes
+        between that sync and the addition succeeded without this node, so one more sync must fetch them."""
         self._logged_reason: str | None = None
         """The last logged reason why this node's bootstrap has not finished; None if there is none."""
         self._timeout_reason: str | None = None
-        """The reason for which the bootstrap was still waiting when it timed out; None if it didn't time out."""
+        """Why this starting node was still waiting for a copy of the map when it gave up; None if it didn't give up."""
         with self._changed:
             self._is_ready = False
             self._update_serves_reads()
 
     @property
     def is_ready(self) -> bool:
-        """Whether the bootstrap had finished at the last check. Stays true while reads are held after a process
-        pause."""
+        """Whether this node has finished copying the map and joining its peers, as last computed by `not_ready_reason`.
+        Stays true while reads are blocked to fetch writes that were missed while the process was frozen."""
         return self.serves_reads or self._is_ready
 
     def read_delay_reason(self) -> str | None:
@@ -230,7 +234,8 @@ class Bootstrap:
             self._copied_at = self._now()
         joining_seconds = self._now() - self._copied_at
         if joining_seconds < DNS_LAG_SECONDS and (reason := self._refusal_reason()):
-            # A peer that refuses this node may not see it in DNS yet, so this node keeps announcing itself.
+            # A peer that rejects this node's requests may not see it in DNS yet. Moving the deadline leaves this node
+            # `JOIN_SECONDS` to join that peer once the rejections end.
             self._join_deadline = self._now() + JOIN_SECONDS
             return reason
         is_in_time = joining_seconds < JOIN_SECONDS or self._now() < self._join_deadline
@@ -247,8 +252,8 @@ class Bootstrap:
         return self._copied_at < math.inf
 
     def _copy_pending_reason(self) -> str | None:
-        """Returns a human-readable reason why peers may have more entries to copy; None if the copy is complete or
-        timed out."""
+        """Returns a human-readable reason why this node must go on copying the map from its peers; None if it has the
+        whole map or has given up waiting."""
         if self._synced_with_ready_peer:
             return None
         if reason := self._blind_reason() or self._refusal_reason():
@@ -262,9 +267,9 @@ class Bootstrap:
         # order, a DNS lookup that finishes in between could end the bootstrap although it has just found a peer.
         if candidates := self._candidates():
             if self._has_met_peer and all(self._peers[address].state is State.UNREACHABLE for address in candidates):
-                # This node and the peers that have no more entries to offer are newly started. If the unreachable
-                # addresses outnumber them, those may be old pods behind a network policy that admits new pods late, so
-                # the bootstrap waits longer.
+                # Only unreachable addresses are left to ask. If they outnumber this node and the peers already copied
+                # from, they may be older pods that have the map, but that a network policy doesn't let this pod reach
+                # yet. So this node waits longer.
                 may_be_blocked = len(candidates) > len(self._exhausted) + 1
                 timeout = STALL_TIMEOUT_SECONDS if may_be_blocked else UNREACHABLE_TIMEOUT_SECONDS
                 reason = "nobody answers at some of the known addresses, but a node there may have the map"
@@ -273,7 +278,8 @@ class Bootstrap:
                 if not self._next_progress_bytes:
                     reason = "this node is asking its peers for the map"
             else:
-                # Even if DNS lists this node, a network policy may not let it through to its peers yet.
+                # The wait for a peer's first answer is as long as if no node ran at the discovered addresses, even if
+                # this node is among them: a network policy may still block its traffic to the peers.
                 timeout = max(ANSWER_SECONDS, self._search_seconds(any_node_answers=False))
                 reason = "this node needs a copy of the map, but its peers have not answered yet"
         elif known := self._peers.known():
@@ -331,8 +337,8 @@ class Bootstrap:
         while (reason := self.read_delay_reason()) and (remaining := deadline - time.monotonic()) > 0:
             with self._changed:
                 self._changed.wait_for(lambda: self.serves_reads, min(remaining, _CHECK_SECONDS))
-        # Only an unfinished bootstrap fails a read. The catch-up after a process pause never does, even if repeated
-        # pauses have prolonged it.
+        # A read that has waited in vain fails only if the node is not ready yet, hence the second check. If the node is
+        # only fetching writes that it missed while its process was frozen, the read proceeds.
         return reason and self.not_ready_reason()
 
     def next_peer(self) -> Address | None:
@@ -369,8 +375,8 @@ class Bootstrap:
         self._last_progress = self._now()
         self._next_progress_bytes = size + PROGRESS_BYTES
         if not peer.starting:
-            # Other new nodes are copying the map from this ready peer, too. They are asked for entries again, because
-            # they may soon be the only nodes that have the map.
+            # The sender has finished starting, so other starting nodes copy the map from it, too. Those that had
+            # nothing more to give are asked again: if the sender stops, only they may have its entries.
             self._exhausted.clear()
         return True
 
@@ -390,8 +396,9 @@ class Bootstrap:
     def on_message(self, peer: NodeMeta, in_sync: bool) -> None:
         """Records a peer's request, after its entries were merged. `in_sync` says whether both maps are now equal.
 
-        Being in sync with a ready peer completes this node's copy of the map. A peer that is still announcing itself
-        (`joining`) is not ready, although it clears `starting` for the sake of earlier releases.
+        Being in sync with a ready peer completes this node's copy of the map. A peer that is still asking to be
+        included in `wait=all` writes (`joining`) is not ready. It sends `starting=False` only because releases up to
+        0.4.0 would not include it otherwise.
         """
         if in_sync and not (peer.starting or peer.joining):
             self._synced_with_ready_peer = True
@@ -424,8 +431,8 @@ class Bootstrap:
         return max((source.search_seconds(any_node_answers) for source in self._discoveries), default=0.0)
 
     def _any_node_answers(self) -> bool:
-        """Returns whether a peer has answered or discovery lists this node, either of which shows that discovery is
-        current."""
+        """Returns whether a peer has answered, or the discovered addresses include this node's own. Either suggests
+        that those addresses are not from an outdated DNS answer."""
         return self._has_met_peer or self._peers.includes_self()
 
     def _candidates(self) -> list[Address]:

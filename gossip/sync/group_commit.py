@@ -54,14 +54,16 @@ class _Group:
         self.missing_acks: dict[Address, int] = {}
         """For each peer that this group of writes is being sent to: the number of messages not yet acked or failed."""
         self.incomplete: set[Address] = set()
-        """Peers that have failed or refused one message of this group of writes, while others are still in flight."""
+        """Peers that have failed or refused one of this batch's messages, while more of its messages to the same peer
+        still await an ack."""
 
 
 class GroupCommit:
     """Counts the acks of waiting writes. Only the replicator thread uses it, except for `submit`."""
 
     def __init__(self, outbox: Outbox, anti_entropy: AntiEntropy, peers: Membership, links: Links, fanout: int) -> None:
-        """With up to `fanout` peers, each group of writes goes to all peers, however few acks it needs."""
+        """In a cluster of at most `fanout` healthy peers, each batch of client writes is sent to all of them, even if
+        the clients wait for fewer acks."""
         self._outbox = outbox
         self._anti_entropy = anti_entropy
         self._peers = peers
@@ -69,9 +71,10 @@ class GroupCommit:
         self._fanout = fanout
         self._submitted: deque[PendingWrite] = deque()
         self._groups: dict[_Group, None] = {}
-        """Ordered set of the groups of writes whose clients wait for acks, or whose messages are still in flight."""
+        """Ordered set of the unfinished batches of client writes: a client still waits for peers' acks, or a push with
+        the batch's entries is still unanswered."""
         self._latest: _Group | None = None
-        """The group of writes that was sent last; None once its clients no longer wait for acks."""
+        """The batch of writes that was last sent to peers; None once no client that made them waits for acks."""
         self.last_sent = -math.inf
         """When the latest group of writes was sent to peers, in seconds on the monotonic clock."""
         self._retry_at = 0.0
@@ -124,7 +127,9 @@ class GroupCommit:
         if len(targets) >= len(healthy):
             group = self._new_group(writes, keys, takes_keys=True)
         else:
-            self._outbox.release(keys)  # normal pushes bring these keys to the peers that aren't asked for an ack
+            # Only some peers get this batch. So the written keys go back to the queue of keys to push (the outbox),
+            # from which the background pushes bring them to the other peers.
+            self._outbox.release(keys)
             group = self._new_group(writes, keys, takes_keys=False)
         self._latest = group
         self._send(group, targets)
@@ -138,7 +143,9 @@ class GroupCommit:
         if takes_keys:
             self._outbox.discard(keys)
         queue = deque(keys)
-        messages = [self._encode(queue)]  # even without keys, a message tells peers of a cache flush
+        # One message is sent even without keys, because its metadata says up to which time cache entries are evicted,
+        # which is how peers learn of a cache flush.
+        messages = [self._encode(queue)]
         while queue:
             messages.append(self._encode(queue))
         group = _Group(writes, keys, messages)
@@ -149,15 +156,19 @@ class GroupCommit:
 
     def _encode(self, keys: deque[bytes]) -> Message:
         message = self._anti_entropy.push_message(keys)
-        if message.entries:  # release 0.5 refuses a repeated push without entries
+        # A message without entries is not marked as a push (by `relay_to`), because release 0.5 refuses an empty push
+        # when it is repeated.
+        if message.entries:
             message.relay_to = NO_RELAY
         message.encoded = codec.encode(message)
         return message
 
     def _first_targets(self, wanted: str, healthy: list[Address]) -> list[Address]:
-        """Returns the peers that get a new group of writes: all, or in a large cluster twice as many as must ack.
+        """Returns the peers to send a new batch of client writes to: all, or in a large cluster twice as many as must
+        ack.
 
-        `wanted` is the required acks: a number, `majority` or `all`. `healthy` lists the peers that may get pushes.
+        `wanted` is the required acks: a number, `majority` or `all`. `healthy` lists the peers that this node is not
+        skipping because of failed requests.
         """
         if wanted == "all":
             targets = [*{*healthy, *self._peers.awaited().values()}]

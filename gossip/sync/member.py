@@ -40,10 +40,10 @@ class Member(NamedTuple):
     failed_since_answer: bool = False
     """Whether a request has failed since the last answer. Unlike `failures`, an incoming message doesn't reset it."""
     revivals: int = 0
-    """How many times an incoming message has reset the count of failed requests since the last answer."""
+    """How many times a message from this peer has reset `failures` since the peer last answered a request."""
     last_answer: float = -math.inf
-    """When a node answered at the address, in monotonic seconds; -inf if none ever has. Later answers update it only
-    while discovery doesn't list the address."""
+    """When a node answered at the address, in monotonic seconds; -inf if none ever has. While discovery lists the
+    address, it only matters whether one ever has, so this may be older than the latest answer."""
     joined_at: float = -math.inf
     """When the node at the address last announced that it joins the cluster, or was added because of a message rather
     than by discovery. In monotonic seconds; -inf if neither has happened."""
@@ -60,8 +60,8 @@ class Member(NamedTuple):
         """Returns a peer's membership record after a message has arrived from its address, which resets the count of
         failed requests.
 
-        A `joining` node has just started or recovered from a pause, so its message doesn't count towards
-        `MAX_REVIVALS`, the limit on how often messages alone make writes wait for a failed peer again.
+        A message makes `wait=all` writes wait for a failed peer again, but only `MAX_REVIVALS` times until the peer
+        answers a request. A message of a `joining` node, which has just started or was paused, isn't counted.
         """
         if joining:
             is_new = self.failures > 0 or node_id != self.node_id
@@ -70,8 +70,9 @@ class Member(NamedTuple):
         return self._replace(state=State.NEW, failures=0, revivals=self.revivals + 1) if self.failures else self
 
     def _reset(self, node_id: int | None) -> "Member":
-        """Returns a blank membership record, in the state NEW, for the node `node_id` at this address. Keeps the time
-        since which discovery has not listed the address, and the join time if the node ID is unchanged."""
+        """Returns a blank membership record, in the state NEW, for the node `node_id` at this address. Keeps only
+        `unlisted_since` (when the address vanished from discovery) and, if the node ID is unchanged, `joined_at` (when
+        the node joined the cluster)."""
         joined_at = self.joined_at if node_id == self.node_id else -math.inf
         return Member(node_id=node_id, joined_at=joined_at, unlisted_since=self.unlisted_since)
 
@@ -119,8 +120,8 @@ class Member(NamedTuple):
     def is_awaited(self) -> bool:
         """Whether `wait=all` writes wait for an ack from this peer."""
         if self.revivals > MAX_REVIVALS or (self.state is State.UNREACHABLE and self.node_id is None):
-            # Writes don't wait for this peer: either its messages arrive but requests to it fail, or no node is known
-            # at its unreachable address.
+            # An ack is unlikely in both cases: this peer can send to this node but keeps failing this node's requests
+            # (a one-way connection), or the address is unreachable and no node was ever identified there.
             return False
         return not self.failures or self.last_failure - self.first_failure < SUSPICION_TIMEOUT_SECONDS.get(
             self.state, 0.0

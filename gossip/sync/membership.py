@@ -59,18 +59,19 @@ VERIFY_SECONDS = 1.0
 sent there, because another pod may have got the IP address."""
 
 MAX_INTRODUCED = 100
-"""Messages add no further peers once this many addresses are known that discovery doesn't list. The limit bounds the
-damage by forged messages."""
+"""An unknown node that sends a message is added to the peer list, but only while that list has fewer than this many
+addresses that discovery doesn't list. The limit bounds the damage by forged messages."""
 
 DNS_LAG_SECONDS = 60.0
 """How late discovery may list a new node: DNS caches may be 30 s old, and nodes look names up every 30 s."""
 
 _RECHECK_SECONDS = 1.0
-"""How often to check whether failed discovery works again. Removed peers count for majorities until it does."""
+"""Seconds between checks whether failed discovery works again. Until it does, failed peers that were dropped from the
+peer list still count in the cluster size from which `wait=majority` is computed."""
 
 _MAX_REMEMBERED_NODES = 10_000
-"""Limit on the remembered nodes that were added because of a message, and on the remembered removed peers. Each
-collection is cleared when it overflows."""
+"""Size limit of two collections, each cleared when it overflows: the IDs of nodes that a message has added to the peer
+list (kept so that they aren't added again), and the dropped peers that still count for `wait=majority`."""
 
 SELF_SECONDS = 60.0
 """How long an address that led back to this node is skipped. Behind a load balancer, the address may lead to a peer
@@ -121,8 +122,8 @@ class Membership:
         self._own_until = dict.fromkeys(own, math.inf)
         """For each address that leads to this node itself: the monotonic time until which it is skipped."""
         self._introduced: BoundedDict[int, None] = BoundedDict(_MAX_REMEMBERED_NODES)
-        """IDs of the nodes that were already added as peers because they sent a message. Their messages don't add them
-        to the membership again, unless they are join requests, as after a start or a pause."""
+        """IDs of the nodes that were once added to the peer list because they sent a message. If such a node is dropped
+        from the list, only a join request (sent after it starts or was paused) adds it this way again."""
         self._removed: BoundedDict[Address, Member] = BoundedDict(_MAX_REMEMBERED_NODES)
         """The last records of removed peers that may be behind a network partition, and so still count for
         majorities."""
@@ -224,8 +225,9 @@ class Membership:
         ][:MAX_INTRODUCED]
 
     def unprobed_peers(self) -> list[Address]:
-        """Returns healthy peers to ping because they have never answered, in random order. Returns only as many as are
-        needed to reach `MAX_ANNOUNCED_PEERS` peers that have answered."""
+        """Returns peers to ping, in random order: those that have never answered this node and aren't being skipped
+        after failures. Returns at most the announcement limit (`MAX_ANNOUNCED_PEERS`) minus the peers that have
+        answered."""
         view = self._current_view()
         unprobed = [address for address in view.push_targets.values() if not view.peers[address].has_answered]
         answered = sum(peer.has_answered for peer in view.peers.values()) if unprobed else 0
@@ -304,14 +306,14 @@ class Membership:
         at_host, of_node = view.by_host.get(host, []), view.by_node.get(sender.node_id, [])
         if not at_host and not of_node:
             has_map = sender.joining or not sender.starting
-            # Only a node that needs pushes is added: not one that is still copying the map, is leaving, or only probes
-            # this node's identity (it then accepts no values).
+            # An unknown sender is added to the peer list only if it needs pushes: not if it is still copying the map,
+            # is leaving, or only asks for this node's ID (such a request has `max_value_bytes` 0).
             if has_map and not sender.leaving and sender.max_value_bytes:
                 self._introduce(sender.node_id, host, again=sender.joining)
         sender_addresses = of_node or (at_host if len(at_host) == 1 else [])
         if sender.joining and not sender_addresses and (at_host or _hides_sender(host)):
-            # The joining sender can't be matched to one address. `wait=all` writes must wait for it from now on, so the
-            # failures of each address that could be the sender's are reset.
+            # The sender asks to be included in `wait=all` writes, but its address is unclear. Such writes skip
+            # addresses with failed requests, so the failures are reset at each address that could be its own.
             for address in at_host or view.addresses:
                 self._update_member(address, self._revive_if_restarted)
         for address in sender_addresses:
@@ -328,8 +330,9 @@ class Membership:
         return peer.heard(node_id=None, joining=True, now=self._now()) if peer.may_have_restarted else peer
 
     def _heard_from_removed(self, sender: NodeMeta, addresses: list[Address]) -> None:
-        """Records a message from a removed peer that still counts for majorities. A leaving peer stops counting; any
-        other is added again, because the partition has ended."""
+        """Records a message from a failed peer that was dropped from the peer list, but still counts in the cluster
+        size for `wait=majority`. A peer that is shutting down stops counting; any other may return to the list, because
+        the network evidently connects the two nodes again."""
         with self._lock:
             for address in addresses:
                 if sender.leaving:
@@ -379,7 +382,8 @@ class Membership:
                     others[address] = peer._replace(unlisted_since=now)
             self._peers = found | others
         for address in [*self._removed]:
-            # A node is known at the address again, so the removed peer that had this address is forgotten.
+            # `_removed` keeps dropped peers so that they still count for `wait=majority`. Once the peer list has a node
+            # at the same address again, that node counts instead.
             if self[address].node_id is not None:
                 del self._removed[address]
         change_times = [*self._own_until.values()]
@@ -402,8 +406,8 @@ class Membership:
         return self._view
 
     def _expire_removed(self, now: float, is_dns_current: bool) -> list[float]:
-        """Drops the removed peers that no longer count for majorities. Returns the monotonic times at which to check
-        the remaining ones again."""
+        """Forgets the failed peers that were dropped from the peer list, once they should no longer count in the
+        cluster size for `wait=majority`. Returns the monotonic times at which to check the remaining ones again."""
         times = []
         for address, peer in [*self._removed.items()]:
             expiry = peer.first_failure + DNS_LAG_SECONDS
@@ -419,7 +423,8 @@ class Membership:
         """Returns whether to remove a peer whose address discovery doesn't list.
 
         `others_are_listed` is False if the discovery result is empty, which is weaker evidence that the peer is gone. A
-        node that is removed for being unlisted too long also can't add itself again by an ordinary message.
+        node that is removed for being unlisted too long is also noted, so that it can add itself again by a join
+        request, but not by a push or a gossip message.
         """
         is_old = self._now() - (peer.unlisted_since or 0.0) >= KEEP_UNLISTED_SECONDS
         if not others_are_listed:

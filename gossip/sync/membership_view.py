@@ -57,13 +57,13 @@ class MembershipView:
 
     @cached_property
     def probe_targets(self) -> list[Address]:
-        """The addresses that are unreachable or have left, and so get only probes."""
+        """The addresses that are unreachable or have left. They get no pushes, only an occasional attempt to sync."""
         return [address for address, peer in self.peers.items() if peer.is_probe_only]
 
     @cached_property
     def gossip_targets(self) -> list[Address]:
-        """The candidates for a gossip round: all peers but the unreachable and left ones, or those if there are no
-        others."""
+        """The candidates for a gossip round: the peers that are neither unreachable nor have left the cluster. If there
+        is no such peer, all peers."""
         return [address for address, peer in self.peers.items() if not peer.is_probe_only] or self.probe_targets
 
     @cached_property

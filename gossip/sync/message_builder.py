@@ -47,10 +47,10 @@ class MessageBuilder:
         self._is_full = False
 
     def answer(self, message: Message) -> None:
-        """Adds the answers to a peer's message: the entries that it wants, and the differences that its key digests and
-        child hashes reveal."""
+        """Adds to the reply being built what answers a peer's `message`: the entries that the peer asks for, and
+        whatever differs from the key lists (with versions) and Merkle tree hashes that it sent."""
         self.add_keys(deque(message.wants))
-        # Duplicate key digests of a Merkle subtree are dropped, because answering each may walk the whole subtree.
+        # Only one of the peer's key lists per Merkle subtree is answered, as each answer may walk the whole subtree.
         digests = {digest.subtree: digest for digest in message.key_digests}
         for digest in self._rotate([*digests.values()]):
             self._answer_key_digest(digest)
@@ -86,8 +86,8 @@ class MessageBuilder:
                 self._add_want(key)
         if not digest.partial:
             self._add_missing(digest.subtree, digest.keys)
-        # The peer's digest left keys out and showed no difference, so this node may have keys that the peer lacks. It
-        # sends its own digest, for the peer to compare.
+        # The peer listed only some of its keys in this subtree, and comparing them added nothing to the reply (its size
+        # is unchanged). The peer may still lack keys, so this node sends its own list for the peer to compare.
         elif self._used_bytes == used_before:
             self._add_key_digest(digest.subtree, [*self._store.items(digest.subtree)])
 
@@ -114,8 +114,8 @@ class MessageBuilder:
         self.message.key_digests.append(KeyDigest(subtree, listed, partial))
 
     def _add_missing(self, subtree: int, listed: dict[bytes, KeyVersion]) -> None:
-        """Adds to the message a Merkle subtree's entries whose keys are not in `listed`, the peer's key digest, until
-        the message is full."""
+        """Adds a Merkle subtree's entries to the reply being built, until it is full. Skips the keys in `listed`, which
+        the peer has said that it stores."""
         for key, entry in self._store.items(subtree, first=self._rng.getrandbits(16)):
             if key not in listed and not self._add_entry(key, entry):
                 return

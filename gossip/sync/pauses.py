@@ -23,8 +23,8 @@ HEARTBEAT_SECONDS = 0.5
 paused."""
 
 _RECORD_SECONDS = 0.1
-"""Minimum seconds between the heartbeats that the detector of process pauses records. A call of `check` within this
-interval returns without taking the lock."""
+"""Minimum seconds between two heartbeats: the clock readings that `PauseDetector.check` stores, and whose gaps show
+that the process was frozen. A call within this interval returns without taking the lock."""
 
 MIN_PAUSE_SECONDS = 1.25
 """A longer gap between two heartbeats counts as a process pause. By then, peers may have stopped waiting for this
@@ -43,7 +43,7 @@ class PauseDetector:
         now: Callable[[], float] = time.monotonic,
         wall: Callable[[], int] = wall_micros,
     ) -> None:
-        """`on_pause` gets the length of a pause in seconds, on the thread that detected the pause. It must not
+        """`on_pause` gets the seconds for which this process was frozen, on the thread that noticed it. It must not
         block."""
         self._on_pause = on_pause
         self._now = now
@@ -53,8 +53,8 @@ class PauseDetector:
         """Time of the last heartbeat on the monotonic clock (seconds) and the wall clock (microseconds); infinite
         before the first, so that the first heartbeat reports no process pause."""
         self._due = self._wall_due = -math.inf
-        """When `check` next records a heartbeat, on the monotonic clock (seconds) and on the wall clock
-        (microseconds)."""
+        """The earliest time at which the method `check` again stores the clock readings whose gaps reveal a pause: on
+        the monotonic clock (seconds) and on the wall clock (microseconds)."""
         self._stopping = threading.Event()
 
     def start(self) -> None:
@@ -80,8 +80,8 @@ class PauseDetector:
                 # A bug in the `on_pause` callback must not end the event loop that called `check`.
                 except Exception:
                     log.exception("catching up after a pause failed")
-            # The next heartbeat's due times are set last, so that other threads block on the lock until the process
-            # pause is reported.
+            # Set last: while these times are in the past, other threads miss the early return above and wait for the
+            # lock, so none goes on before `on_pause` has returned.
             self._due, self._wall_due = now + _RECORD_SECONDS, wall + _RECORD_SECONDS * MICROS
 
     def _run(self) -> None:

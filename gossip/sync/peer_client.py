@@ -54,7 +54,8 @@ class PeerClient:
         self._now = now
         self._wall = wall
         self._last_acks: BoundedDict[Address, tuple[bytes, object, Message]] = BoundedDict(_MAX_CACHED_ACKS)
-        """Each peer's last ack: its bytes, the membership version at that time, and the decoded message."""
+        """Cache of each peer's last ack of a push: its bytes, the snapshot of the peer list at that time (a newer
+        snapshot invalidates it), and the decoded message."""
 
     def send(self, address: Address, message: Message, timeout: float, fail_fast: bool = False) -> Reply:
         """Sends a message to a peer, and returns its reply.
@@ -76,7 +77,8 @@ class PeerClient:
         if last and last[0] == encoded and last[1] is version:
             return last[2]  # fast path: a healthy peer's acks are byte-identical, so reuse the decoded one
         ack = self._read(address, push, encoded)
-        # A peer that discovery doesn't list stays a member only while it answers, so its acks aren't cached.
+        # An ack found in `_last_acks` isn't recorded as an answer. A peer that discovery doesn't list needs each answer
+        # recorded to stay a trusted member, so its acks are not stored there.
         if self.peers[address].unlisted_since is None and not ack.entries:
             self._last_acks[address] = encoded, version, ack
         return ack

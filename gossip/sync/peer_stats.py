@@ -90,8 +90,9 @@ class PeerStatsTable:
         return silence <= KEEP_SECONDS and self._last_failure(stats.address) <= stats.last_heard
 
     def _update(self, sender: NodeMeta, in_sync: bool) -> PeerStats:
-        """Removes a peer's stats from the table and returns them updated. The caller inserts them again, which makes
-        the peer the most recently heard one."""
+        """Pops a peer's stats from `_latest`, and returns them with the current time, the `sender` metadata and
+        `in_sync` (whether its map equals this node's). The caller inserts them again, as the most recently heard
+        peer."""
         now, before = self._now(), self._latest.pop(sender.node_id, None)
         if before is None:
             return PeerStats(node_id=sender.node_id, sender=sender, last_heard=now, in_sync=in_sync, since=now)

@@ -33,24 +33,26 @@ from gossip.sync.wire.codec import ENTRY_BYTES
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Message
 
 FIRST_WRITE_SECONDS = 0.001
-"""Seconds by which the first push after a quiet time is delayed. The writing thread meanwhile replies to its client, or
-takes over the key's replication because the client waits for acks."""
+"""Seconds by which the first push after a quiet time is delayed. The writing thread meanwhile replies to its client or,
+if the client waits for acks, takes the written key out of the push queue to have it sent with an ack count."""
 
 WRITE_PAUSE, BATCH_PAUSE = 0.02, 0.04
 """Seconds for which writes are collected after a push of one key, and of several. Larger batches cost less CPU."""
 
 PUBLICATION_PAUSE = 0.01
-"""Seconds for which pub/sub messages are collected after a push. With less, a node would run out of the internal keys
-under which it stores its batches of messages."""
+"""Seconds from one push of pub/sub messages to the next, in which new messages are collected into a batch. Each batch
+occupies one of a fixed number of internal map keys for a while, so more frequent batches would use them all up."""
 
 ALONE_PAUSE = 0.1
 """Seconds between two checks for writes to push while there are no peers. Each takes the GIL from the event loop."""
 
 RETRY_PAUSE = 0.5
-"""Seconds before writes are pushed again that no peer has acked, if some peers are only busy."""
+"""Seconds before writes that no peer has acked are pushed again. This is done only if some peer is suspect: it accepts
+connections but failed its last request, maybe from overload."""
 
 GOSSIP_ONLY_PAUSE = 1.0
-"""Seconds for which pub/sub messages are collected if pushes are off, so that only gossip rounds carry them."""
+"""Seconds between two batches of pub/sub messages written to the store if pushes are off (fanout 0). Only gossip rounds
+carry the batches to peers then, so writing them more often would gain little."""
 
 RELAY_SECONDS = 2.0
 """Seconds after its first hop by which a relayed broadcast is assumed to have reached all peers."""
@@ -75,11 +77,11 @@ class _Broadcast:
 
     def __init__(self, steps: Iterator[list[Delivery]], on_end: Callable[["_Broadcast"], None]) -> None:
         self.steps = steps
-        """Yields the broadcast's rounds: lists of pushes to send concurrently. Each depends on the last round's
-        acks."""
+        """Yields lists of pushes to send concurrently. A list is requested only after the previous one is answered,
+        because it may retry each failed push with another peer."""
         self.on_end = on_end
         self.deliveries: list[Delivery] = []
-        """The pushes of the broadcast's current round, one per peer."""
+        """The list that `steps` yielded last: each `Delivery` is one message to one peer, and whether it was acked."""
         self.missing_acks = 0
         self.is_acked = False
         """Whether any peer has acked any message of this broadcast."""
@@ -119,7 +121,8 @@ class Pusher:
         wake-up."""
         self.is_polling = False
         """Whether the replicator thread will soon look for new writes by itself, because writes that wait for acks are
-        frequent. A write that waits for acks is also queued for a normal push, and should not wake the thread twice."""
+        frequent. Such a write would otherwise wake the thread twice: when the store queues its key like any other, and
+        when it is submitted to collect acks."""
         self._push_at = 0.0
         """When the next push may start, after the pause that batches writes, in seconds on the monotonic clock."""
         self._bulk_until = 0.0
@@ -197,7 +200,9 @@ class Pusher:
         if now < self._push_at:
             return self._push_at
         was_scheduled = self.is_scheduled
-        self.is_scheduled = self.is_polling = False  # cleared first, so a new write is seen or wakes this thread
+        # Cleared before `_has_unsent` is read: a concurrent write is then either seen there, or finds both flags false
+        # and wakes this thread.
+        self.is_scheduled = self.is_polling = False
         if not self._has_unsent:
             poll_at = self._group_commit.last_sent + WRITE_PAUSE
             self.is_polling = now < poll_at
@@ -272,7 +277,8 @@ class Pusher:
         if len(keys) > BATCH_KEYS:
             return False
         size = sum(ENTRY_BYTES + entry_size(key, entry) for key, entry in self._store.get_all_stored(keys))
-        return size + publication_bytes <= MESSAGE_BUDGET // 2  # half, as values may grow before they are sent
+        # Only half of a message's size limit is used, as clients may write larger values to `keys` before the push.
+        return size + publication_bytes <= MESSAGE_BUDGET // 2
 
     def _start_own(self, keys: list[bytes], more: bool = False, fanout: int | None = None) -> _Broadcast:
         steps = self._broadcaster.deliver(keys, more=more, fanout=fanout)
@@ -295,7 +301,9 @@ class Pusher:
         try:
             broadcast.deliveries = next(broadcast.steps, [])
         finally:
-            if not broadcast.deliveries:  # also after an exception, or the broadcast would count as in flight forever
+            # No pushes are left to send, or `steps` has raised. The broadcast is ended in both cases, or it would count
+            # as waiting for acks forever.
+            if not broadcast.deliveries:
                 broadcast.ended_at = self._now()
                 broadcast.on_end(broadcast)
         broadcast.missing_acks = len(broadcast.deliveries)

@@ -86,8 +86,8 @@ class Replicator:
         deadline = time.monotonic() + timeout
         self._drain_is_requested = True
         self._wait_until(lambda: not (self._pusher.has_own_work or self._group_commit.is_sending), deadline)
-        # This stopping node's address may stay in DNS for 30 s and drop all packets, so peers should route no broadcast
-        # through it.
+        # The pings tell peers that this node is leaving, so that they stop choosing it to relay pushes: DNS may list
+        # its address for 30 s more, while nothing answers there. Without pushes (fanout 0), no peer needs to be told.
         peers = self._client.peers.push_targets()[:MAX_LEAVE_MESSAGES] if self._fanout else []
         self._client.ping_all(peers, self._anti_entropy.ping_message(), deadline)
         self._wait_until(lambda: not self._pusher.has_relays, deadline)

@@ -26,12 +26,13 @@ Invariants:
 - Stale entries are refused: from a stale peer, a node accepts only entries written since that peer's last sync.
 - Inherited window: the window of a new node begins when the node starts, because its map is empty then. When it meets
   an established node, it adopts that node's window, because it may get older values from there.
-- Grace period: new or long-disconnected nodes that meet only each other may be the whole cluster. Their syncs count
-  once they have met no recently synced peer for `GRACE_SECONDS`.
+- Grace period: new or long-disconnected nodes that meet only each other may be the whole cluster. Their syncs mark them
+  as up to date with deletes once they have met no recently synced peer for `GRACE_SECONDS`.
 - New nodes announce no sync: during the grace period, a new node doesn't say when it last synced. Otherwise a stale
   node could take new nodes for the cluster, and drop entries that no other node has.
-- Shed tombstones count late: tombstones that a full store sheds count as dropped only once they would be five minutes
-  old (`gossip.store.tombstones`). Otherwise, a few seconds without a sync would make a node drop its whole map.
+- Shed tombstones count late: a full store may drop young tombstones to make room, but its GC watermark covers them only
+  once they would be five minutes old (`gossip.store.tombstones`). Otherwise, a few seconds without a sync would make a
+  node drop its whole map.
 """
 
 import threading
@@ -48,8 +49,9 @@ STALE_AFTER = 3 / 4
 remainder is a margin for clock skew, and for deletes that had not reached every node."""
 
 GRACE_SECONDS = 60.0
-"""Seconds for which a new or long-disconnected node looks for a recently synced peer. After that, syncs with other such
-nodes count as proof that it has missed no deletes, because they may be the whole cluster."""
+"""Seconds for which a new or long-disconnected node looks for a peer whose last sync is too recent for it to have
+missed deletes. If it meets only nodes like itself, it then assumes that they are the whole cluster, and that syncing
+with them brings it up to date."""
 
 
 class StalenessGuard:
@@ -58,7 +60,8 @@ class StalenessGuard:
 
     def __init__(self, store: Store, bootstrap: Bootstrap, now: Callable[[], float] = time.monotonic) -> None:
         self.window = SyncWindow(store.clock.wall(), 0)
-        """The period in which this node has seen all deletes of its cluster. It ends at the node's last sync."""
+        """From when to when this node is sure to have received every delete made in the cluster: from its own start (or
+        an earlier one adopted from a peer) until its last complete sync."""
         self.own_until = 0
         """The timestamp, in microseconds, up to which this node's own writes are known to have reached a peer."""
         self._store = store
@@ -66,25 +69,26 @@ class StalenessGuard:
         self._bootstrap = bootstrap
         self._lock = threading.Lock()
         self._is_new = True
-        """Whether this node has met only new nodes so far. Such a node doesn't tell peers when it last synced, until it
-        has looked for an established peer for up to `GRACE_SECONDS`."""
+        """Whether this node has met only nodes that, like itself, have just started. While so, it reports its last sync
+        time as 0, for up to `GRACE_SECONDS` after its first sync, in case a longer-running peer turns up."""
         self._grace_started_at: float | None = None
-        """The monotonic time of the first sync in which neither node had synced recently, in seconds. It starts the
-        grace period, in which such syncs don't count while this node looks for a recently synced peer. None outside
-        that period."""
+        """Start of the grace period, in monotonic seconds: the first sync in which both nodes were new or long
+        disconnected. During the period, such syncs don't mark this node as up to date with deletes. None outside it."""
         self._recent_micros = int(STALE_AFTER * store.tombstones.min_lifetime)
-        """A node whose last sync is at most this many microseconds old can't have missed deletes for good, because
-        tombstones are kept for longer. Tombstones that a full store sheds early count as kept for this long, too."""
-        # The time in which this node looks for a recently synced peer is capped, so that it ends before tombstone GC
-        # can drop any tombstone.
+        """A node whose last sync is at most this many microseconds old can still learn of every delete since then,
+        because peers keep tombstones for longer. This is assumed even if a full store has dropped some sooner."""
+        # The wait for an up-to-date peer is capped below the tombstones' minimum lifetime. This node's syncs are not
+        # announced during the wait, so a longer one could make it seem to have missed deletes whose tombstones are
+        # gone.
         self._grace_seconds = min(GRACE_SECONDS, self._recent_micros / MICROS)
 
     def announced(self) -> SyncWindow:
         """Returns the sync window to send to peers: the period in which this node has seen all deletes.
 
-        Its end, `until`, is 0 while this node is new and still looks for an established peer.
+        Its end, `until`, is 0 while this node has just started and still looks for a longer-running peer.
 
-        Call it before reading the entries for a message, so that a new window is never paired with dropped entries.
+        Call it before reading the entries for a message. Otherwise this node might discard those entries as outdated in
+        between, and send them with its renewed window, so that the peer would trust them.
         """
         is_hidden = self._is_new and not self._grace_period_is_over()
         return self.window._replace(until=0) if is_hidden else self.window
@@ -99,8 +103,8 @@ class StalenessGuard:
         adopts the peer's window.
         """
         if not self._is_new and self._is_recent(self.window):
-            # Fast path, taken for almost every message: a node that synced recently can't have missed dropped
-            # tombstones.
+            # Fast path, taken for almost every message: this node synced recently, so peers still have the tombstones
+            # of any deletes that it has missed. False means that it keeps its entries.
             return False
         with self._lock:
             own, theirs = self.window, self._limit_to_clock(theirs)
@@ -112,8 +116,8 @@ class StalenessGuard:
                 return True
             if self._is_new and theirs.until:
                 self._adopt_window(theirs._replace(until=min(own.until or theirs.until, theirs.until)))
-            # Both nodes are new to the cluster. This node may get values from the peer, but none from before the peer
-            # started.
+            # Both nodes have just started, so no value from the peer is older than the peer's start (`theirs.since`).
+            # Earlier deletes can't affect such values, so this node's window may extend to that time.
             elif self._is_new:
                 self.window = own._replace(until=max(own.until, theirs.since))
             return False
@@ -140,8 +144,8 @@ class StalenessGuard:
     def is_stale(self, theirs: SyncWindow, gc_watermark: int = 0) -> bool:
         """Returns whether a peer may have missed deletes whose tombstones this node has dropped.
 
-        The peer has seen all deletes in the period `theirs`. This node has dropped tombstones up to `gc_watermark`
-        (microseconds).
+        `theirs` is the period in which the peer has received every delete; it ends at the peer's last sync. This node
+        has dropped tombstones up to `gc_watermark` (microseconds).
         """
         if self._is_recent(theirs):
             return False
@@ -157,8 +161,8 @@ class StalenessGuard:
         with self._lock:
             wall = self._store.clock.wall()
             last_sync = max(0 if self._is_new else self.window.until, min(theirs.until, wall))
-            # If neither node has synced recently, this sync counts only once this node has looked for a recently synced
-            # peer for `_grace_seconds`.
+            # If neither node has synced recently, both may have missed deletes. The sync then marks this node as up to
+            # date only after it has spent the grace period (`_grace_seconds`) looking for a peer that has.
             is_long_ago = last_sync < wall - self._recent_micros
             if is_long_ago and self._grace_started_at is None:
                 self._grace_started_at = self._now()

@@ -39,16 +39,19 @@ of 512 KiB never has more, but 10 kB of compressed data could hold a million ite
 
 _MAGIC = b"GC"
 _HEADER = struct.Struct(">2sBBQQQQQIB")
-"""The fixed start of each message, with the fields of `_Header`. The cluster's name follows it."""
+"""Binary layout of the fixed start of each message between nodes; the class `_Header` names its fields. The cluster's
+name follows it."""
 
-# Bits of the `flags` field in the header.
+# Bits of the `flags` field at the start of a message between nodes. In order: the message begins a Merkle tree
+# comparison; it leaves data out; the sender is shutting down; is still bootstrapping; asks to be included in `wait=all`
+# writes; accepts a persistent push connection from each of 64 peers.
 _OPENING, _TRUNCATED, _LEAVING, _STARTING, _JOINING, _SUPPORTS_LINKS = 1, 2, 4, 8, 16, 32
 
 _SECTION = struct.Struct(">BI")
 """The start of each section of a message: its tag, and the length of its content in bytes."""
 
-# Section tags. Tag 6 is reserved: release 0.2.0 requests a full sync with it, and falls back to a comparison if the
-# answer lacks the tag.
+# After its header, a message consists of sections, each with a tag for its type. Tag 6 is reserved: release 0.2.0
+# requests a full sync with it, and compares Merkle trees instead if the answer lacks the tag.
 _TAG_CHILD_HASHES, _TAG_KEY_DIGESTS, _TAG_WANTS, _TAG_ENTRIES, _TAG_RELAY_TO = 1, 2, 3, 4, 5
 _TAG_SYNC_WINDOW, _TAG_GC_WATERMARK, _TAG_EVICTION_WATERMARK, _TAG_NEWCOMERS, _TAG_NAME = 7, 8, 9, 10, 11
 _TAG_HOST = 12
@@ -56,15 +59,18 @@ _TAG_HOST = 12
 # Values of the `kind` field in the record of an entry.
 _VALUE, _TOMBSTONE = 0, 1
 
-# Layouts of the fixed-size records inside sections.
+# Layouts of the fixed-size records inside a message's sections, the tagged parts that follow its header.
 _CHILD_HASHES = struct.Struct(f">I{FANOUT}Q")  # subtree number, fingerprint of each child
-_KEY_DIGEST = struct.Struct(">IBI")  # subtree number, partial flag, number of keys
+# Start of a list of keys: the number of their Merkle subtree, whether keys were left out, and the number of keys.
+_KEY_DIGEST = struct.Struct(">IBI")
 _KEY_VERSION = struct.Struct(">QIH")  # timestamp, checksum, length of the key
 _WANT = struct.Struct(">H")  # length of the wanted key
 _COUNT = struct.Struct(">I")  # number of entries that follow
 _ENTRY = struct.Struct(">QQHIHB")  # timestamp, node ID, lengths of key, value and attributes, kind
-_RANGE = struct.Struct(">QQQ")  # salt and bounds of the hash ring range of peers to relay a push to
-_TWO_TIMES = struct.Struct(">QQ")  # the two times, in microseconds, of a `SyncWindow` or a watermark
+# The peers to relay a push to: a random number to mix into their address hashes, and two bounds for those hashes.
+_RANGE = struct.Struct(">QQQ")
+# Two times in microseconds: the fields of a `SyncWindow`, `GcWatermark` or `EvictionWatermark`, in their order.
+_TWO_TIMES = struct.Struct(">QQ")
 _NEWCOMER = struct.Struct(">Q16s")  # node ID, IPv6 address
 _HOST = struct.Struct(">16s")  # IPv6 address
 
@@ -262,7 +268,7 @@ def is_cheap_to_answer(data: bytes) -> bool:
     return _has_no_anti_entropy_sections(metadata)
 
 
-# Consecutive pushes of a peer carry identical metadata, so the check of the metadata's sections is cached.
+# Cached, because consecutive pushes of a peer are identical once their entries are cut out, as they are in `data`.
 @lru_cache(maxsize=64)
 def _has_no_anti_entropy_sections(data: bytes) -> bool:
     """Returns whether an encoded message has only complete sections, and none with hashes, digests or wanted keys."""
@@ -278,7 +284,7 @@ def _has_no_anti_entropy_sections(data: bytes) -> bool:
 
 
 def sent_fingerprint(data: bytes) -> int | None:
-    """Returns the fingerprint of the sender's store from an encoded message; None if the header is incomplete."""
+    """Returns the hash of the sender's whole map from an encoded message; None if the header is incomplete."""
     return _Header._make(_HEADER.unpack_from(data)).fingerprint if len(data) >= _HEADER.size else None
 
 
@@ -367,7 +373,7 @@ def _decode(data: bytes) -> Message:
 
 
 _PLACEHOLDER_SENDER = NodeMeta("", node_id=0, time=0, latest_time=0, fingerprint=0, max_value_bytes=0, leaving=False)
-"""The sender of a message that is being decoded, until the sections with the real sender's metadata are read."""
+"""Stands in for `Message.sender` during decoding, until the whole message is read and the real value can be built."""
 
 
 def _size_error(data: bytes, end: int) -> MalformedMessage:

@@ -51,7 +51,8 @@ class RoundTrips:
         self._seconds[address] = min(seconds, self._seconds.get(address, seconds))
 
     def not_connected(self, address: Address) -> None:
-        """Forgets a peer's RTT after a connect timeout, because the RTT may have grown."""
+        """Forgets a peer's round-trip time (RTT) after a connect timeout. The timeout is derived from the shortest RTT
+        seen, so if the RTT has grown, keeping the old one could make every further attempt time out."""
         self._seconds.pop(address, None)
 
     def connect_timeout(self, address: Address) -> float:

@@ -43,9 +43,9 @@ class ResponseHead(NamedTuple):
 def encode_head(address: Address, length: int, coding: str = "", signature: str = "", claim: str = "") -> bytes:
     """Returns the HTTP head of a request to a peer, whose body has `length` bytes.
 
-    `coding` is the Content-Encoding, `signature` is the request's signature, and `claim` is the sender's IP address and
-    token. Each header is left out if its value is empty. The order of the headers is fixed, because release 0.5 has a
-    fast path for exactly this form.
+    `coding` is the Content-Encoding, and `signature` is the request's signature. `claim` is the sender's IP address and
+    a random token, by which the peer can verify the sender (see `gossip.sync.admission`). Each header is left out if
+    its value is empty. The order of the headers is fixed, because release 0.5 has a fast path for exactly this form.
     """
     head = b"%bContent-Length: %d\r\n" % (_constant_lines(address, claim), length)
     if coding:

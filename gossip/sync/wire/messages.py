@@ -42,7 +42,8 @@ class PeerFault(Exception):
     state = State.SUSPECT
     """The membership state that the peer's address gets after this fault."""
     refusal = ""
-    """If the fault shows that a node runs at the address but won't work with this node: the cause, for the operator."""
+    """The cause, for the operator, if this exception means that a node runs at the peer's address but won't work with
+    this node; otherwise empty."""
 
 
 class PeerUnreachable(PeerFault):
@@ -131,10 +132,12 @@ class SyncWindow(NamedTuple):
     """
 
     since: int
-    """Since when the node has seen all deletes, in Unix microseconds: its own start, or a peer's earlier one."""
+    """Since when every delete made in the cluster has reached the node, in Unix microseconds: the time at which it
+    started, or an earlier `since` that it has adopted from a peer."""
     until: int
-    """Time of the node's last sync, in Unix microseconds: its wall clock then, or the greatest timestamp that it had
-    seen, if that was later. 0 if the node announces no sync yet."""
+    """When the node last had the same entries as a peer, in Unix microseconds: its wall clock then, or the greatest
+    timestamp that it had seen, if that was later. 0 while a newly started node still looks for a longer-running
+    peer."""
 
 
 class GcWatermark(NamedTuple):
@@ -144,13 +147,13 @@ class GcWatermark(NamedTuple):
     """The node has dropped the tombstones with timestamps up to this time (Unix microseconds); 0 if it has dropped
     none."""
     legacy_until: int
-    """Until this time (Unix microseconds), no node drops further tombstones before `TOMBSTONE_TTL`, because the cluster
-    may have nodes of release 0.2.0, which keep tombstones for the whole TTL."""
+    """Until this time (Unix microseconds), dropping tombstones before `TOMBSTONE_TTL` is suspended on all nodes,
+    because the cluster may have nodes of release 0.2.0, which keep tombstones for the whole TTL."""
 
 
 class EvictionWatermark(NamedTuple):
-    """How far a node's LRU eviction has advanced, in microseconds since the Unix epoch (see
-    `gossip.store.eviction`)."""
+    """A node's progress in LRU eviction: it has evicted the cache entries whose last use was at or before a cutoff time
+    (see `gossip.store.eviction`)."""
 
     until: int
     """The node has evicted the cache entries that were last used up to this time (Unix microseconds); 0 if it has
@@ -183,7 +186,8 @@ class NodeMeta(NamedTuple):
     gc_watermark: GcWatermark | None = None
     """The node's tombstone GC watermark; None from release 0.2.0, which never drops tombstones early."""
     eviction_watermark: EvictionWatermark | None = None
-    """The node's eviction watermark; None from releases up to 0.3.0, which evict nothing."""
+    """The last-use time up to which the node has evicted cache entries; None from releases up to 0.3.0, which evict
+    nothing."""
     joining: bool = False
     """Whether the node asks the receiver to include it in `wait=all` writes from now on, although it doesn't serve
     reads yet."""
@@ -210,7 +214,8 @@ class KeyDigest(NamedTuple):
     subtree: int
     keys: dict[bytes, KeyVersion]
     partial: bool
-    """Whether keys were left out of the digest. If so, the sender may store keys that `keys` lacks."""
+    """Whether this list omits some of the keys that its node stores in the subtree. If so, a key that isn't listed may
+    still exist at that node."""
 
 
 class Newcomer(NamedTuple):
@@ -222,14 +227,15 @@ class Newcomer(NamedTuple):
 
 
 class BroadcastRange(NamedTuple):
-    """The peers to which the receiver of a push relays the entries, as a range of positions on a hash ring."""
+    """The peers to which a node must forward the new entries that it was sent: those whose address hash, mixed with
+    `salt`, is above `after` and at most `until`."""
 
     salt: int
-    """Random number that is hashed with each peer's address to give the peer's position on the ring."""
+    """Random number that is mixed into the hash of each peer's address, so that each broadcast groups peers anew."""
     after: int
-    """Exclusive lower bound of the ring positions in the range."""
+    """Only peers whose salted address hash is greater than this get the relayed entries."""
     until: int
-    """Inclusive upper bound of the ring positions in the range."""
+    """Only peers whose salted address hash is at most this get the relayed entries."""
 
 
 NO_RELAY = BroadcastRange(0, 0, 0)
@@ -251,8 +257,8 @@ class Message:
     refused: int = 0
     """In an answer: how many entries of the request the sender refused."""
     supports_links: bool = False
-    """In an ack: whether the sender accepts a persistent replication connection from each of 64 peers, at any rate.
-    False up to release 0.5."""
+    """In an ack: whether the sender accepts a persistent connection for pushes (a link) from each of 64 peers, the most
+    that a node keeps open (`MAX_LINKS`), with no limit on pushes per second. False up to release 0.5."""
     withheld: int = 0
     """Number of entries left out because their values exceed the receiver's size limit. Only the sender's log uses the
     number; it is not sent."""
@@ -324,7 +330,8 @@ class SyncResult:
 
 
 MESSAGE_BUDGET = 512 * 1024
-"""Bytes of content after which a message is truncated. The first entry or digest is added even if it is larger.
+"""Bytes of content after which nothing more is added to a message between nodes. Its first entry or list of keys is
+added even if it is larger.
 
 Answering a message of this size takes about 0.1 s, so slow nodes answer in time, too.
 """

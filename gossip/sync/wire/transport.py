@@ -60,8 +60,8 @@ class Transport(BaseHandler):
         self.max_message_bytes = limit
         self.signs = signer is not None
         self.claim = ""
-        """The header value by which each request identifies its sender: this node's IP address and a random token.
-        Empty for no such header."""
+        """The header value by which each request to a peer identifies this node: its IP address and a random token. The
+        peer verifies it by asking that address for the token's hash. Empty for no such header."""
         self.dialer = Dialer(tls)
         self._metrics = metrics or Metrics()
         self._signer = signer
@@ -101,19 +101,19 @@ class Transport(BaseHandler):
             return self.decode_response(address, challenge, head, body)
         except (OSError, ValueError) as error:
             if isinstance(error, TimeoutError) and connection.was_idle:
-                # Raises PeerUnreachable if the peer's host has gone since the connection was opened.
+                # The request timed out on a reused connection. A test connection tells a slow peer from one whose host
+                # is gone: for the latter, it raises PeerUnreachable.
                 self.dialer.connect(address, MAX_CONNECT_SECONDS, fail_fast=True).close()
             raise response_fault(address, error) from None
         finally:
             self._pool.give_back(connection)
 
     def encode_push(self, address: Address, push: Message, nonces: NonceSequence) -> tuple[bytes, Challenge | None]:
-        """Returns the HTTP request for an encoded push on a persistent connection, and its challenge.
+        """Returns the HTTP request for an encoded push on a persistent connection, and a `Challenge`.
 
-        The challenge has the request's values that the response must sign, for `decode_response`; None without signing.
-        `nonces` is the connection's nonce sequence.
-
-        A small push stays uncompressed, so that the peer's event loop merges it without a worker thread.
+        The `Challenge` identifies the request. The response's signature must cover it, which `decode_response` checks.
+        It is None without signing. `nonces` generates the single-use numbers that protect this connection's requests
+        from replay. A small push stays uncompressed, so that the peer's event loop merges it without a worker thread.
         """
         compressed = None
         if len(push.encoded) > SMALL_MESSAGE_BYTES and address in self._accept_compressed:
