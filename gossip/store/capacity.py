@@ -102,7 +102,8 @@ class Capacity:
         the lock itself.
         """
         table, thread = self._table, get_ident()
-        if thread in self._admitted_threads:  # the outer transaction's capacity check covers a nested one
+        # A nested transaction: the outer one has already checked that its writes fit into the store.
+        if thread in self._admitted_threads:
             yield
             return
         growths = [table.growth(key, value=None, attributes=b"") for key in sizes]

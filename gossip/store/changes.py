@@ -49,7 +49,8 @@ class Changes:
     def start(self, wake: Callable[[], None]) -> None:
         """Starts recording changes for the clients that watch keys.
 
-        `wake` is called on the first change after each call of `wake_after_latest`, and must not block.
+        `wake` wakes these clients, and must not block. It is called only on request: `wake_after_latest` asks for one
+        call, which the next change then makes.
         """
         with self._lock:
             self.recording = True

@@ -43,8 +43,8 @@ class ClockRepair:
         self._set_back = 0
         """Microseconds by which the wall clock was set back, and which are being subtracted from stored timestamps."""
         self._latest_known = 0
-        """The latest timestamp that a peer may have accepted, in microseconds since the Unix epoch. Only later
-        timestamps are corrected after the wall clock was set back."""
+        """The latest timestamp that a peer can have accepted, in microseconds since the Unix epoch: peers refuse
+        timestamps too far in the future. Later ones come from a clock that was ahead, and only they are moved back."""
 
     @property
     def lead(self) -> int:
@@ -59,7 +59,8 @@ class ClockRepair:
         table, clock, max_skew = self._table, self._table.clock, self._table.limits.skew_micros
         if self.lead <= max_skew or abs(peers_wall - clock.wall()) > max_skew:
             return
-        # Evicted entries must be removed first, because resetting the LRU eviction cutoff would make them valid again.
+        # Evicted cache entries stay stored until a sweep, marked only by a last use at or before the eviction
+        # watermark. That time is reset to 0 below, which would revive them, so sweep first.
         self._maintenance.sweep()
         with table.lock:
             set_back, latest_known = clock.backward_step_micros(), table.max_time + max_skew
@@ -67,13 +68,14 @@ class ClockRepair:
                 return
             self._counters.flush()
             clock.latest -= set_back
-            # Peers will send the correct time up to which cache entries are evicted.
+            # The times up to which cache entries are evicted or flushed may come from the clock that was ahead. Peers
+            # will send the correct ones.
             self._evictor.watermark = self._evictor.flushed_until = 0
             self._set_back, self._latest_known = set_back, latest_known
             table.running_passes.add(self)
         try:
-            # A counter's per-node shards hold the timestamp of the value that they add to, so all are corrected
-            # together.
+            # Each node's share of a counter names the counter's start value by its timestamp. So the timestamps of the
+            # value and the shares are moved back in one batch, or they would not match in between.
             counter_keys = self._counters.shards.counter_keys.copy()
             most_shards = max(map(len, counter_keys.values()), default=0)
             table.in_batches(counter_keys, table.catch_up, size=LOCK_BATCH_SIZE // (1 + most_shards) or 1)
@@ -100,16 +102,18 @@ class ClockRepair:
 
 
 def restamp(key: bytes, entry: Entry, micros: int, latest_known: int) -> Entry:
-    """Returns the entry with its timestamp, last use and expiry moved back by `micros` microseconds.
+    """Returns an entry written while the clock was `micros` microseconds ahead, with its times moved back that much.
 
-    Times up to the timestamp `latest_known` stay, because peers may have accepted them.
+    These are its timestamp, last use and expiry. A timestamp or last use up to `latest_known` stays: that is the latest
+    timestamp that peers can have accepted, as they refuse those too far in the future.
     """
     stamp, value, attributes = entry.stamp, entry.value, entry.attributes
     used = last_use(entry)
     if used != stamp and used > latest_known:
         attributes = replace_last_use(attributes, used - micros)
         if stamp <= latest_known and revision_of(attributes) and used < expiry_of(attributes) < NEVER:
-            # Giving a value its first TTL keeps the timestamp, so only the last use shows that the wrong clock set it.
+            # A value's first TTL changes its last use but not its timestamp. So only the last use shows that the expiry
+            # was computed while the clock was ahead.
             attributes = replace_expiry(attributes, expiry_of(attributes) - micros)
     if stamp <= latest_known:
         return entry._replace(attributes=attributes)

@@ -45,7 +45,10 @@ entry; None to write nothing."""
 
 
 class CounterBuffer:
-    """The counters and rate limits of a store. Methods need the store's lock held, unless they say otherwise."""
+    """Holds a store's counters and rate limits, and buffers this node's increments and hits before storing them.
+
+    Methods need the store's lock held, unless they say otherwise.
+    """
 
     def __init__(self, table: Table) -> None:
         self._table = table
@@ -54,14 +57,14 @@ class CounterBuffer:
         self.surplus_entries = 0
         """Number of entries to subtract from the key count: a counter is one key, but has an entry per node."""
         self.unreconciled: set[bytes] = set()
-        """The keys of counters that a write or delete has restarted, and that still have old per-node shards. The next
-        background sweep turns those shards into tombstones."""
+        """The keys of counters that a client has overwritten or deleted, but whose earlier increments are still stored,
+        in one entry per node. The next background sweep turns those entries into tombstones."""
         self._dirty: dict[bytes, _MakeEntry] = {}
-        """The keys of this node's counter shards that have changed in memory only, with the function that encodes
-        each."""
+        """The internal keys of this node's increments and rate-limit hits that are buffered and not yet in the store's
+        entries, each with the function that makes the entry."""
         self._is_rebasing = False
-        """Whether a counter's per-node shards are being rewritten with a new TTL. Guards against recursion, because
-        storing each shard would start the same rewrite again."""
+        """Whether the entries with each node's increments of a counter are being updated to the counter's new TTL.
+        Guards against recursion, because storing each entry would start the same update again."""
 
     # Buffering
 
@@ -72,7 +75,8 @@ class CounterBuffer:
         """
         if key not in self.shards.shards_of(name):
             return False
-        self._mark_dirty(key, self.shards.make_entry)  # may flush buffered increments, so it comes first
+        # Mark before changing: marking may flush the buffer and empty the cache in which the change is kept.
+        self._mark_dirty(key, self.shards.make_entry)
         self.shards.change(name, key, shard)
         return True
 
@@ -140,7 +144,10 @@ class CounterBuffer:
             self.surplus_entries += new_counters * (_value_count(self._table.find(name)) - 1)
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Updates or deletes a counter's per-node shards after one of them, or the value they add to, has changed."""
+        """Calls `reconcile` for a counter after its start value, or a shard (one node's increments), has changed.
+
+        That gives the shards the start value's TTL, or deletes them if a newer write has replaced the start value.
+        """
         if key in self.shards.counter_keys:
             self.surplus_entries += _value_count(new) - _value_count(old)
             if new:
@@ -151,9 +158,9 @@ class CounterBuffer:
     def admit(self, key: bytes, entry: Entry, now: int) -> Entry | None:
         """Returns the entry to merge for a peer's internal entry, such as a counter shard (one node's share).
 
-        The shard gets the counter's TTL changes first, because the stored shard that it competes with has them. Returns
-        None if the shard depends on a TTL change that has not arrived here yet. `now` is in microseconds since the Unix
-        epoch.
+        A TTL change can raise the timestamps of a counter's stored shards. So it is applied to the peer's shard too, or
+        newer increments could lose the merge against older ones. Returns None if the shard depends on a TTL change that
+        has not arrived here yet. `now` is in microseconds since the Unix epoch.
         """
         name = client_key(key)
         shard = decode_shard(key, entry) if name else None
@@ -167,9 +174,10 @@ class CounterBuffer:
         return newest(entry, encode_shard(followed)) if followed else entry
 
     def reconcile(self, name: bytes) -> None:
-        """Brings the per-node shards of the counter `name` in line with the entry under the counter's own key.
+        """Updates a counter's shards (each node's increments) to match the value or tombstone under its key `name`.
 
-        Shards that add to that entry get its TTL. Shards that add to an older write become tombstones.
+        Shards that were counted on top of that value get its TTL. Shards that were counted on top of an earlier value
+        of the key become tombstones.
         """
         table, plain = self._table, self._table.find(name)
         if plain is None or self._is_rebasing:
@@ -178,8 +186,8 @@ class CounterBuffer:
         superseded = self.shards.superseded_keys(name, plain, MAX_SUPERSEDED_AT_ONCE)
         for key, shard_entry in table.find_all(superseded):
             table.set(key, superseded_shard(shard_entry, plain))
-        # Partitioned nodes may still increment the old counter, so tombstone GC must keep the write or delete that has
-        # reset it.
+        # This write or delete has discarded a counter's increments. A partitioned node may still have them and add
+        # more, so mark it to leave a lasting tombstone, which discards those too.
         if superseded:
             attributes = add_shadowed_expiry(plain.attributes, NEVER)
             if attributes != plain.attributes:
@@ -190,9 +198,10 @@ class CounterBuffer:
             self.unreconciled.discard(name)
 
     def _follow_ttl_change(self, name: bytes, plain: Entry) -> None:
-        """Updates the per-node shards of the counter `name` after a TTL change, so that they keep counting.
+        """Gives the shards (each node's increments) of the counter `name` the TTL of `plain`, its start value.
 
-        The shards get the TTL of `plain`, the entry under the counter's own key, and add to that entry from now on.
+        A TTL change can give `plain` a new (timestamp, node ID). The shards are updated to name that pair as their
+        start value, or they would seem to belong to an overwritten value and drop out of the total.
         """
         table, now = self._table, self._table.clock.wall()
         if not plain.attributes or not has_value(plain, now):
@@ -205,7 +214,8 @@ class CounterBuffer:
                     table.clock.observe(entry.stamp)
                     table.set(key, entry)
                     if followed.base != shard.base and key == self.shards.own_key(COUNTER, name):
-                        # Nodes of releases up to 0.5 can't carry the counter shard over a TTL change themselves.
+                        # Releases up to 0.5 delete a node's increments when the counter's TTL changes, so send this
+                        # node's again.
                         table.outbox.add(key)
         finally:
             self._is_rebasing = False

@@ -12,15 +12,17 @@ Invariants:
 - Greatest base counts: only the shards with the greatest base count. A write or a delete has a greater timestamp than
   anything its node has seen, so it supersedes all shards.
 - Superseded shards become tombstones: a node that stores a plain entry above a shard's base replaces the shard by a
-  tombstone. All nodes make the same tombstone, above the shard and below the next increment of the shard's node. So the
-  old shard can't return after tombstone GC has dropped the plain entry. The exception is a plain entry that the shard's
-  node had discarded before it counted (see `gossip.store.restart_guard`).
+  tombstone. All nodes make the same tombstone, which wins a merge against the shard but loses to the next increment of
+  the shard's node. So the old shard can't return after tombstone GC has dropped the plain entry. The exception is an
+  old plain entry that the shard's node had already removed, as by eviction or expiry, when it incremented: that entry
+  supersedes nothing (see `gossip.store.restart_guard`).
 - Write-back: a node changes its shards in memory, and writes their entries later (see `gossip.store.counter_buffer`).
 - Compact when cold: there may be a million counters, so only recently changed ones are kept decoded. A cold counter has
   only a list of its nodes, which all counters with the same nodes share.
 - Bound shards: the plain entry owns a counter's TTL (see `gossip.store.ttl`). A shard that was added to a live plain
   entry is *bound* to it, unless an HTTP client gave the shard its own TTL. A bound shard counts exactly as long as the
-  plain entry lives. Its stored expiry follows the plain entry's, for the sweep and for nodes of earlier releases.
+  plain entry lives. Its stored expiry follows the plain entry's, for the background removal of expired entries and for
+  nodes of earlier releases.
 - Rebasing: a *revision* of the plain entry, which is the same value after a TTL change, supersedes no shard. Instead,
   each node *rebases* the shard: the shard gets the revision as its base, is bound to it, and its timestamp grows by one
   per revision. So all nodes make the same entry, the shards of a node keep their order, and the entry beats the
@@ -76,22 +78,23 @@ MAX_DECODED = 1_000
 """Number of recently changed counters whose shards are cached in decoded form."""
 
 MAX_SHARED = 10_000
-"""Number of distinct lists of key prefixes, one prefix per node that has incremented a counter, that are interned. So
-counters with the same nodes share one list."""
+"""Maximum number of distinct node lists that are interned, so that counters incremented by the same nodes share one
+list. A list names each node by the prefix of the internal keys under which its increments are stored."""
 
 
 _SHARD_VALUE = re.compile(rb"(-?[0-9]{1,100}) ([0-9]{1,20})-([0-9a-f]{16})")
-"""Matches the stored value of one node's share of a counter: the amount, then the timestamp and node ID of the write
-that the amount adds to."""
+"""Matches the stored value of one node's share of a counter: the sum of its increments, then the timestamp and node ID
+of the write or delete that set the counter's start value."""
 _INTEGER = re.compile(rb"[+-]?[0-9]{1,100}")
 _GOLDEN_RATIO = 0x9E37_79B9_7F4A_7C15
 """The multiplier of Fibonacci hashing, which spreads a timestamp over 64 bits."""
 
 
 class Base(NamedTuple):
-    """Identifies the write that a counter shard (one node's increments) adds to: an entry under the counter's own key.
+    """Identifies the write or delete of a counter's key that set the start value, on top of which nodes count.
 
-    Only the shards that add to the newest such write count, so a write or a delete restarts the counter.
+    Each node's increments name their base. Only those with the newest base count, so a write or a delete resets the
+    counter.
     """
 
     stamp: int
@@ -101,12 +104,12 @@ class Base(NamedTuple):
 
     @property
     def write_id(self) -> WriteId:
-        """The (timestamp, node ID) of the write or delete that a node's increments of a counter add to."""
+        """The (timestamp, node ID) of the write or delete that set the counter's start value."""
         return self.stamp, self.origin
 
 
 _NO_BASE = Base(stamp=0, origin=0, tag=b"")
-"""Stands for the write that a counter adds to, if the counter's key has neither an entry nor increments."""
+"""Stands in for the write that set a counter's start value, if the key has neither an entry nor increments."""
 
 
 class CounterShard(NamedTuple):
@@ -119,18 +122,20 @@ class CounterShard(NamedTuple):
     write: WriteId
     """The (timestamp, node ID) of the entry in which this share of the counter is stored."""
     is_cached: bool = False
-    """Whether this share of a counter adds to an evictable cache entry. It then counts only while that entry exists,
-    and is evicted with it."""
+    """Whether the counter's start value is a cache entry, which LRU eviction may remove. These increments then count
+    only while that entry exists, and are evicted with it."""
     no_evict: bool = False
-    """Whether a Redis client began the counter, so that `FLUSHDB` deletes it (see `NO_EVICT`)."""
+    """Whether a Redis client created the counter. Its entries then carry the attribute `NO_EVICT`, which marks data
+    that `FLUSHDB` deletes although it is never evicted."""
     is_bound: bool = False
-    """Whether this share of the counter has the TTL of the value that it adds to, instead of its own. Always True if
-    that value is a cache entry."""
+    """Whether these increments expire with the counter's start value, instead of by their own TTL. Always True if the
+    start value is a cache entry, which LRU eviction may remove."""
     revision: int = 0
-    """The revision number (count of TTL changes) of the value that this counter shard adds to, if the shard shares that
-    value's TTL; else 0."""
+    """The revision number (count of TTL changes) of the counter's start value, if these increments expire with that
+    value; else 0."""
     rebases: bool = False
-    """Whether the node keeps this share of the counter across TTL changes. Releases up to 0.5 drop it instead."""
+    """Whether the node that made these increments keeps them when the counter's TTL changes. Nodes of releases up to
+    0.5 delete their increments then."""
 
     @property
     def original_write(self) -> WriteId:
@@ -145,7 +150,11 @@ def shard_key_of(tag: bytes, node_id: int, name: bytes) -> bytes:
 
 
 def client_key(key: bytes) -> bytes:
-    """Returns the key that clients see for an entry: the counter's key for a shard; empty for other internal keys."""
+    """Returns the key under which clients see the entry stored under `key`; for an ordinary key, that is `key`.
+
+    For the internal key of one node's increments, it is the counter's key. For other internal keys, such as those of
+    rate limits and pub/sub, it is empty.
+    """
     if key[0] != INTERNAL:
         return key
     match = _PREFIX.match(key)
@@ -166,7 +175,10 @@ def encode_shard(shard: CounterShard) -> Entry:
 
 
 def decode_shard(key: bytes, entry: Entry) -> CounterShard | None:
-    """Returns the counter shard in an entry; None if the entry is malformed, or claims to add to a later write."""
+    """Returns the counter shard (one node's increments) in an entry; None if the entry is malformed.
+
+    That includes an entry that names a start value with a later timestamp than its own.
+    """
     match = _SHARD_VALUE.fullmatch(entry.value or b"")
     if not match or int(match[2]) > entry.stamp:
         return None
@@ -186,7 +198,10 @@ def decode_shard(key: bytes, entry: Entry) -> CounterShard | None:
 
 
 def superseded_shard(shard: Entry, plain: Entry) -> Entry:
-    """Returns the tombstone for one node's `shard` of a counter that a newer write, `plain`, has restarted."""
+    """Returns the tombstone that deletes `shard`, one node's increments, after the counter was overwritten or deleted.
+
+    `plain` is the new value or tombstone under the counter's key.
+    """
     return Entry(stamp=max(shard.stamp, plain.stamp), origin=MAX_ORIGIN, value=None)
 
 
@@ -204,16 +219,17 @@ def follow_ttl_change(shard: CounterShard, plain: Entry, now: int) -> CounterSha
 
 
 def _rebase(shard: CounterShard, plain: Entry, now: int) -> CounterShard | None:
-    """Returns a counter shard changed to add to `plain`, the entry under the counter's own key after a TTL change.
+    """Returns a counter shard (one node's increments) changed to name `plain` as the counter's start value.
 
-    Returns None unless `plain` comes from TTL changes of the entry that the shard has added to so far. `now` is in
-    microseconds since the Unix epoch.
+    Returns None unless `plain` is the shard's present start value with only its TTL changed, or the entry with the
+    value 0 that holds the TTL of a counter without a start value. `now` is in microseconds since the Unix epoch.
     """
     revision = revision_of(plain.attributes)
     if not revision or (not shard.is_bound and 0 < shard.expiry <= now):
         return None
     distance = revisions_between(shard.base.write_id, plain.write_id, revision)
-    # A shard that shared an expired value's TTL has expired too, so a new TTL for the counter must not revive it.
+    # If `plain` is not the shard's start value with a new TTL, it may be the 0 that holds the TTL of a counter without
+    # a live start value. Increments that expired with their start value (`is_bound`) must not be revived by that.
     if not distance and not shard.is_bound:
         distance = revisions_between(anchor_base(shard.base.write_id), plain.write_id, revision)
     if not distance:
@@ -224,7 +240,10 @@ def _rebase(shard: CounterShard, plain: Entry, now: int) -> CounterShard | None:
 
 
 def _bind(shard: CounterShard, plain: Entry) -> CounterShard:
-    """Returns a counter shard with the expiry, TTL-change count and evictability of `plain`, the entry it adds to."""
+    """Returns a shard (one node's increments) set to expire and be evicted with `plain`, the counter's start value.
+
+    The shard also gets the revision number of `plain`, which counts its TTL changes.
+    """
     attributes = plain.attributes
     is_cached = flags_of(attributes) is not None
     return shard._replace(
@@ -233,11 +252,11 @@ def _bind(shard: CounterShard, plain: Entry) -> CounterShard:
 
 
 def _expires_early(stored: int, wanted: int, now: int) -> bool:
-    """Returns whether a counter shard's `stored` expiry must grow to its counter's `wanted` expiry. 0 means never.
+    """Returns whether the `stored` expiry of one node's increments must grow to their counter's `wanted` expiry.
 
-    All times are in microseconds since the Unix epoch. The stored expiry may lag by up to an eighth of the TTL, within
-    the second in which the sweep removes both entries. Otherwise a counter whose TTL is extended at each increment
-    would cost a message per node and increment.
+    All times are in microseconds since the Unix epoch; 0 means never. `stored` may stay earlier by up to an eighth of
+    the remaining TTL if both fall into the same second, because expired entries are removed only at whole seconds.
+    Otherwise a counter whose TTL is extended at each increment would cost a message per node and increment.
     """
     if not stored or 0 < wanted <= stored:
         return False
@@ -253,11 +272,12 @@ class CounterShards:
     def __init__(self, node_id: int, clock: HybridClock, find: Callable[[bytes], Entry | None]) -> None:
         """Creates an empty index of counter shards. `find` looks up the stored entry of an internal key."""
         self.counter_keys: dict[bytes, tuple[bytes, ...]] = {}
-        """Maps each counter's key to one prefix per node that has a share of it. Prefix plus counter key is the
-        internal key of that share. Every read and write checks this dict."""
+        """Maps each counter's key to a key prefix for each node that has incremented it. That node's increments are
+        stored under the prefix followed by the counter's key. Every read and write checks this dict."""
         self.own_id = node_id
-        """The ID in the internal keys of this node's counter shards. It is the node ID, but is drawn anew when the node
-        drops its old entries after a long time out of sync."""
+        """The ID in the keys under which this node's increments are stored; at first the node ID. A node that drops its
+        old entries after a long time out of sync picks a new random ID, so that new increments don't overwrite the
+        dropped ones, which peers may send back."""
         self._node_id = node_id
         self._clock = clock
         self._find = find
@@ -266,7 +286,10 @@ class CounterShards:
         self._shared: BoundedDict[tuple[bytes, ...], tuple[bytes, ...]] = BoundedDict(MAX_SHARED)
 
     def own_key(self, tag: bytes, name: bytes) -> bytes:
-        """Returns the internal key of this node's shard of the counter or rate limit `name` of the type `tag`."""
+        """Returns the internal key under which this node stores what it has added to the counter or rate limit `name`.
+
+        `tag` says which of the two it is: `COUNTER` or `RATE_LIMIT`.
+        """
         return shard_key_of(tag, self.own_id, name)
 
     def keys_of(self, name: bytes) -> list[bytes]:
@@ -287,7 +310,10 @@ class CounterShards:
         return found
 
     def change(self, name: bytes, key: bytes, shard: CounterShard) -> None:
-        """Sets a shard of the counter `name` in memory only. Its entry is written later, under `key`."""
+        """Buffers `shard`, this node's increments of the counter that clients know as `name`.
+
+        The shard's entry is stored later, under the internal key `key`.
+        """
         if name not in self._decoded:
             self._decoded[name] = self.shards_of(name)
         self._decoded[name][key] = shard
@@ -333,11 +359,11 @@ class CounterShards:
         return self._shared[prefixes]
 
     def read(self, key: bytes, plain: Entry | None) -> Entry | None:
-        """Returns the entry that clients see for the counter `key`: the total of its start value and all nodes' shards.
+        """Returns the entry that clients see for the counter `key`: any value written to the key, plus all increments.
 
-        `plain` is the entry under the counter's own key, which holds the start value. The returned timestamp is that of
-        the latest increment. In place of a node ID, the entry has a hash over all counting shards, so that the version
-        changes whenever the shards do, but not when the TTL does.
+        `plain` is the stored entry under `key`, which holds that written value. The returned timestamp is that of the
+        latest increment. The entry's node ID field holds a hash of the (timestamp, node ID) of each summed entry. So
+        the version that clients get for conditional writes changes with each increment, but not with the TTL.
         """
         now = self._clock.wall()
         base, shards = self.live_shards(key, plain, now)
@@ -373,8 +399,9 @@ class CounterShards:
 
         `plain` is the entry under the counter's `key`, and `own_key` is the internal key of this node's shard (its
         share). `expiry` is in microseconds since the Unix epoch; with None, the shard lasts as long as the rest of the
-        counter. `no_evict` marks a counter that a Redis client began. Returns None if the key has a value that is not
-        an integer, or is a counter of another type.
+        counter. `no_evict` says that a Redis client created the counter, so that `FLUSHDB` deletes it. Returns None if
+        the key has a value that is not an integer, or has shards with a different type tag (see `COMBINE`) than
+        `own_key`.
         """
         now, tag = self._clock.wall(), own_key[1:2]
         combine = COMBINE[tag]
@@ -385,12 +412,13 @@ class CounterShards:
         counting = [*shards.values(), _as_shard(start, base)] if start else [*shards.values()]
         is_cached = start is not None and flags_of(start.attributes) is not None
         is_bound, revision = False, 0
-        if start and is_cached:  # a cache entry and its shards are evicted together, so they share one TTL
+        # An evictable start value and all nodes' increments of it are evicted together, so they share one TTL.
+        if start and is_cached:
             expiry, is_bound, revision = expiry_of(start.attributes), True, revision_of(start.attributes)
         elif expiry is None:
             expiry = _last_expiry_of(counting, start)
-            # The counter's start value may not have arrived yet. Another node's shard that shares its TTL shows that
-            # TTL as well.
+            # The value on top of which the counter counts may not have arrived yet. If another node's increments are
+            # marked to expire with that value (`is_bound`), this node's get the same mark.
             for other in counting:
                 if other.is_bound and other.expiry == expiry:
                     is_bound, revision = True, other.revision
@@ -407,23 +435,26 @@ class CounterShards:
         return shard, combine([shard.amount for shard in counting]) if counting else 0
 
     def make_entry(self, key: bytes, _: Entry | None) -> Entry | None:
-        """Returns the entry for a counter shard changed in memory; None if a write has since reset the counter."""
+        """Returns the entry for this node's buffered increments; None if the counter was since overwritten or
+        deleted."""
         shard = self.shards_of(client_key(key)).get(key)
         return encode_shard(shard) if shard else None
 
     def superseded_keys(self, key: bytes, plain: Entry, limit: int) -> list[bytes]:
-        """Returns the internal keys of up to `limit` per-node shards of the counter `key` that no longer count.
+        """Returns the internal keys of up to `limit` outdated shards (each node's increments) of the counter `key`.
 
-        They add to an older write than `plain`, the entry under the counter's own key.
+        They were counted on top of a value that `plain`, the entry now stored under `key`, has overwritten or deleted.
+        So they are no longer part of the total.
         """
         shards = self.shards_of(key)
         return [shard_key for shard_key, shard in shards.items() if shard.base.write_id < plain.write_id][:limit]
 
     def is_ahead(self, key: bytes, shard: CounterShard, plain: Entry | None) -> bool:
-        """Returns whether a peer's shard of the counter `key` depends on a TTL change that has not arrived here yet.
+        """Returns whether a peer's `shard` (one node's increments) reflects a TTL change that has not arrived here yet.
 
-        `plain` is the stored entry under the counter's own key. Such a shard must wait for the TTL change. Otherwise it
-        would seem to add to a newer write, and the other nodes' shards would stop counting.
+        `plain` is the stored entry under the counter's `key`. A shard names the counter's start value by (timestamp,
+        node ID), and the TTL change has raised that pair. If merged now, the shard would look as if the counter had
+        been overwritten, and the other nodes' increments would drop out of the total.
         """
         bases = [other.base.write_id for other in self.shards_of(key).values()]
         if not shard.revision or not (plain or bases):
@@ -434,15 +465,15 @@ class CounterShards:
         )
 
     def live_shards(self, key: bytes, plain: Entry | None, now: int) -> tuple[Base, dict[bytes, CounterShard]]:
-        """Returns the newest write that the counter `key` adds to, and the unexpired per-node shards that add to it.
+        """Returns the last write or delete that reset the counter `key`, and the unexpired shards counted on top of it.
 
-        The shards are given by their internal keys. `plain` is the stored entry under the counter's own key. `now` is
-        in microseconds since the Unix epoch.
+        Each shard holds one node's increments. They are given by their internal keys. `plain` is the stored entry under
+        the counter's own key. `now` is in microseconds since the Unix epoch.
         """
         shards = self.shards_of(key).copy()
         if plain is None:
             base = max([shard.base for shard in shards.values()], default=_NO_BASE)
-            # Shards that add to a cache entry don't count without that entry, which may have been evicted.
+            # If the counter's start value is evictable and missing, it may have been evicted: ignore its increments.
             return base, {
                 shard_key: shard
                 for shard_key, shard in shards.items()
@@ -451,7 +482,8 @@ class CounterShards:
         write, is_live = plain.write_id, has_value(plain, now)
         base = Base(plain.stamp, plain.origin, tag=b"")
         for shard_key, shard in shards.items():
-            # A lock-free reader may see a counter's value after a TTL change, before its stored shards have followed.
+            # Without the lock, a reader may see the start value with a new TTL while the stored increments still name
+            # its old (timestamp, node ID). So update a copy of them here.
             if is_live and shard.base.write_id < write:
                 shards[shard_key] = shard = _rebase(shard, plain, now) or shard
             if shard.base > base:
@@ -475,17 +507,19 @@ def _last_expiry_of(shards: list[CounterShard], start: Entry | None) -> int:
 
 
 def _live_base(plain: Entry | None, base: Base, now: int) -> Entry | None:
-    """Returns `plain`, the entry under a counter's own key, if it holds the counter's start value; otherwise None.
+    """Returns `plain`, the entry under a counter's key, if its value is part of the counter's total; otherwise None.
 
-    It does if it is `base`, the write that the increments add to, and is unexpired at the timestamp `now`.
+    It is if `plain` has the (timestamp, node ID) in `base`, by which the increments name the value that they were
+    counted on top of, and is unexpired at the timestamp `now`.
     """
     return plain if plain and plain.write_id == base.write_id and has_value(plain, now) else None
 
 
 def is_orphan(shard: CounterShard, plain: Entry | None) -> bool:
-    """Returns whether a counter shard adds to a cache entry that was evicted, or that has not arrived yet.
+    """Returns whether `shard`, one node's increments, was counted on top of an evictable value that is missing here.
 
-    `plain` is the stored entry under the counter's own key.
+    That value was evicted, or has not arrived yet. `plain` is the stored entry under the key by which clients know the
+    counter.
     """
     if not shard.is_cached or (plain and plain.write_id > shard.base.write_id):
         return False

@@ -15,8 +15,9 @@ Invariants:
 - Self-cleaning: the entry expires when its hits no longer count.
 - Monotonic windows: windows end by a clock that never goes back, so no hit counts for longer than it should. If the
   wall clock is set back, the monotonic clock decides.
-- Shared windows: a node's entry names the window of its timestamp. So a node whose clock is behind counts in the
-  windows of its peers. Hits of a window that has not begun on this node yet count from now on.
+- Shared windows: a node stores its hits under the window that contains the entry's timestamp. Timestamps come from the
+  hybrid logical clock, which keeps up with peers, so a node whose wall clock is behind still uses their window. Hits of
+  a window that has not begun on this node yet count from now on.
 """
 
 import math
@@ -45,7 +46,7 @@ class NodeHits(NamedTuple):
     window: int
     """The number of the rate limit's time window in which the requests were counted, starting at the Unix epoch."""
     current: int
-    """Rate-limit hits (requests, weighted by their cost) that one node admitted in the time window `window`."""
+    """Requests, weighted by their cost, that one node admitted in the time window whose number is `self.window`."""
     previous: int
     """Rate-limit hits (requests, weighted by their cost) that one node admitted in the previous time window."""
 
@@ -69,9 +70,10 @@ def encode_hits(hits: NodeHits, micros: int) -> tuple[bytes, bytes]:
 
 
 def decode_hits(entry: Entry | None, micros: int) -> NodeHits:
-    """Returns the hits in an entry; `NO_HITS` if it is missing, malformed, or names a window after its timestamp.
+    """Returns the requests that one node has counted for a rate limit, decoded from that node's entry.
 
-    `micros` is the length of the rate limit's window, in microseconds. `NO_HITS` has all counts at 0.
+    Returns `NO_HITS`, which has all counts at 0, if the entry is missing or malformed, or if its time window begins
+    after the entry's timestamp. `micros` is the length of the rate limit's window, in microseconds.
     """
     match = _HITS.fullmatch(entry.value or b"") if entry else None
     if not entry or not match or int(match[1]) * micros > entry.stamp:
@@ -94,7 +96,10 @@ class SharedHits:
         """Number of nodes that have a stored entry for this rate limit."""
 
     def advance(self, window: int) -> None:
-        """Moves a rate limit on to the window with this number, if that is later. All buffered hits must be stored."""
+        """Moves a rate limit on to the time window number `window`, counted from the Unix epoch, if that is later.
+
+        The caller must first store the requests that are counted only in `unwritten`.
+        """
         if window > self.window:
             self.previous = self.current if window == self.window + 1 else 0
             self.current = 0
@@ -119,7 +124,9 @@ class SharedHits:
             used += cost
         if used <= 0:
             return is_allowed, quota, micros // MICROS
-        target = min(used - 1, quota - needed) + 0.5  # quota frees up once the estimated hits fall to this level
+        # The wait ends when `used`, which falls as requests age, has dropped by at least 1 and leaves room for
+        # `needed`. Because `used` is rounded, that happens when its exact value is 0.5 higher.
+        target = min(used - 1, quota - needed) + 0.5
         if target < self.current:
             wait = left + micros - micros * target / self.current
         else:
@@ -132,14 +139,17 @@ class RateLimits:
 
     def __init__(self, node_id: int, clock: HybridClock) -> None:
         self.by_name: dict[bytes, SharedHits] = {}
-        """The hits of each rate limit by its name, `<seconds>:<key>`. The quota may differ between requests."""
+        """The requests counted for each rate limit, by its name: `<window length in seconds>:<client's key>`. The quota
+        is not stored, because each request brings its own."""
         self._node_id = node_id
         self._clock = clock
         self._offset = 0
 
     def now(self) -> int:
         """Returns the time in microseconds since the Unix epoch. Unlike the wall clock, this time never goes back."""
-        wall = self._clock.wall()  # before the monotonic clock, so that a pause in between can't put the time ahead
+        # Read the wall clock first: if it were read second, a pause between the two reads would be added to `_offset`,
+        # and all later results would be ahead of the real time.
+        wall = self._clock.wall()
         now = self._clock.monotonic() + self._offset
         if wall > now:
             self._offset += wall - now
@@ -160,7 +170,8 @@ class RateLimits:
         if hits is None:
             hits = self.by_name[name] = SharedHits(window)
         hits.advance(window)
-        latest = max(self._clock.wall() // micros, after.window)  # a peer may be one rate-limit window ahead
+        # If a peer's clock is ahead, its new entry may be for a time window that has not begun here yet.
+        latest = max(self._clock.wall() // micros, after.window)
         (current, previous), (old_current, old_previous) = after.at(latest), before.at(latest)
         hits.current += current - old_current
         hits.previous += previous - old_previous
@@ -172,18 +183,21 @@ class RateLimits:
             del self.by_name[name]
 
     def make_entry(self, key: bytes, old: Entry | None) -> Entry | None:
-        """Returns this node's next entry for a rate limit: the stored hits in `old` plus the hits counted in memory.
+        """Returns a new entry with this node's requests for a rate limit: those stored in `old` plus the buffered ones.
 
-        The caller must store the entry, because the buffered hits count again only once `on_change` sees it.
+        The caller must store the entry. This method subtracts the buffered requests from the limit's total, and storing
+        the entry adds them back, through `on_change`.
         """
         match = _KEY.fullmatch(key)
         assert match, "this node made the key"
         hits, micros = self.by_name[match[1]], int(match[2]) * MICROS
         issued = self._clock.issue()
-        window = issued // micros  # peers ignore hits of a rate-limit window later than the entry's timestamp
+        # Use the time window of the new entry's timestamp, because peers ignore an entry for a later window.
+        window = issued // micros
         current, previous = decode_hits(old, micros).at(window)
         new, late = NodeHits(hits.window, current=hits.unwritten, previous=0).at(self.now() // micros)
-        hits.current -= hits.unwritten  # the buffered rate-limit hits are added back once their entry is stored
+        # Storing the entry adds its requests to this total, so take the buffered ones out, or they would count twice.
+        hits.current -= hits.unwritten
         hits.unwritten = 0
         value, attributes = encode_hits(NodeHits(window, current + new, previous + late), micros)
         return Entry(issued, self._node_id, value, attributes)

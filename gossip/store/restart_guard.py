@@ -1,10 +1,11 @@
-"""Keeps a key's leftover entry from superseding a counter that began after the counter's node had discarded that entry.
+"""Keeps a key's old entry, which one node has discarded but a peer still has, from resetting a new counter on that key.
 
 A node discards entries without a trace: by a flush, by eviction, by expiry, by tombstone GC and by dropping tombstones
-early when it is full. A counter that then begins on the key can't name the discarded entry as the write that it adds to
-(see `gossip.store.pn_counter`). A peer may still have the entry, because the peer has not swept yet, has a slower
-clock, or saw the value expire before it learned of the flush. To that peer, the entry would look like a write that has
-restarted the counter, and the increments would be lost.
+early when it is full. A node's increments (its *shard*) record the key's last write or delete, and any later one resets
+the counter (see `gossip.store.pn_counter`). If the node has discarded that entry, the shard records none. A peer may
+still have the entry, because the peer has not run its periodic cleanup yet, has a slower clock, or saw the value expire
+before it learned of the flush. To that peer, the entry would look like a write that has restarted the counter, and the
+increments would be lost.
 
 Invariants:
 
@@ -13,8 +14,8 @@ Invariants:
   when the shard arrives, and ignores it if a peer sends it.
 - Other entries still supersede: a write or delete that has replaced a counter leaves a tombstone that outlasts flushes
   and eviction. So a racing increment does not bring the old total back.
-- Convergence: a node of a release up to 0.5 still replaces the shard by a tombstone. Without the shard, all nodes
-  accept the plain entry again.
+- Convergence: a node of a release up to 0.5 still replaces the shard by a tombstone. Once that tombstone has
+  replicated, no shard is left to protect, so all nodes accept the plain entry and agree.
 """
 
 from gossip.store.entry import (
@@ -35,9 +36,10 @@ from gossip.store.table import Table
 
 
 class RestartGuard:
-    """Keeps an outdated entry from resetting a counter that began after another node had discarded that entry.
+    """Keeps a key's old entry from resetting a new counter on that key.
 
-    Methods are called during a merge, and need the store's lock held.
+    This can happen if one node discards the entry, as by eviction, and then increments the key, while a peer still has
+    the entry. Methods are called during a merge, and need the store's lock held.
     """
 
     def __init__(self, table: Table, shards: CounterShards, expiry: Expiry, evictor: LruEvictor) -> None:
@@ -47,18 +49,18 @@ class RestartGuard:
         self._evictor = evictor
 
     def drop_leftover(self, key: bytes, entry: Entry, now: int) -> None:
-        """Drops the stored entry under a counter's own key, if the peer that began the counter may have discarded it.
+        """Drops a key's old entry if a peer may have discarded it, as by eviction, before it incremented the key.
 
-        The stored entry would otherwise reset the new counter. `entry` is about to be merged under `key`: it is the
-        peer's share of the counter, or the placeholder that holds the counter's TTL. `now` is in microseconds since the
-        Unix epoch.
+        The peer's increments don't refer to the old entry, so it would look like a later write, which resets a counter.
+        `entry` is about to be merged under `key`. It holds the peer's increments, or is the entry with the value 0 that
+        holds the new counter's TTL. `now` is in microseconds since the Unix epoch.
         """
         table, name = self._table, client_key(key)
         plain = table.find(name) if name else None
         if plain is None:
             return
-        # This is the placeholder that holds a counter's TTL; its timestamp is fixed, so only its last use tells when it
-        # was made.
+        # Under a client's key, `entry` is the value 0 that holds a new counter's TTL. All nodes give it the same
+        # constant timestamp, so the time of its creation is in its last-use attribute.
         if key[0] != INTERNAL:
             base, counted_at = entry.write_id, last_use(entry) or now
         elif shard := decode_shard(key, entry):
@@ -66,7 +68,8 @@ class RestartGuard:
         else:
             return
         if base < plain.write_id and counted_at <= table.max_time and self._is_discardable(name, plain, counted_at):
-            # Counter shards that add to the dropped entry would seem newer than the new counter, and hide it.
+            # Also drop the increments counted on top of the old entry. Only increments with the newest start value are
+            # summed, and the new counter has none, so the old increments would be summed instead of the new.
             for shard_key, shard in [*self._shards.shards_of(name).items()]:
                 if shard.is_bound and shard.base.write_id == plain.write_id:
                     table.set(shard_key, None)
@@ -75,21 +78,23 @@ class RestartGuard:
     def is_leftover(self, name: bytes, entry: Entry, old: Entry | None, now: int) -> bool:
         """Returns whether a peer's `entry` for the key `name` must be ignored, so that it doesn't reset a counter.
 
-        That is so if the counter may have begun after its node had discarded the entry, as by eviction or expiry. `old`
-        is the stored entry under `name`. `now` is in microseconds since the Unix epoch.
+        That is so if a node may have discarded the entry, as by eviction or expiry, before it incremented the key. Its
+        increments then don't refer to the entry, which so looks like a later write that overwrites them. `old` is the
+        stored entry under `name`. `now` is in microseconds since the Unix epoch.
         """
         if old and has_value(old, now) and old.stamp != REVISED_SEED_TIME:
-            return False  # the counter adds to a written value, which any newer entry replaces
+            # The key has a live value that a client wrote, so the normal rule applies: the newer entry wins.
+            return False
         return any(
             shard.base.write_id < entry.write_id and self._is_discardable(name, entry, counted_at=shard.write[0])
             for shard in self._shards.shards_of(name).values()
         )
 
     def _is_discardable(self, name: bytes, plain: Entry, counted_at: int) -> bool:
-        """Returns whether a node may have evicted or dropped the entry `plain` when it changed the counter `name`.
+        """Returns whether a node that incremented the counter `name` may have evicted or dropped `plain` beforehand.
 
-        `plain` is an entry under the counter's own key. `counted_at` is the time of the change, in microseconds since
-        the Unix epoch.
+        `plain` is a value or tombstone of the key `name`. `counted_at` is the time of the increment, or of a change of
+        the counter's TTL, in microseconds since the Unix epoch.
         """
         now = max(self._table.clock.wall(), counted_at)  # the clock of the counter's node may be ahead
 

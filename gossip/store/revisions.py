@@ -15,11 +15,12 @@ Invariants, which hold on nodes of all releases:
 from gossip.store.entry import MAX_ORIGIN, MAX_REVISION, REVISED_SEED_TIME, SEED_TIME, WriteId
 
 ANCHOR_VALUE = b"0"
-"""The value of an anchor, which is the entry that holds the TTL of a counter that began on a key without a value."""
+"""The value of an anchor. A counter's TTL is kept in the entry with its start value, apart from the increments. If
+there is no such entry, an anchor is created to hold the TTL; its 0 leaves the total unchanged."""
 
 MAX_DISTANCE = 1_000_000
-"""Maximum number of TTL changes that a counter shard (one node's share) catches up with at once. Each adds a
-microsecond to the shard's timestamp."""
+"""Maximum number of TTL changes by which a counter's start value may be ahead of the version of it that a node's
+increments refer to. Updating the increments raises their timestamp by one microsecond per TTL change."""
 
 _POSITIONS_PER_STAMP = MAX_ORIGIN + 1
 
@@ -33,19 +34,20 @@ def next_revision(write: WriteId) -> WriteId:
 
 
 def anchor_base(absent: WriteId) -> WriteId:
-    """Returns the (timestamp, node ID) just before the placeholder entry that holds a new counter's TTL.
+    """Returns the (timestamp, node ID) just before that of an anchor: the value 0 that holds a new counter's TTL.
 
-    The counter began on a key without a value, whose tombstone has the (timestamp, node ID) `absent`. The returned pair
-    is above any that TTL changes can give the deleted or expired entry, so the new counter never mixes with the old
-    value.
+    The counter began on a key without a value, whose tombstone has the (timestamp, node ID) `absent`. A TTL change adds
+    at most 1 to such a pair. The result lies more than `MAX_REVISION` above `absent`, so the anchor is never mistaken
+    for the deleted or expired value with a changed TTL.
     """
     return divmod(_position(absent) + MAX_REVISION + 1, _POSITIONS_PER_STAMP)
 
 
 def revisions_between(earlier: WriteId, later: WriteId, number: int) -> int:
-    """Returns how many TTL changes lead from the entry `earlier` to the entry `later`; 0 if they are unrelated.
+    """Returns how many TTL changes turned the entry `earlier` into `later`; 0 if it is not a changed copy of it.
 
-    Both are given as (timestamp, node ID). `number` is the count of TTL changes that `later` records in total.
+    Both are given as (timestamp, node ID). Each such change adds 1 to the node ID, so the result is their difference.
+    `number` is the count of TTL changes that `later` records in total, so a greater difference means another write.
     """
     distance = _position(later) - _position(earlier)
     return distance if 0 < distance <= min(number, MAX_DISTANCE) else 0

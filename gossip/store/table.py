@@ -9,7 +9,7 @@ Invariants:
   with the lock held, unless they say otherwise.
 - One write path: every change goes through `Table.set`, which calls the listeners.
 - Lazy hashing: changed keys are hashed when the Merkle tree is read, or when many keys have changed. So a hot key, such
-  as a counter, is hashed only once in between.
+  as a counter, is hashed once per update of the tree, however often it has changed.
 """
 
 import threading
@@ -38,7 +38,7 @@ MAX_DIRTY_KEYS = 100
 """Number of changed keys that may wait to be hashed into the Merkle tree. Hashing them takes 0.3 ms."""
 
 LARGE_VALUE_BYTES = 4096
-"""Bytes from which a changed entry counts towards the limit on bytes that wait to be hashed into the Merkle tree."""
+"""Size in bytes from which a changed entry is large. Only large entries count towards `MAX_DIRTY_BYTES`."""
 
 MAX_DIRTY_BYTES = 4 * 1024 * 1024
 """Bytes of large entries that may wait to be hashed into the Merkle tree. Hashing them takes 10 ms."""
@@ -89,16 +89,19 @@ class StoreLimits(NamedTuple):
 
 
 class Extension(Protocol):
-    """The owner of internal entries that are not part of the map and have their own memory quota, such as pub/sub."""
+    """A feature, such as pub/sub, that replicates its data as entries which are hidden from the map's clients.
+
+    These entries have their own memory quota.
+    """
 
     tags: tuple[bytes, ...]
-    """The one-byte tags that mark internal keys as this owner's, such as pub/sub's. The tag is a key's second byte."""
+    """The bytes that identify this feature's keys. Such a key begins with a zero byte, followed by one of these."""
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """Notes that one of this owner's internal entries, such as a pub/sub message, has changed. Runs under the lock.
+        """Tells this feature that one of its entries, such as a pub/sub message, has changed. Runs under the lock.
 
-        Returns the change in the (bytes, entries) that fit into the owner's own quota, and so don't count against the
-        store's limits.
+        The feature has a memory quota apart from the store's limits. Returns the change in the (bytes, entries) that
+        fit into that quota, and so don't count against the store's limits.
         """
 
     def after_change(self) -> None:
@@ -113,8 +116,8 @@ ChangeListener = Callable[[bytes, Entry | None, Entry | None], None]
 class Listeners:
     """The callbacks by which expiry, eviction, counters and others learn of changed entries.
 
-    All but `unlocked` are called with the lock held. `Table.set` calls the first five lists in the order in which they
-    stand here.
+    Each field is a list of callbacks. Those in the field `unlocked` run without the store's lock, all others with it.
+    `Table.set` calls `tombstone`, `expiry`, `last_use`, `internal` and `change`, in this order.
     """
 
     tombstone: list[ChangeListener] = field(default_factory=list)
@@ -131,7 +134,8 @@ class Listeners:
     drop: list[Callable[[bytes, Entry], None]] = field(default_factory=list)
     """Callbacks that get (key, old entry) after `Table.drop` has removed an entry."""
     catch_up: list[Callable[[bytes], None]] = field(default_factory=list)
-    """Callbacks that apply a running cache flush or timestamp correction to one key that is about to be written."""
+    """Callbacks that get a key that is about to be written while a job goes through all entries in batches, to flush
+    the cache or to move back timestamps from a clock that was ahead. They do the job for that key at once."""
     unlocked: list[Callable[[], None]] = field(default_factory=list)
     """Callbacks that run after entries have changed, once the store's lock is released, e.g. to wake watchers."""
 
@@ -152,16 +156,16 @@ class Table:
         self.total_bytes = 0
         """Bytes of the keys, values and attributes of all stored entries."""
         self.extension_entries = 0
-        """Number of pub/sub's internal entries that exceed its own quota, and so count among the table's entries."""
+        """Number of pub/sub entries that don't fit into pub/sub's memory quota, and so are included in `entries`."""
         self.extension_bytes = 0
-        """Bytes of pub/sub's internal entries that exceed its own quota, and so count among the table's bytes."""
+        """Bytes of pub/sub entries that don't fit into pub/sub's memory quota, and so are included in `total_bytes`."""
         self.outbox = Outbox(self.lock)
         """The keys that were written here and have not been sent to peers yet."""
         self.recent: deque[bytes] = deque(maxlen=RECENT_WRITES)
         """The keys last written here, oldest first. At shutdown, there is no time to search the table for them."""
         self.running_passes: set[object] = set()
-        """The objects that are rewriting the whole table batch by batch: for a cache flush, or to correct
-        timestamps."""
+        """The jobs that are now going through all entries in batches: the `LruEvictor` while it flushes the cache, and
+        the `ClockRepair` while it moves back timestamps from a clock that was ahead."""
         self.merkle_tree = MerkleTree()
         self.hashed_changes = 0
         """Number of changed keys that were hashed into the Merkle tree since the start."""
@@ -171,10 +175,11 @@ class Table:
         self._dirty: dict[bytes, Entry | None] = {}
         """The keys changed since the Merkle tree was updated, each with the old entry that the tree still includes."""
         self._dirty_bytes = 0
-        """Bytes of the large entries, old and new, that the next update of the Merkle tree must hash."""
+        """Bytes that the next update of the Merkle tree must hash for changes of at least `LARGE_VALUE_BYTES`. Both the
+        replaced entry and its replacement count."""
 
     def attach(self, extension: Extension) -> None:
-        """Registers the owner of internal entries outside the map (pub/sub), to be notified when they change."""
+        """Registers a feature (pub/sub) that keeps its data in hidden entries, to be notified when these change."""
         self._extension = extension
         self.listeners.unlocked.append(extension.after_change)
 
@@ -198,7 +203,8 @@ class Table:
     def occupied_leaves(self, subtree: int, first: int) -> Iterator[int]:
         """Yields the index of each non-empty leaf of a subtree. The Merkle tree must be up to date.
 
-        The walk begins `first` / 65,536 of the way through the subtree, and wraps around.
+        `first`, from 0 to 65,535, says where to begin: 0 is the subtree's first leaf, and 32,768 its middle. The walk
+        wraps around at the end.
         """
         indexes = leaf_indexes(subtree)
         begin = indexes.start + first * len(indexes) // LEAVES
@@ -304,9 +310,10 @@ class Table:
             listener(key, old, new)
 
     def _notify_extension(self, extension: Extension, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Reports a changed internal entry to its owner, `extension`, which is pub/sub.
+        """Tells pub/sub, the `extension`, that one of its entries has changed.
 
-        Takes the bytes and entries that fit into the owner's own quota out of the table's totals.
+        Pub/sub has a separate memory quota. What fits into it is subtracted from `total_bytes` and `entries`, so that
+        it doesn't count against the store's limits.
         """
         exempt_bytes, exempt_entries = extension.on_change(key, old, new)
         self.total_bytes -= exempt_bytes
@@ -319,7 +326,11 @@ class Table:
                 self.extension_entries += sign
 
     def set_next(self, key: bytes, entry: Entry) -> None:
-        """Stores this node's next entry under an internal key, and records in it when the replaced entry expires."""
+        """Replaces one of this node's internal entries, such as its increments of a counter, by `entry`.
+
+        If the replaced entry would expire later, `entry` records that time. The key's tombstone is then kept that long,
+        so that a partitioned peer can't bring the replaced entry back.
+        """
         old = self.find(key)
         if old:
             entry = entry._replace(attributes=add_shadowed_expiry(entry.attributes, last_expiry(old)))
@@ -344,7 +355,10 @@ class Table:
             listener(key, old)
 
     def catch_up(self, keys: Iterable[bytes]) -> None:
-        """Applies a running cache flush or timestamp correction to these keys now, as they are about to be written."""
+        """Lets any job that is going through all entries handle these keys now, as they are about to be written.
+
+        Such a job flushes the cache, or moves back timestamps from a clock that was ahead.
+        """
         if self.running_passes:
             for key in keys:
                 for listener in self.listeners.catch_up:
@@ -388,7 +402,8 @@ class Table:
             index = leaf_index(key)
             leaf, subtree = self.leaves[index] or {}, FIRST_LEAF + index
             if len(leaf) <= 1:
-                # Rehashing a Merkle leaf with one entry takes one hash; XORing the old entry out would take another.
+                # `delta` is XORed into the leaf's hash. Starting from that hash cancels it, which saves hashing the
+                # replaced entry; only the leaf's one entry, if any, is hashed.
                 delta = self.merkle_tree.fingerprint(subtree)
                 for only_key in leaf:
                     delta ^= fingerprint(only_key, leaf[only_key])

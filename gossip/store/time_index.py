@@ -5,7 +5,8 @@ The index has no lock of its own: the store's lock guards it.
 
 Invariants:
 
-- Lazy sorting: up to `MAX_UNSORTED` new keys wait in a dict. So a hot key is sorted in only once in between.
+- Lazy sorting: up to `MAX_UNSORTED` new keys wait in a dict. They are then sorted into the index together, so a key
+  whose time changes often is sorted once per batch, not once per change.
 - Total order: keys with the same time are sorted by their bytes, so bisection finds each of them.
 """
 
@@ -35,12 +36,16 @@ class _Block:
 
 
 class TimeIndex:
-    """Keys ordered by a time in microseconds. A key may also carry its last read, which doesn't affect the order."""
+    """Keys ordered by a *sort time* in microseconds that the caller gives each key, such as its expiry or last use.
+
+    The index can also record when a client last read each key, which doesn't affect the order.
+    """
 
     def __init__(self) -> None:
         self._blocks: list[_Block] = []
         self._last_items: list[tuple[int, bytes]] = []
-        """The last (time, key) of each block, or sorted run of keys, for finding a key's block by bisection."""
+        """The index is split into blocks of consecutive keys. This has the last key of each block as (sort time, such
+        as its expiry; key), for finding a key's block by bisection."""
         self._unsorted: dict[bytes, int] = {}
         self._first_unsorted = NEVER
         """A lower bound for the times, such as expiries, of the keys that were added to the index but are not sorted
@@ -78,9 +83,9 @@ class TimeIndex:
                 self.sort()
 
     def set_read_time(self, key: bytes, time: int, read_time: int) -> None:
-        """Notes that the key indexed at `time` was last read at `read_time`. Both are in microseconds.
+        """Records that a client last read `key` at `read_time`. `time` is the key's sort time, such as its last use.
 
-        Call `sort` first, or the key may be missed.
+        Both are in microseconds. Call `self.sort()` first, because a newly added key is not found until then.
         """
         if found := self._find(key, time):
             _, block, position = found
@@ -89,7 +94,10 @@ class TimeIndex:
             block.read_times[position] = read_time
 
     def read_time_of(self, key: bytes, time: int) -> int:
-        """Returns when the key indexed at `time` was last read, both in microseconds; 0 if no read is noted."""
+        """Returns the time that `set_read_time` has recorded for `key`; 0 if there is none.
+
+        `time` is the key's sort time in this index, such as its last use. Both times are in microseconds.
+        """
         if found := self._find(key, time):
             _, block, position = found
             if block.read_times:
@@ -97,9 +105,10 @@ class TimeIndex:
         return 0
 
     def read_items(self, after: tuple[int, bytes], until: int, limit: int) -> list[tuple[int, bytes]]:
-        """Returns up to `limit` sorted (time, key) pairs of the keys that clients have read.
+        """Returns up to `limit` keys that clients have read, as (sort time, key) pairs in ascending order.
 
-        They begin past the pair `after`, and end at the time `until`. Times are in microseconds.
+        The sort time, such as the last use, is the one that the key was added with. The pairs begin past the pair
+        `after`, and end at the sort time `until`. Times are in microseconds.
         """
         found: list[tuple[int, bytes]] = []
         for block in self._blocks[bisect_right(self._last_items, after) :]:
@@ -120,7 +129,8 @@ class TimeIndex:
         """
         if self._first_unsorted <= time:
             return True
-        for block in self._blocks[:1]:  # slices are copies, so another thread can't empty the lists in between
+        # Slices are copies, so another thread can't empty a list between checking for a first item and reading it.
+        for block in self._blocks[:1]:
             for first in block.times[:1]:
                 return first <= time
         return False
@@ -134,12 +144,15 @@ class TimeIndex:
 
     @property
     def first(self) -> int:
-        """The earliest time at which a key is indexed, in microseconds; 0 if the index is empty."""
+        """The smallest sort time of any key, such as the earliest expiry, in microseconds; 0 if the index is empty."""
         self.sort()
         return self._blocks[0].times[0] if self._blocks else 0
 
     def time_at(self, rank: int) -> int:
-        """Returns the time in microseconds of the `rank`-th earliest key, counting from 1; 0 if there is none."""
+        """Returns the `rank`-th smallest of the keys' sort times, such as expiries, in microseconds.
+
+        `rank` counts from 1. Returns 0 if there is no such key.
+        """
         self.sort()
         for block in self._blocks:
             if 0 < rank <= len(block.times):
@@ -159,7 +172,10 @@ class TimeIndex:
         return found
 
     def take_until(self, time: int, limit: int) -> list[bytes]:
-        """Removes and returns up to `limit` keys indexed at or before `time`, in microseconds, the earliest first."""
+        """Removes and returns up to `limit` keys whose sort time, such as their expiry, is at or before `time`.
+
+        The earliest come first. `time` is in microseconds.
+        """
         found = self.until(time, limit)
         left = len(found)
         while left:
@@ -218,8 +234,8 @@ class TimeIndex:
             self._last_items.insert(at, (first.times[-1], first.keys[-1]))
 
     def _find(self, key: bytes, time: int) -> tuple[int, _Block, int] | None:
-        """Finds the key indexed at `time`, in microseconds. Returns the number of its block (sorted run of keys), the
-        block, and its position in the block; None if no block holds it."""
+        """Finds `key`, given its sort time `time` (such as its expiry) in microseconds. Returns the number of its block
+        (sorted run of keys), the block, and its position in the block; None if no block holds it with that time."""
         at = bisect_left(self._last_items, (time, key))
         if at == len(self._blocks):
             return None

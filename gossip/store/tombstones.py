@@ -17,11 +17,12 @@ Invariants:
   oldest *leftovers* of expired and evicted keys, then the oldest deletes. Each of these two pools has a reserve that is
   never shed, so expiring keys can't displace the latest deletes.
 - Replicated shedding: each pool has a watermark up to which it is shed. That watermark replicates as an entry, and not
-  as the GC watermark, which releases up to 0.5.0 cap at five minutes ago and by which staleness is judged. The GC
+  as the GC watermark, for two reasons: releases up to 0.5.0 accept no GC watermark later than five minutes before the
+  present, and nodes use it to decide whether they were out of sync for so long that they missed deletes. The GC
   watermark follows five minutes later, and those releases then drop the same tombstones.
 - Shed tombstones still delete: a shed tombstone that a peer sends is merged, so it deletes an older value, and is then
-  dropped again. But a shed tombstone doesn't delete a counter that has started since (see
-  `gossip.store.restart_guard`).
+  dropped again. But a shed tombstone doesn't delete increments that a node made on the key after it had shed that
+  tombstone (see `gossip.store.restart_guard`).
 
 `gossip.sync.staleness` detects a node that has missed a delete whose tombstone the others have dropped.
 """
@@ -46,19 +47,20 @@ from gossip.store.table import StoreLimits
 from gossip.store.time_index import ExpiryQueue
 
 TOMBSTONE_QUOTA = 16
-"""Tombstones may use 1/16 of the store's limits for their whole lifetime. Even a full store keeps the tombstones of
-deletes within that share."""
+"""Tombstones may use 1/16 of the store's byte and entry limits before any are dropped ahead of `TOMBSTONE_TTL`. Even a
+full store keeps that much of the tombstones of deleted keys, as opposed to expired and evicted keys."""
 
 LEFTOVER_QUOTA = 32
 """A full store keeps the tombstones of expired and evicted keys while they use at most 1/32 of its limits."""
 
 LEGACY_FACTOR = 8
-"""Factor by which the tombstone quota grows after contact with a node of release 0.2.0, to half of the store."""
+"""Factor by which the space for tombstones grows, from 1/16 to half of the store, after contact with a node of release
+0.2.0. After a partition, such a node would bring back deleted keys whose tombstones were dropped early."""
 
 WATERMARK_MICROS = 330 * MICROS
-"""A full store drops tombstones early up to some time, its watermark. It tells peers by an internal tombstone that
-expires this many microseconds after the watermark, when regular tombstone GC has caught up. This is part of the
-protocol: peers compute the watermark from that expiry."""
+"""A full store drops tombstones early up to some time, its watermark. It replicates that time in a special tombstone,
+whose expiry is the watermark plus this many microseconds. That is 30 s more than the five minutes after which regular
+tombstone GC may drop the same tombstones. This is part of the protocol: peers subtract it to get the watermark."""
 
 
 class Pool:
@@ -69,11 +71,11 @@ class Pool:
 
     def __init__(self, watermark_key: bytes, limits: StoreLimits, quota: int) -> None:
         self.watermark_key = watermark_key
-        """The internal key that replicates the time up to which a full store drops one group of tombstones early:
-        either those of deletes, or those of expired and evicted keys."""
+        """The internal key of the entry that replicates `watermark`: the time up to which this pool's tombstones are
+        dropped before the end of their lifetime, to make room in a full store."""
         self.watermark = 0
-        """Time up to which a full store drops one group of tombstones early (either of deletes, or of expired and
-        evicted keys), in microseconds since the Unix epoch. It applies to the time of the delete or expiry."""
+        """This pool's tombstones are dropped, to make room in a full store, if their key was deleted or expired at or
+        before this time. It is in microseconds since the Unix epoch."""
         self.count = 0
         self.size = 0
         """Bytes of the keys and attributes of one group of tombstones: of deletes, or of expired and evicted keys."""
@@ -97,9 +99,10 @@ class Pool:
 
 
 def encode_watermark(time: int) -> bytes:
-    """Returns the attributes of the internal tombstone that tells peers to drop tombstones up to `time` early.
+    """Returns attributes that tell peers to drop tombstones up to `time` before the end of their lifetime.
 
-    `time` is in microseconds since the Unix epoch.
+    `time`, in microseconds since the Unix epoch, is encoded as an expiry. The attributes go into an entry without a
+    value under `Pool.watermark_key`, which replicates like any other entry.
     """
     return encode_attributes(time + WATERMARK_MICROS)
 
@@ -137,16 +140,19 @@ class Tombstones:
         """The keys that each node starts with an initial value for. Their tombstones are kept forever, or a starting
         node would restore that value."""
         self.legacy_until = 0
-        """Wall-clock time, in microseconds since the Unix epoch, until which tombstones are not dropped early, because
-        a node of release 0.2.0 may return."""
+        """Wall-clock time, in microseconds since the Unix epoch, until which tombstones are kept for their full
+        lifetime if space allows. A partitioned node of release 0.2.0 would otherwise bring deleted keys back when it
+        reconnects."""
         self.leftovers = Pool(b"\0-leftovers", limits, LEFTOVER_QUOTA)
-        """Tombstones of expired and evicted values, and of internal keys."""
+        """The group of tombstones that no client's delete made: those left by expiry and eviction, and those of keys
+        hidden from clients, such as the keys of each node's increments of a counter."""
         self.deletes = Pool(b"\0-deletes", limits, TOMBSTONE_QUOTA)
         self.pools = self.leftovers, self.deletes
         """The tombstones of expired and evicted keys, then those of deletes: a full store drops them in this order."""
         self._by_watermark_key = {pool.watermark_key: pool for pool in self.pools}
         self._by_need = ExpiryQueue()
-        """The keys of tombstones that hide only expiring values, ordered by when the last such value expires."""
+        """The keys of tombstones whose earlier values all had a TTL, ordered by when the last of these values would
+        have expired. After that, no peer can bring one back, so the tombstone can be dropped."""
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
         """Updates the totals and indexes of tombstones after a key's tombstone was stored, replaced or removed."""
@@ -201,7 +207,10 @@ class Tombstones:
         return self.deletes if _is_delete(key, tombstone) else self.leftovers
 
     def is_shed_leftover(self, key: bytes, tombstone: Entry) -> bool:
-        """Returns whether the tombstone is from expiry or eviction, and so old that full peers may have dropped it."""
+        """Returns whether the tombstone is from expiry or eviction, and so old that peers may have dropped it.
+
+        Peers drop the oldest such tombstones first when their stores are full.
+        """
         return absent_since(tombstone) <= self.leftovers.watermark and not _is_delete(key, tombstone)
 
     def is_due(self, now: int) -> bool:
@@ -222,7 +231,8 @@ class Tombstones:
         """
         oldest = self._collect_until(now)
         found = self.leftovers.by_age.take(oldest, limit) or self.deletes.by_age.take(oldest, limit)
-        # The time up to which tombstones are dropped tells partitioned peers that they may have missed deletes.
+        # Record up to when tombstones are gone. A peer that last synced before that time learns from it that it may
+        # have missed deletes.
         if found:
             self.gc_watermark = max(self.gc_watermark, (now - self.lifetime) // MICROS * MICROS)
         return found or (self._by_need.take(now, limit) if now >= self.legacy_until else [])
@@ -230,8 +240,9 @@ class Tombstones:
     def advance_gc_watermark(self, now: int) -> bool:
         """Raises the GC watermark, the time up to which tombstones are dropped. Returns whether it rose.
 
-        It follows the tombstones that a full store has dropped early, or passes one more second's tombstones if they
-        exceed their quota. `now` is in microseconds since the Unix epoch.
+        It rises towards the time up to which a full store has already dropped tombstones to make room. Otherwise, if
+        tombstones exceed their share of the store, it rises to the whole second that covers the oldest one. It always
+        stays `min_lifetime` behind `now`. `now` is in microseconds since the Unix epoch.
         """
         shed_until = self._clamp(max(pool.watermark for pool in self.pools) + MICROS - 1, now)
         if shed_until > self.gc_watermark:
@@ -247,10 +258,11 @@ class Tombstones:
         return True
 
     def adopt(self, gc_watermark: int, legacy_until: int, now: int) -> None:
-        """Adopts two times of a peer where they are later than this node's, capped in case the peer's clock is wrong.
+        """Raises this node's `gc_watermark` and `legacy_until` to a peer's, within limits in case its clock is wrong.
 
-        Tombstones up to `gc_watermark` are dropped. Until `legacy_until`, tombstones are kept longer, for nodes of
-        release 0.2.0. All times are in microseconds since the Unix epoch.
+        Tombstones up to `gc_watermark` are dropped. Until `legacy_until`, tombstones are kept for their full lifetime
+        if space allows, or a partitioned node of release 0.2.0 would bring deleted keys back. All times are in
+        microseconds since the Unix epoch.
         """
         self.legacy_until = max(self.legacy_until, min(legacy_until, now + self.lifetime))
         self.gc_watermark = max(self.gc_watermark, self._clamp(gc_watermark, now))
@@ -262,13 +274,14 @@ class Tombstones:
         """
         gc_watermark = self._clamp(gc_watermark, now)
         if gc_watermark <= max(self.gc_watermark, now - self.lifetime):
-            return []  # regular tombstone GC is about to drop all tombstones of that age anyway
+            # Regular tombstone GC is about to drop all tombstones up to `gc_watermark` anyway.
+            return []
         return [key for pool in self.pools for key in pool.by_age.until(gc_watermark, pool.count)]
 
     def _clamp(self, gc_watermark: int, now: int) -> int:
-        """Returns `gc_watermark`, the time up to which tombstones are dropped, rounded down to a second and capped.
+        """Returns `gc_watermark`, the time up to which tombstones are dropped, but at most `now - min_lifetime`.
 
-        The cap gives tombstones their minimum lifetime. Times are in microseconds since the Unix epoch.
+        The result is rounded down to a whole second. Times are in microseconds since the Unix epoch.
         """
         return min(gc_watermark, now - self.min_lifetime) // MICROS * MICROS
 

@@ -5,16 +5,17 @@ A write would get a new timestamp, and so undo a delete, a write or an increment
 Invariants:
 
 - Not a write: a TTL change never takes a new timestamp, and never changes the value.
-- Extend in place: a later expiry is set in place, because greater attributes win among entries of the same write. Any
-  other TTL change is a *revision*: a copy of the entry that is ordered right after it (see `gossip.store.revisions`).
-  An equal TTL changes nothing.
+- Extend in place: a later expiry is set in place, because a merge of two entries with the same timestamp and node ID
+  keeps the one whose encoded attributes compare greater, as a later expiry does. Any other TTL change is a *revision*:
+  a copy of the entry that is ordered right after it (see `gossip.store.revisions`). An equal TTL changes nothing.
 - One TTL per counter: a counter has the TTL of its plain entry, the entry under its own key, and its per-node shards
   follow (see `gossip.store.pn_counter`). A counter without a live plain entry gets an *anchor*, a plain entry with the
   value 0. Nodes that create an anchor concurrently create the same entry.
 - Last use stays: a cache entry keeps its last use, so that a flush or an eviction on another node still removes it. A
   value that becomes a cache entry counts as used now.
 - Replaced expiry: a revision records when the revised entry would have expired, because a partitioned node may still
-  have that entry. After a first TTL that time is never, so the key leaves a tombstone as a delete does.
+  have that entry. If the revised entry had no TTL, it would never have expired. So when the revision expires, its
+  tombstone is kept as long as that of a delete.
 """
 
 from collections.abc import Callable
@@ -44,31 +45,35 @@ from gossip.store.revisions import ANCHOR_VALUE, anchor_base, next_revision
 from gossip.store.table import Table
 
 LEAD_MICROS = MICROS // 10
-"""Microseconds by which a TTL change dates a counter shard ahead, if the shard's node runs release 0.5 or older.
+"""Microseconds ahead of the wall clock to which a TTL change sets the timestamp of an old node's counter shard.
 
-A shard is one node's share of a counter. The lead exceeds the usual replication lag and clock skew. Such a node drops
-its whole shard when the TTL change arrives. If it has just incremented, only a later timestamp gives it the shard back,
-without these last increments.
+A shard holds one node's increments of a counter. A node of release 0.5 or older replaces its shard by a tombstone when
+the TTL change arrives. The copy of the shard that this node sends must beat that tombstone, even if the old node has
+just incremented again, so the lead exceeds the usual replication lag and clock skew. Only increments that the copy
+lacks are then lost.
 """
 
 
 class BaseMissing(Exception):
-    """A counter's TTL can't be changed yet, because its shards have arrived before the value that they add to."""
+    """A counter's TTL can't be changed yet, because its start value, which holds the TTL, has not arrived.
+
+    Only the increments that peers have made on top of that value have.
+    """
 
 
 class TtlChanger:
-    """Changes the attributes of stored values. Methods are called with the store's lock held."""
+    """Changes the TTL or other metadata, such as memcached flags, of stored values. Call methods with the lock held."""
 
     def __init__(self, table: Table, shards: CounterShards) -> None:
         self._table = table
         self._shards = shards
 
     def plan(self, key: bytes, visible: Entry, change: Callable[[Entry], bytes], now: int) -> Entry | None:
-        """Returns the entry that gives a key the attributes that `change` returns; None if the key has them already.
+        """Returns the entry to store for a change of a key's TTL or other attributes; None if nothing would change.
 
-        `visible` is the entry that a client saw at the time `now`, or just after. Stores nothing. `now` is in
-        microseconds since the Unix epoch. Raises BaseMissing if the key is a counter whose start value has not arrived
-        yet.
+        `visible` is the key's entry as a client reads it (for a counter, the total), read no earlier than `now`, in
+        microseconds since the Unix epoch. `change` gets that entry and returns the wanted attributes. Stores nothing.
+        Raises BaseMissing if peers have incremented a written value that has not been replicated to this node yet.
         """
         current, _ = split_attributes(visible.attributes)
         wanted, _ = split_attributes(change(visible._replace(attributes=current)))
@@ -83,11 +88,12 @@ class TtlChanger:
         if plain and plain.write_id == base.write_id and has_value(plain, now):
             if not unbound:
                 return self._change_plain(plain, wanted)
-            # Counter shards with their own expiry take on a new TTL only if the counter's entry gets a new revision
-            # number (count of TTL changes). Partitioned nodes may still have these shards without an expiry.
+            # Some nodes' increments have their own TTL. They take on the counter's only if its entry gets a new
+            # revision number (count of TTL changes). A partitioned node may hold a copy of them that never expires, so
+            # the key must leave a lasting tombstone.
             return self._revise(plain, wanted, shadowed_expiry=NEVER)
-        # A counter shard that shares the TTL of the counter's start value proves that this value exists, so no entry
-        # with the value 0 may stand in for it.
+        # If some increments are marked to expire with the counter's start value, that value exists but has not arrived.
+        # So don't create a start value of 0 to hold the TTL.
         if len(unbound) < len(shards):
             raise BaseMissing
         return self._anchor(base.write_id, wanted)
@@ -113,10 +119,11 @@ class TtlChanger:
             table.outbox.add(shard_key)
 
     def _change_plain(self, plain: Entry, wanted: bytes) -> Entry:
-        """Returns the unexpired entry `plain` with the `wanted` attributes, such that it wins merges against `plain`.
+        """Returns a copy of `plain`, a key's unexpired stored entry, with the `wanted` attributes.
 
-        Attributes that win the merge tie-break anyway, such as a later expiry, are simply replaced. Otherwise 1 is also
-        added to the entry's node ID, which orders it right after `plain`.
+        The copy must win merges, which compare timestamps, then node IDs, then attributes. If the new attributes
+        compare greater, as a later expiry does, that is enough. Otherwise the copy's node ID is raised by 1, so that it
+        beats `plain` but no newer write.
         """
         old_expiry, expiry = expiry_of(plain.attributes), expiry_of(wanted)
         _, history = split_attributes(plain.attributes)
@@ -126,30 +133,35 @@ class TtlChanger:
         if lives_as_long and wins and last_use(changed) == last_use(plain):
             return changed
         shadowed_expiry = last_expiry(plain)
-        # A partitioned node may still extend the TTL of the entry that this change replaces.
+        # The TTL is being shortened, but a partitioned node may still extend the old one. So keep the key's tombstone
+        # for a grace period, or that node would bring the value back.
         if 0 < expiry < old_expiry:
             shadowed_expiry = max(shadowed_expiry, self._table.clock.wall() + RENEWAL_GRACE_MICROS)
         return self._revise(plain, wanted, shadowed_expiry)
 
     def _revise(self, plain: Entry, wanted: bytes, shadowed_expiry: int) -> Entry:
-        """Returns a copy of the entry `plain` with the `wanted` attributes, which beats `plain` but no newer write.
+        """Returns a copy of a key's stored entry `plain` with the `wanted` attributes.
 
-        The copy records `shadowed_expiry`: until when a partitioned node may still have the replaced entry, in
-        microseconds since the Unix epoch.
+        In a merge, the copy wins against `plain`, but loses to any newer write. `shadowed_expiry` is the time until
+        which a partitioned node may still have `plain`, in microseconds since the Unix epoch. The copy records it, so
+        that the key's tombstone is kept until then.
         """
         number = min(revision_of(plain.attributes) + 1, MAX_REVISION)
         entry = Entry(*next_revision(plain.write_id), value=plain.value, attributes=wanted + encode_revision(number))
         attributes = entry.attributes
         if flags_of(wanted) is not None:
-            used = last_use(plain) or self._table.clock.issue()  # a value that becomes a cache entry is used now
+            # LRU eviction needs a time of last use. A value that was not evictable so far has none, so it gets the
+            # present.
+            used = last_use(plain) or self._table.clock.issue()
             if last_use(entry) != used:
                 attributes = replace_last_use(attributes, used)
         return entry._replace(attributes=inherit_expiry(attributes, plain, shadowed_expiry))
 
     def _anchor(self, base: WriteId, wanted: bytes) -> Entry:
-        """Returns a placeholder entry with the value 0, which holds the `wanted` attributes (the TTL) of a counter.
+        """Returns a start value of 0 for a counter that has none, because a counter's TTL is kept in its start value.
 
-        The counter began on a key without a value. `base` is the (timestamp, node ID) that its increments add to.
+        The entry has the `wanted` attributes (the TTL). `base` is the (timestamp, node ID) of the deleted or expired
+        entry after which the counter began; (0, 0) if the key had no entry.
         """
         attributes = replace_last_use(wanted, self._table.clock.issue()) + encode_revision(1)
         attributes = inherit_expiry(attributes, old=None, expiry=NEVER)
