@@ -50,11 +50,11 @@ _CAPACITY_DIVISOR = 16
 """Pub/sub messages of all nodes may use 1/16 of the store's limits on bytes and entries, in addition to the map."""
 
 _KEY = re.compile(rb"\0[~?]([0-9a-f]{16}):[0-9]{0,3}")
-"""Matches the internal key of a batch of pub/sub messages, or of a node's subscriber counts: NUL, type tag, node ID in
-hex (group 1), colon, and for a batch its sequence number modulo `SLOTS`."""
+"""Matches the internal key of a batch of pub/sub messages, or of a node's subscriber counts: NUL, `~` for a batch or
+`?` for counts, node ID in hex (group 1), colon, and for a batch its sequence number modulo 256."""
 _BATCH_HEAD = struct.Struct(">Q?")
-"""The header of an encoded batch of pub/sub messages: its sequence number, and whether the previous batch may still be
-in flight."""
+"""The header of an encoded batch of pub/sub messages: its sequence number, and whether the previous batch is so recent
+that it may still be on its way to peers, so that a receiver that lacks it should wait for it."""
 _PUBLICATION_HEAD = struct.Struct(">HI")
 """The header of each publication in a batch: the lengths in bytes of its channel name and of its data."""
 HEAD_BYTES = _BATCH_HEAD.size + _PUBLICATION_HEAD.size
@@ -78,7 +78,7 @@ class Batch(NamedTuple):
     """Whether the publisher's previous batch was written so shortly before this batch that it may still be in
     flight."""
     encoded: bytes
-    """The whole value of the batch's entry: the batch header, followed by the encoded publications."""
+    """The batch as the store holds it: the batch header, followed by the encoded pub/sub messages."""
 
     def publications(self) -> list[Publication]:
         """Decodes the batch's publications, in order. Stops at the first publication that is cut off."""
@@ -102,16 +102,16 @@ class Notice(NamedTuple):
 
 
 class _WrittenBatch(NamedTuple):
-    """A batch of pub/sub messages that this node has stored and not yet emptied, so that it still uses capacity."""
+    """A batch of this node's pub/sub messages that is in the store, and still counts against pub/sub's byte limit."""
 
     number: int
     size: int
     written_at: int
-    """When the batch was written, in microseconds on the monotonic clock."""
+    """When the batch of pub/sub messages was written to the store, in microseconds on the monotonic clock."""
 
 
 class Batches:
-    """Collects this node's publications into batches, and accounts for the stored batches of all nodes.
+    """Groups this node's pub/sub messages into batches, and tracks the bytes of all nodes' batches in the store.
 
     Not thread-safe: callers hold the store's lock.
     """
@@ -125,7 +125,8 @@ class Batches:
         """Callback that encodes this node's changed subscriber counts; it runs with the store's lock held. None if the
         counts have not changed since they were last written."""
         self.count = 0
-        """Number of entries that hold any node's pub/sub messages or subscriber counts, without tombstones."""
+        """Number of the store's entries that hold any node's pub/sub messages or subscriber counts. Tombstones don't
+        count."""
         self.size = 0
         """Bytes of the entries that hold any node's pub/sub messages or subscriber counts, with keys and metadata."""
         self.limit = store_bytes // _CAPACITY_DIVISOR
@@ -149,9 +150,11 @@ class Batches:
         self._next_number = 1
         """The sequence number for the next batch that this node starts."""
         self._written: deque[_WrittenBatch] = deque()
-        """This node's batches of pub/sub messages that are in the store and not yet emptied, oldest first."""
+        """This node's stored batches of pub/sub messages that still count against pub/sub's byte limit, oldest
+        first."""
         self._own_size = 0
-        """Bytes of this node's pub/sub messages that use capacity: not yet written, or stored and not yet emptied."""
+        """Bytes of this node's pub/sub messages that count against pub/sub's byte limit: those that wait to be written
+        to the store, and stored ones that are not yet due for removal."""
         self._retired: list[int] = []
         """Sequence numbers of this node's old batches of pub/sub messages, whose entries in the store are to be
         emptied."""
@@ -160,16 +163,17 @@ class Batches:
     # Publications of this node's clients
 
     def has_capacity(self, publication: Publication) -> bool:
-        """Returns whether a publication fits into this node's share of the pub/sub capacity.
+        """Returns whether a pub/sub message fits into this node's share of the bytes that all nodes may use for
+        pub/sub.
 
-        Frees this node's oldest batches of publications to make it fit, but no batch that peers may still be waiting
-        for.
+        To make it fit, gives up this node's oldest stored batches of messages, but none younger than 2 s, which is how
+        long a peer waits for a missing batch.
         """
         size = _PUBLICATION_HEAD.size + len(publication.channel) + len(publication.data)
         unwritten = len(self._pending) + (1 if self._begins_batch(size) else 0)
         slots = SLOTS - unwritten
         if len(self._written) <= slots and self.size + self._own_size + size <= self.limit:
-            # Fast path: the publication fits without freeing old ones or computing this node's share of the capacity.
+            # Fast path: the message fits into pub/sub's byte limit, however that limit is divided among the nodes.
             return True
         others = self.size - self._size_by_node.get(self._own_id, 0)
         publishers = len(self._size_by_node.keys() | {self._own_id})
@@ -199,8 +203,8 @@ class Batches:
 
     @property
     def has_changes(self) -> bool:
-        """Whether there is pub/sub data to write to the store: new messages, subscriber counts, or old ones to
-        empty."""
+        """Whether there is pub/sub data to write to the store: new messages, changed subscriber counts, or empty values
+        that overwrite old messages."""
         return bool(self._pending or self._retired or self.notice)
 
     def _begins_batch(self, size: int) -> bool:
@@ -217,9 +221,10 @@ class Batches:
         self._retired.append(oldest.number)
 
     def retire_old(self) -> None:
-        """Frees this node's old batches of pub/sub messages. The next `take` empties their entries.
+        """Gives up this node's old batches of pub/sub messages. The next `take` returns empty values to overwrite them.
 
-        A batch is old after its retention time, or, if capacity is short, once no peer waits for it.
+        A batch is old after 10 s. If pub/sub is short of bytes or keys, it is old after 2 s, which is how long a peer
+        waits for a missing batch.
         """
         is_over_capacity = self.size > self.limit or len(self._written) + len(self._pending) > SLOTS
         while self._is_oldest_older_than(REORDER_TIMEOUT_MICROS if is_over_capacity else _RETENTION_MICROS):
@@ -228,8 +233,9 @@ class Batches:
     def take(self) -> dict[bytes, bytes]:
         """Returns the pub/sub values that the caller must write to the store, by key.
 
-        These are an empty value for each freed batch of messages, the batches closed by `seal` for which a key is free,
-        and this node's subscriber counts if they have changed.
+        These are an empty value to overwrite each old batch of messages, the new batches that accept no more messages,
+        and this node's subscriber counts if they have changed. New batches wait while all of this node's 256 keys for
+        batches are in use.
         """
         now = self._clock.monotonic()
         self.retire_old()
@@ -254,10 +260,11 @@ class Batches:
     # Accounting for the stored batches and notices of all nodes
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """Accounts for an added, replaced or removed entry that holds pub/sub messages or subscriber counts.
+        """Updates pub/sub's size totals when a store entry with messages or subscriber counts is added, replaced or
+        removed.
 
-        Queues a peer's entry for the broker. Returns the change in the (bytes, entries) that are exempt from the
-        store's limits.
+        Queues a peer's entry for delivery. Pub/sub has a quota on top of the store's limits; returns the change in the
+        (bytes, entries) that are charged to this quota.
         """
         match = _KEY.fullmatch(key)
         if not match:
@@ -282,7 +289,7 @@ class Batches:
     @property
     def _quota_exempt(self) -> tuple[int, int]:
         """The (bytes, entries) of pub/sub messages and subscriber counts that don't count against the store's limits.
-        The exemption is capped, because a peer could otherwise fill the memory with batches."""
+        The exemption is capped, because a peer could otherwise fill the memory with pub/sub messages."""
         return min(self.size, self.limit), min(self.count, self._max_count)
 
 

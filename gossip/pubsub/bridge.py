@@ -1,7 +1,8 @@
-"""Carries publications between the broker and the store, through which they reach other nodes.
+"""Carries pub/sub messages between the broker and the store, through which they reach other nodes.
 
-Invariant: a publication becomes an entry only when the replicator asks for it (`seal`, then `write_sealed`). So neither
-a push nor a gossip round can carry it before the earlier writes of this node are on their way.
+Invariant: a subscriber should not get a message before the writes that preceded it. Pushes and gossip rounds send only
+what is in the store, so a message is kept out of the store at first. The replicator marks the queued messages (`seal`),
+sees to it that this node's earlier writes are on their way, and only then stores the messages (`write_sealed`).
 """
 
 from collections.abc import Callable
@@ -75,8 +76,8 @@ class Bridge:
         self._wake()
 
     def retire_old_batches(self) -> None:
-        """Frees the buffer capacity of publication batches old enough that no peer still needs them. Call this every
-        second."""
+        """Gives up this node's old stored pub/sub messages, which makes room for new ones within pub/sub's byte limit.
+        Call this every second."""
         with self._store.lock:
             self.batches.retire_old()
         if self.has_changes:
@@ -96,14 +97,14 @@ class Bridge:
         return self.batches.has_changes
 
     def seal(self) -> int:
-        """Marks the publications queued so far as the ones that the next `write_sealed` stores. Returns their bytes."""
+        """Marks the pub/sub messages queued so far as ready to be written to the store. Returns their size in bytes."""
         with self._store.lock:
             return self.batches.seal()
 
     def write_sealed(self) -> list[bytes]:
-        """Writes the publications marked by `seal` and changed subscriber counts to the store, as entries.
+        """Stores the pub/sub messages that were queued before the last `seal` call, and changed subscriber counts.
 
-        Also empties the entries of old publications. Returns the keys of all written entries.
+        Also overwrites old messages in the store with empty values. Returns the keys of all written entries.
         """
         with self._store.lock:
             values = self.batches.take()

@@ -64,8 +64,8 @@ _UNSUBSCRIBE_CHUNK = 500
 """Number of subscriptions that `unsubscribe_all` ends per acquisition of the lock, which takes about 1 ms."""
 
 _PIN_ATTEMPTS = 20
-"""Number of attempts, 0.25 s apart, to start tracking channels' subscriber counts at peers, while other clients already
-wait for the counts of the maximum number of channels."""
+"""Number of attempts, 0.25 s apart, to ask peers for channels' subscriber counts. A node can ask about a limited number
+of channels at once, so an attempt fails while other waiting clients use up that limit."""
 
 MAX_STALL_MICROS = 30 * MICROS
 """Microseconds after which clients that wait for room in the pub/sub buffer get an error, if none of them has been able
@@ -316,9 +316,11 @@ class Broker:
         return [counts.get(channel, 0) for channel in channels]
 
     def _pin_queries(self, channels: Collection[bytes]) -> None:
-        """Starts tracking the channels' subscriber counts at peers, and protects these channels from eviction.
+        """Asks peers to keep reporting these channels' subscriber counts, and keeps other clients' requests from
+        displacing them.
 
-        Retries while other clients use up the limit on tracked channels. Raises TooManyChannels.
+        A node can ask about a limited number of channels. Retries while other clients use up that limit. Raises
+        TooManyChannels.
         """
         for _ in range(_PIN_ATTEMPTS if self._counts.can_hold(channels) else 0):
             with self._lock:

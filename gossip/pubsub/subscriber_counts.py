@@ -35,8 +35,8 @@ MAX_QUERIES = 1000
 channel is evicted."""
 
 MAX_NOTICE_BYTES = 256 * 1024
-"""Size limit in bytes for the subscriber counts that a node sends to its peers: enough for four nodes that each track
-the maximum number of channels. Release 0.5.0 truncates them earlier, at the size of a batch of pub/sub messages."""
+"""Size limit in bytes for the subscriber counts that a node sends to its peers. They cover the channels that any node
+asks about, so the limit is four times what one node may ask for. Release 0.5.0 truncates them at 64 KiB at most."""
 
 ANNOUNCE_INTERVAL_MICROS = 3 * MICROS
 """Interval in microseconds at which a node resends its subscriber counts, so that they don't expire at its peers."""
@@ -77,8 +77,9 @@ class SubscriberCounts:
         self._clock = store.clock
         self._count_local = count_local
         self.max_query_bytes = bridge.batches.max_bytes - 1
-        """Limit in bytes on the names of all channels whose subscriber counts this node asks its peers for, plus a
-        header for each. It is below the size at which any release truncates this list, so no channel is cut off."""
+        """Limit in bytes on the list of channels whose subscriber counts this node asks its peers for: each takes its
+        name plus 7 bytes. Release 0.5.0 truncates the list at the size of a batch of pub/sub messages, and a list of
+        exactly that size looks truncated, so the limit is one byte less."""
         self.max_bytes = min(MAX_NOTICE_BYTES, store.limits.value_bytes)
         """Size in bytes at which this node truncates the subscriber counts that it sends to its peers."""
         self._queries: dict[bytes, _Query] = {}
@@ -90,8 +91,8 @@ class SubscriberCounts:
         self._cluster_queries: set[bytes] = set()
         """The channels whose subscriber counts are queried by this node or by any peer."""
         self._items: dict[bytes, bytes] = {}
-        """The encoded subscriber counts that this node sends to its peers, by channel. The channels that this node's
-        own clients asked for come first, so truncation spares them."""
+        """The encoded subscriber counts that this node sends to its peers, by channel. A list that is too long is cut
+        off at the end, so the channels whose counts this node's clients have asked for come first."""
         self._is_leaving = False
         self._announced_at = self._checked_at = 0
 
@@ -103,7 +104,8 @@ class SubscriberCounts:
         return len(channels) <= MAX_QUERIES and _size(channels) <= self.max_query_bytes
 
     def is_answered(self, channel: bytes) -> bool:
-        """Returns whether peers have had time to report a channel's subscriber count since it was first asked for.
+        """Returns whether peers have had time to report a channel's subscriber count, since a client first asked this
+        node for that count.
 
         Needs no lock.
         """
@@ -129,7 +131,8 @@ class SubscriberCounts:
         return True
 
     def unpin(self, channels: Collection[bytes]) -> None:
-        """Undoes one `pin` of these channels, so that they may be evicted from the subscriber count tracking again."""
+        """Notes that one client no longer waits for these channels' subscriber counts. Once none does, this node may
+        stop asking peers about them, to make room for other channels."""
         self._pinned -= Counter(channels)
 
     def count_remote(self, channel: bytes) -> int | None:
@@ -182,10 +185,10 @@ class SubscriberCounts:
             self._rebuild()
 
     def tick(self) -> None:
-        """Expires tracked channels and peers' subscriber counts, and resends our counts when due. Call it each
-        second."""
+        """Forgets the channels whose subscriber count no client has asked for lately, and peers' outdated counts.
+        Resends this node's counts to its peers when due. Call it each second."""
         now = self._clock.monotonic()
-        # The broker also calls this method after each merge of publications, so it runs at most twice a second.
+        # This method is also called whenever pub/sub data arrives from peers, so limit the work to twice a second.
         if now < self._checked_at + MICROS // 2:
             return
         self._checked_at, before = now, len(self._peers) + len(self._queries)
@@ -249,8 +252,8 @@ class SubscriberCounts:
             counts[name] = count
             if is_queried:
                 queries.add(name)
-        # A cut between two channels' records leaves no trace, so a list of subscriber counts that exactly fills a size
-        # limit also counts as truncated.
+        # Truncation exactly between two channels can't be seen in the data. So a list of subscriber counts that exactly
+        # fills a size limit also counts as truncated.
         is_truncated = at < len(encoded) or at in (self._bridge.batches.max_bytes, self.max_bytes)
         return _PeerNotice(
             queries=frozenset(queries), counts=counts, is_truncated=is_truncated, arrived_at=self._clock.monotonic()

@@ -45,15 +45,21 @@ INTERNAL = 0
 """The first byte of internal keys, such as the keys of counter shards. A client's key can't begin with this byte."""
 
 # The tags of attributes, each with the content that follows the attribute's header.
-_EXPIRY = 1  # when the value expires (8 bytes)
-_CONTENT_TYPE = 2  # the HTTP content type
-_SHADOWED_EXPIRY = 3  # when the last of the replaced values expires (8 bytes)
-_CACHE = 4  # a cache entry's memcached flags (4 bytes), then its last use (8 bytes) unless that is its timestamp
-# An XOR mask for the value's version (8 bytes), then flags for which memcached client recomputes it (1 byte).
+_EXPIRY = 1  # tag of the time when the value expires (8 bytes)
+_CONTENT_TYPE = 2  # tag of the HTTP content type
+_SHADOWED_EXPIRY = 3  # tag of the latest expiry among the key's earlier, overwritten values (8 bytes)
+# Tag of an evictable value's memcached flags (4 bytes), then of its last-use time for LRU (8 bytes). The time is left
+# out if it is the time of the write.
+_CACHE = 4
+# Tag of a number that is XORed into the version that clients see (8 bytes), then of the bits by which memcached clients
+# agree which of them refreshes a stale or missing value (1 byte).
 _VERSION = 5
-_NO_EVICT = 6  # no content: a Redis client wrote the value without a TTL
-_REVISION = 7  # the number of TTL changes that have each added 1 to the entry's node ID to win merges (4 bytes)
-_REBASES = 8  # no content: the node that owns this counter shard keeps it across TTL changes
+_NO_EVICT = 6  # tag of a marker without data: a Redis client wrote the value without a TTL
+# Tag of the number of TTL changes (4 bytes). Each keeps the timestamp, but adds 1 to the entry's node ID, which breaks
+# ties between equal timestamps, so that the changed entry wins merges.
+_REVISION = 7
+# Tag of a marker without data, on one node's share of a counter: that node keeps its increments if the TTL changes.
+_REBASES = 8
 
 _ATTRIBUTE = struct.Struct(">BH")
 """The header of an entry's attribute, such as its expiry: a type tag, and the content's length in bytes."""
@@ -65,26 +71,27 @@ _LEADING_EXPIRY = struct.Struct(">3sQ")
 """An entry's expiry attribute as (header, microseconds since the Unix epoch). Writers put the expiry first, so that it
 decodes without a search."""
 _EXPIRY_AND_FLAGS = struct.Struct(">3sQ3s4x")
-"""The attributes of a cache entry with a TTL, as Redis `SETEX` writes them: (expiry header, time, cache header)."""
+"""The attributes of an evictable value with a TTL, as Redis `SETEX` writes them. Unpacks to (tag and length of the
+expiry attribute, expiry time, tag and length of the memcached flags attribute)."""
 _EXPIRY_AND_FLAGS_BYTES = _EXPIRY_AND_FLAGS.size
 EXPIRY_BYTES = _LEADING_EXPIRY.size
 """The length in bytes of an encoded expiry attribute, with its header."""
 _FLAGS_BYTES = _ATTRIBUTE.size + _FLAGS.size
-"""The length in bytes of the attribute that marks a cache entry, if it holds only its header and memcached flags."""
+"""The length in bytes of an evictable value's encoded memcached flags: tag (1), length field (2) and flags (4)."""
 _REVISION_HEAD = _ATTRIBUTE.pack(_REVISION, _REVISION_NUMBER.size)
 _EXPIRY_HEAD = _ATTRIBUTE.pack(_EXPIRY, _MICROS.size)
 _SHADOWED_HEAD = _ATTRIBUTE.pack(_SHADOWED_EXPIRY, _MICROS.size)
 _CACHE_SIZES = _FLAGS.size, _FLAGS.size + _MICROS.size
 _CACHE_HEADS = _FLAGS_HEAD, _FLAGS_AND_USE_HEAD = tuple(_ATTRIBUTE.pack(_CACHE, size) for size in _CACHE_SIZES)
 _FLAGS_HEAD_AT_END = slice(-_FLAGS_BYTES, -_FLAGS.size)
-"""Where the header of the attribute that marks a cache entry is, if an entry's attributes end with memcached flags."""
+"""The slice of an entry's encoded metadata that holds the tag and length of the memcached flags, if these come last."""
 
 NO_EVICT = _ATTRIBUTE.pack(_NO_EVICT, 0)
 """Attributes of a value that a Redis client wrote without a TTL. `FLUSHDB` deletes the value, but it is never
 evicted."""
 REBASES = _ATTRIBUTE.pack(_REBASES, 0)
-"""An attribute of a counter shard (one node's share of a counter). It says that the node keeps its increments when the
-counter's TTL changes. Releases up to 0.5 drop them."""
+"""An attribute of a counter shard (one node's share of a counter). It says that the node that wrote the shard keeps its
+increments when the counter's TTL changes. Nodes of releases up to 0.5 discard their increments then."""
 MAX_ATTRIBUTES_BYTES = 65_535
 MAX_ATTRIBUTES = 16
 """Maximum number of attributes decoded per entry. The rest are ignored, as decoding thousands would stall the store."""
@@ -99,8 +106,9 @@ is another version.
 REVISED_SEED_TIME = 1_600_000_000 * MICROS
 """The timestamp, in microseconds since the Unix epoch, of an entry that has a TTL but no real write time.
 
-Such an entry is an initial value with a TTL, or the placeholder that holds the TTL of a counter that began without a
-value. The time is in 2020, so it is below every write, but the longest TTL still lets the entry live until 2052.
+Such an entry is an initial value with a TTL ("revised" from the usual timestamp of initial values), or the entry with
+the value 0 that is made to hold a TTL for a counter that began on an empty key. The time is in 2020, so every real
+write beats it. An entry expires at most about thirty years after its timestamp, which allows TTLs until 2052.
 """
 
 MAX_ORIGIN = 2**64 - 1
@@ -113,7 +121,8 @@ PROPAGATION_MICROS = 30 * MICROS
 """Microseconds allowed for a write to reach all nodes. A tombstone is kept at least this long after its timestamp."""
 
 RENEWAL_GRACE_MICROS = 300 * MICROS
-"""Microseconds for which a tombstone is kept at least if it hides a value that would have lived longer.
+"""Minimum microseconds for which a tombstone is kept if a value with a TTL was deleted or overwritten before it
+expired.
 
 A briefly partitioned node may extend that value's TTL, and the tombstone must still exist when the node returns.
 """
@@ -132,8 +141,8 @@ class Entry(NamedTuple):
     origin: int
     """The ID of the node that wrote the entry: 64 random bits, drawn at each process start.
 
-    A TTL change that would otherwise lose merges, such as a shorter TTL, adds 1 to the ID so that it wins. `write_of`
-    returns the ID without these additions.
+    Between equal timestamps, the greater ID wins a merge. A TTL change keeps the timestamp, so if it would otherwise
+    lose to the unchanged entry, as a shorter TTL would, it adds 1 to this field. `write_of` returns the real ID.
     """
     value: bytes | None
     """The value; None marks a tombstone."""
@@ -194,8 +203,10 @@ def replace_expiry(attributes: bytes, expiry: int) -> bytes:
 
 
 def encode_revision(number: int) -> bytes:
-    """Returns the attribute that holds an entry's revision number: how many TTL changes have each added 1 to the
-    entry's node ID in order to win merges."""
+    """Returns the attribute that holds an entry's revision number, a count of its TTL changes.
+
+    Each counted change keeps the timestamp, but adds 1 to the entry's node ID, because the greater ID wins a tie.
+    """
     return _REVISION_HEAD + _REVISION_NUMBER.pack(number)
 
 
@@ -205,8 +216,10 @@ def has_revision(attributes: bytes) -> bool:
 
 
 def revision_of(attributes: bytes) -> int:
-    """Returns an entry's revision number: how many TTL changes have each added 1 to the entry's node ID in order to win
-    merges; 0 if none."""
+    """Returns an entry's revision number, a count of its TTL changes; 0 if none.
+
+    Each counted change keeps the timestamp, but adds 1 to the entry's node ID, because the greater ID wins a tie.
+    """
     if _REVISION_HEAD not in attributes:
         return 0
     return int.from_bytes(_find(attributes, _REVISION, _REVISION_NUMBER.size), "big")
@@ -215,7 +228,8 @@ def revision_of(attributes: bytes) -> int:
 def split_attributes(attributes: bytes) -> tuple[bytes, bytes]:
     """Splits an entry's attributes into (those that clients control, those that the store adds).
 
-    The store adds the revision number, which counts TTL changes, and the time when the last replaced value expires.
+    The store adds the revision number, which counts TTL changes, and the latest expiry among the key's earlier,
+    overwritten values.
     """
     if _REVISION_HEAD not in attributes and _SHADOWED_HEAD not in attributes:
         return attributes, b""
@@ -234,7 +248,7 @@ def write_of(entry: Entry) -> WriteId:
     if not revision:
         return entry.stamp, entry.origin
     stamp = entry.stamp
-    # Adding the count of TTL changes has overflowed the 64-bit node ID, and carried into the timestamp.
+    # Each TTL change adds 1 to (timestamp, node ID), read as one integer. Undo the carry if the node ID has overflowed.
     if revision > entry.origin:
         stamp -= 1
     return SEED_TIME if stamp == REVISED_SEED_TIME else stamp, (entry.origin - revision) & MAX_ORIGIN
@@ -254,22 +268,26 @@ def lease_flags_of(attributes: bytes) -> int:
 
 
 def replace_lease_flags(attributes: bytes, lease_flags: int) -> bytes:
-    """Returns an entry's attributes with new lease flags, by which memcached clients agree who recomputes a value.
+    """Returns an entry's attributes with new `lease_flags`: the bits by which memcached clients agree which of them
+    refreshes a stale or missing value.
 
-    Attributes with more flags set win a merge on every node.
+    Setting another bit makes the encoded attributes compare greater, so that the change wins merges on every node.
     """
     mask, _ = _version_mask_and_lease_flags(attributes)
     others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag not in (_EXPIRY, _VERSION)]
-    if mask or lease_flags:  # memcached's recompute flags go first, so that their high tag wins the merge tie-break
+    # Between copies of one write, the greater attribute bytes win a merge. This attribute's first byte is greater than
+    # that of the memcached flags, so putting it before them lets a copy that has it beat a copy that doesn't.
+    if mask or lease_flags:
         others.insert(0, (_VERSION, _MASK_AND_LEASE_FLAGS.pack(mask, lease_flags)))
     return encode_attributes(expiry_of(attributes)) + _join(others)
 
 
 def _version_mask_and_lease_flags(attributes: bytes) -> tuple[int, int]:
-    """Returns (XOR mask for the value's version, memcached lease flags); (0, 0) if the entry has neither.
+    """Returns (a number to XOR into the version that clients see, lease flags); (0, 0) if the entry has neither.
 
-    The lease flags say which client recomputes the value. Only nodes of release 0.5 set a mask: their TTL changes give
-    a value a new timestamp, and the mask keeps the version that clients see.
+    The lease flags are bits by which memcached clients agree which of them refreshes a stale or missing value. Only
+    nodes of release 0.5 set the number: their TTL changes give a value a new timestamp, from which its version is
+    computed, and the XOR cancels out that change.
     """
     if len(attributes) < _ATTRIBUTE.size + _MASK_AND_LEASE_FLAGS.size:
         return 0, 0
@@ -308,7 +326,8 @@ def has_no_evict(attributes: bytes) -> bool:
 
 
 def has_rebases(attributes: bytes) -> bool:
-    """Returns whether a counter shard's attributes say that its node keeps its increments across TTL changes."""
+    """Returns whether one node's share of a counter has the marker `REBASES`: that node does not discard its increments
+    when the counter's TTL changes, as releases up to 0.5 do."""
     if REBASES not in attributes:
         return False
     return attributes in (REBASES, NO_EVICT + REBASES) or any(
@@ -322,7 +341,8 @@ def is_flushable(attributes: bytes) -> bool:
 
 
 def is_renewable(attributes: bytes) -> bool:
-    """Returns whether any node may extend an entry's TTL or last use in place: true with a TTL or for a cache entry."""
+    """Returns whether any node may prolong the entry's life without a new write: by extending its TTL if it has one, or
+    by recording a read if it is subject to LRU eviction."""
     return expiry_of(attributes) > 0 or flags_of(attributes) is not None
 
 
@@ -336,7 +356,7 @@ def last_use(entry: Entry) -> int:
         return 0
     start = EXPIRY_BYTES if attributes.startswith(_EXPIRY_HEAD) else 0
     length = len(attributes) - start
-    if not length:  # the only attribute is an expiry
+    if not length:  # the entry's metadata is just an expiry, so the entry is not evictable
         return 0
     if length == _FLAGS_BYTES and attributes.startswith(_FLAGS_HEAD, start):
         return entry.stamp
@@ -372,9 +392,9 @@ def _is_only_cache(entry: Entry) -> bool:
 def eviction_tombstone(evicted: Entry) -> Entry | None:
     """Returns the tombstone that replaces an evicted entry; None if the entry needs no tombstone.
 
-    A tombstone is needed if the key once held a value that was not a cache entry, because a peer could bring that value
-    back. If a TTL change has revised the entry, the tombstone expires at the entry's last use, so that its age for GC
-    counts from then and not from a timestamp that may be years old.
+    A tombstone is needed if the key once held a value that was not evictable, because a peer could bring that value
+    back. If the entry's TTL was ever changed, its timestamp may be years old, and tombstone GC would drop the tombstone
+    at once. So the time of the last read or write is stored as its expiry, from which GC counts its age.
     """
     if _decode_time(evicted.attributes, _SHADOWED_HEAD) != NEVER:
         return None
@@ -408,7 +428,7 @@ def _cache_content(attributes: bytes) -> bytes:
     start = EXPIRY_BYTES if attributes.startswith(_EXPIRY_HEAD) else 0
     left = len(attributes) - start
     if not left or attributes == NO_EVICT:
-        return b""  # the attributes are empty, only an expiry, or only the never-evict marker
+        return b""  # no memcached flags: the entry has no metadata, only an expiry, or only the never-evict marker
     if attributes.startswith(_CACHE_HEADS, start) and left == _ATTRIBUTE.size + attributes[start + _ATTRIBUTE.size - 1]:
         return attributes[start + _ATTRIBUTE.size :]
     return _find(attributes, _CACHE, *_CACHE_SIZES)
@@ -470,10 +490,10 @@ def effective_expiry(entry: Entry) -> int:
 
 
 def is_premature_tombstone(tombstone: Entry, old: Entry | None, now: int) -> bool:
-    """Returns whether a peer whose clock is ahead made this tombstone from a value that has not expired here yet.
+    """Returns whether a peer's `tombstone` is for a value that has expired by the peer's clock, but not yet by ours.
 
-    Such a tombstone must not replace the older value `old`. That value expires by itself, and readers need it until the
-    newer value arrives. `now` is in microseconds since the Unix epoch.
+    Such a tombstone must not replace `old`, the key's stored entry, if that expires no later. Readers need `old` until
+    the value that the tombstone stands for arrives from another node. `now` is in microseconds since the Unix epoch.
     """
     if old is None or old.value is None or not tombstone.attributes:
         return False
@@ -510,19 +530,19 @@ def encode_shadowed_expiry(expiry: int) -> bytes:
 def encode_deleted(old: Entry | None, expiry: int) -> bytes:
     """Returns the attributes for the tombstone that deletes `old`.
 
-    `expiry` is when the key's last value would expire, in microseconds since the Unix epoch. The tombstone is needed
-    until then.
+    `expiry` is the latest expiry among all values that the key has had, in microseconds since the Unix epoch. Until
+    then a peer may still hold such a value, which would return without the tombstone.
     """
     encoded = encode_shadowed_expiry(expiry)
     return encoded + encode_attributes(flags=0) if old and _is_only_cache(old) else encoded
 
 
 def add_shadowed_expiry(attributes: bytes, expiry: int, even_if_permanent: bool = False) -> bytes:
-    """Returns an entry's attributes, recording that a value which the entry has replaced lives until `expiry`.
+    """Returns an entry's attributes, recording that an earlier, overwritten value of its key expires at `expiry`.
 
-    The key's tombstone is kept until that time, in microseconds since the Unix epoch. The attributes stay as they are
-    if they already last until `expiry`, or if they never expire and `even_if_permanent` is False. Changed attributes
-    compare greater, so they win a merge on every node.
+    Until that time, in microseconds since the Unix epoch, a tombstone must keep peers from bringing that value back.
+    Nothing changes if the attributes hold that expiry or a later one, or if they hold none and `even_if_permanent` is
+    False. Between copies of one write the greater attribute bytes win a merge, and a changed result is always greater.
     """
     latest = max(expiry_of(attributes), _decode_time(attributes, _SHADOWED_HEAD))
     if not (latest or even_if_permanent) or expiry <= latest:
@@ -530,21 +550,24 @@ def add_shadowed_expiry(attributes: bytes, expiry: int, even_if_permanent: bool 
     others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag != _SHADOWED_EXPIRY]
     others.append((_SHADOWED_EXPIRY, _MICROS.pack(expiry)))
     added = _join(others)
-    # A peer's malformed attributes stay unchanged if re-encoding would make them lose merges or too long to send.
+    # Re-encoding drops a peer's malformed attributes. Keep the original if the result is then not greater as bytes, and
+    # so would lose a merge against the original, or if it is too long to send.
     return added if attributes < added and len(added) <= MAX_ATTRIBUTES_BYTES else attributes
 
 
 def inherits_nothing(attributes: bytes, old: bytes) -> bool:
-    """Returns True if a new value with `attributes` clearly outlives the replaced value with the attributes `old`.
+    """Returns True if a quick check shows that a new value with `attributes` expires no earlier than the value that it
+    overwrites, whose attributes are `old`.
 
-    The new entry then need not record the replaced value's expiry. This is a fast check that decodes nothing. False
-    means that `inherit_expiry` must decide.
+    Otherwise the new entry may have to record the old expiry, so that its tombstone keeps peers from bringing the old
+    value back. False means that `inherit_expiry` must decide.
     """
-    if attributes == NO_EVICT:  # a value that never expires outlives any replaced value
+    if attributes == NO_EVICT:  # these attributes have no TTL, so the overwritten value can't expire later
         return True
     if len(attributes) != len(old) or old > attributes:
         return False
-    # The expiry is encoded first, so if two entries have the same attribute types, greater bytes mean a later expiry.
+    # The new bytes are at least as great as the old ones, and an expiry is encoded first. So the new expiry is no
+    # earlier if both have the same layout: only an expiry, or memcached flags at the end.
     return len(attributes) == EXPIRY_BYTES or attributes[_FLAGS_HEAD_AT_END] == old[_FLAGS_HEAD_AT_END] == _FLAGS_HEAD
 
 
@@ -553,9 +576,9 @@ def inherit_expiry(attributes: bytes, old: Entry | None, expiry: int) -> bytes:
 
     They live until `expiry`, in microseconds since the Unix epoch, and the key's tombstone is needed until then.
 
-    A cache entry records NEVER if the key once had a value that was not a cache entry. Only then does eviction leave a
-    tombstone. Older cache entries can't return from a partitioned node, because nodes ignore cache entries that were
-    last used before the latest evicted one.
+    An evictable entry records the expiry "never" if the key once had a value that was not evictable. Only an entry with
+    this record leaves a tombstone when it is evicted. Older evictable values need none: if a peer sends one that was
+    last used before the most recently evicted entry, nodes ignore it.
     """
     if flags_of(attributes) is None:
         return add_shadowed_expiry(attributes, expiry)

@@ -52,27 +52,30 @@ LEGACY_MICROS = 120 * MICROS
 peers."""
 
 PROMOTION_MARGIN = 1 / 2
-"""An entry is near eviction if new values that fill this fraction of the store would displace it. A smaller fraction
-costs fewer messages, but the reads that save an entry from eviction might reach peers too late when a cache turns over
-within seconds."""
+"""An entry is near eviction if new values that fill this fraction of the store would displace it. A node *promotes*
+such an entry if a client has read it: it sends peers the time of the read, so that they keep the entry. A smaller
+fraction costs fewer messages, but these might arrive too late if the whole cache is replaced within seconds."""
 
 PROMOTION_PASSES = 16
-"""Number of times that a node replicates the reads of entries near eviction while the whole cache is replaced once."""
+"""Number of scans during the time that new entries take to replace the whole cache. Each scan finds the entries near
+eviction that clients have read here, and sends peers the read times, so that they keep these entries."""
 
 MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.05, 1.0
-"""Bounds on the interval between two background passes that replicate the reads of cache entries near eviction."""
+"""Bounds on the interval between two background scans that tell peers which of the entries near eviction clients have
+read here, so that peers keep them."""
 
 MAX_EVICTED_AT_ONCE = 10
 """A write to a full cache evicts 1 % of the entries, up to this number, so that the next writes need not evict."""
 
 FLUSH_MICROS = 100
-"""A peer that has evicted entries last used up to this many microseconds before its latest timestamp is taken to have
-flushed its cache, because no cache turns over that fast. An older flush is recognized by the internal entry that
-announces it."""
+"""Tells a peer's cache flush from its eviction. Both are reported as a cutoff: entries last used up to that time are
+gone. A cutoff within this many microseconds of the peer's latest timestamp means a flush, because eviction never
+reaches such fresh entries. A flush that is reported later is recognized by the internal entry that announces it."""
 
 REMEMBERED_PROMOTIONS = 30_000
-"""Number of recent promotions (moves of a read entry to the young end of the LRU order) that a node remembers, to undo
-those that raced with a peer's cache flush. They take 4 MiB."""
+"""Number of recent promotions (moves of a read entry to the young end of the LRU order) that a node remembers. If it
+then learns that a peer had flushed the cache, it deletes the entries that survived only by a promotion. They take 4
+MiB."""
 
 _FLUSH_KEY = b"\0!"
 """The internal key under which a node writes a tombstone to announce that it has flushed the cache."""
@@ -107,7 +110,8 @@ class LruEvictor:
         nodes."""
         self.flushed_until = 0
         """Cache entries last used at or before this time, in microseconds since the Unix epoch, were deleted by a cache
-        flush. Clients can't read them, and earlier reads don't keep them."""
+        flush. Clients can't read them. Unlike with eviction, a read that peers don't know of yet doesn't save an
+        entry."""
         self.is_flushing = False
         """Whether entries that a cache flush has deleted may still be stored, so that reads must filter them out."""
         self.watermark_heard_at = 0
@@ -116,16 +120,16 @@ class LruEvictor:
         """The internal entry that announced a peer's cache flush. It is kept until this node has deleted the cache
         entries that survived the flush because this node had just refreshed their LRU time."""
         self._promotions: deque[tuple[bytes, int, int]] = deque(maxlen=min(REMEMBERED_PROMOTIONS, table.max_entries))
-        """The cache entries whose last use this node has lately advanced to a read, as (key, last use before, last use
-        after). The times are in microseconds since the Unix epoch."""
+        """The cache entries whose last-use time for LRU this node has recently set to the time of a client's read, as
+        (key, old time, new time). The times are in microseconds since the Unix epoch."""
         self._near_eviction_until = 0
         """Cache entries last used at or before this time, in microseconds since the Unix epoch, are near eviction.
         Reads of them are replicated, so that peers keep them."""
         self._measured_fill = 0.0
         """The fraction of the store that was in use when this node last computed which entries are near eviction."""
         self._promotion_cursor: _Cursor | None = None
-        """The position in the LRU order that the background scan has reached, which tells peers of local reads of
-        entries near eviction; None between scans."""
+        """The position in the LRU order of the running scan for promotions; None between scans. To promote an entry
+        near eviction is to send peers the time when a client read it here, so that they keep it."""
 
     @property
     def count(self) -> int:
@@ -156,7 +160,8 @@ class LruEvictor:
         if self._peer_flush:
             self._undo_promotions()
         if table.entries <= table.max_entries // 2 and table.total_bytes <= table.max_bytes // 2:
-            return  # a store that is at most half full can't have reached its memory limit either
+            # At most half of the entry and byte limits is used, so the limit on estimated memory isn't reached.
+            return
         if self._lru.count:
             fill = self._capacity.fill()
             if self._promotion_cursor or self._has_turned_over(fill):
@@ -173,12 +178,16 @@ class LruEvictor:
             return False
         if self._lru.count > 1:
             return self._capacity.fill() >= 1
-        # The only cache entry may be the write that was just accepted, so it stays unless it exceeds a limit.
+        # A write must not evict itself, and the only cache entry may be the one just written. So evict it only if the
+        # store is over its byte or entry limit, not if it is merely full.
         size, entries = self._capacity.live_usage()
         return size > self._table.max_bytes or entries > self._table.max_entries
 
     def _evict_oldest(self) -> None:
-        """Evicts a few least recently used entries. One with an unreplicated read moves up in the LRU order instead."""
+        """Evicts a few least recently used entries.
+
+        If a client has read one of them here since its stored last-use time, it moves up in the LRU order instead.
+        """
         self._date_reads()
         limit = min(MAX_EVICTED_AT_ONCE, 1 + self._lru.count // 100)
         oldest = self._table.find_all(self._lru.by_use.until(NEVER, limit))
@@ -191,8 +200,9 @@ class LruEvictor:
     def _remove_until(self) -> int:
         """Cache entries last used up to this time must be removed now; 0 for none.
 
-        The time is in microseconds since the Unix epoch. While eviction is off because a peer's release lacks it, a
-        running cache flush still completes. That peer may bring entries back.
+        The time is in microseconds since the Unix epoch. Eviction is off while a peer runs an old release without
+        eviction. The entries of a cache flush that has already begun are still removed, though that peer may resend
+        them.
         """
         if self._lru.may_evict:
             return self.watermark
@@ -210,9 +220,9 @@ class LruEvictor:
         return self.is_flushing or self._lru.by_use.has_until(self._remove_until)
 
     def remove_due(self, limit: int) -> None:
-        """Removes up to `limit` cache entries that were last used at or before the cluster's eviction cutoff time.
+        """Removes up to `limit` cache entries whose last use is at or before the time up to which all nodes evict.
 
-        An entry that a client has read here since the cutoff gets that read as its last use, and stays.
+        If a client has read an entry here after that time, the entry stays, and its last use is set to the read's time.
         """
         self._date_reads()
         for key, entry in self._table.find_all(self._lru.by_use.until(self._remove_until, limit)):
@@ -224,17 +234,20 @@ class LruEvictor:
         self._update_is_flushing()
 
     def _remove(self, key: bytes, entry: Entry) -> None:
-        """Removes an evicted or flushed entry, and the counter shards that add to it."""
+        """Removes an evicted or flushed entry. If it is a counter's start value, also removes each node's
+        increments."""
         table = self._table
         if key in self._shards.counter_keys:
             for shard_key, shard in [*self._shards.shards_of(key).items()]:
                 if shard.is_cached and shard.base.write_id == entry.write_id and table.find(shard_key):
                     table.set(shard_key, None)
         now = table.clock.wall()
-        # Peers may have turned an expired value into a tombstone already, which no flush or eviction removes.
+        # If the value has expired, peers may hold a tombstone for it, which no flush or eviction removes. Make the same
+        # tombstone here, so that the stores stay equal.
         expired = apply_expiry(entry, now)
         tombstone = eviction_tombstone(entry) if expired is entry else expired
-        # A tombstone that peers have already dropped would reset a counter that a peer has started on the key since.
+        # Store no tombstone that is old enough for GC. A peer may have dropped it and begun a counter on the key since,
+        # and would take the returning tombstone for a delete of that counter.
         if tombstone and not self._expiry.tombstones.is_collectable(tombstone, now):
             table.set(key, tombstone)
         else:
@@ -245,7 +258,8 @@ class LruEvictor:
     def flush(self, until: int) -> bool:
         """Deletes, on all nodes, the cache entries last used up to `until`, in microseconds since the Unix epoch.
 
-        Returns False and does nothing while eviction is off, because a peer's release lacks it.
+        A flush works by evicting everything up to that time. So it returns False and does nothing while eviction is
+        off, as it is when a peer runs an old release without eviction.
         """
         if not self._lru.may_evict:
             return False
@@ -261,7 +275,8 @@ class LruEvictor:
             self._peer_flush = new
 
     def _undo_promotions(self) -> None:
-        """Deletes the entries that escaped a peer's cache flush, because this node had just advanced their last use.
+        """Deletes the entries that a peer's cache flush should have removed, but that this node had *promoted* before
+        it learned of the flush: it had set their last-use time to that of a read after the flush.
 
         The entries get tombstones, because peers may have received the new last use already. Takes the lock itself, in
         batches.
@@ -294,7 +309,7 @@ class LruEvictor:
             self._remove(key, entry)
 
     def _update_is_flushing(self) -> None:
-        """Sets `is_flushing` while flushed entries are stored, and clears it once all of them are removed."""
+        """Updates `is_flushing`: whether entries that a cache flush has deleted are still present in memory."""
         self.is_flushing = self._lru.by_use.has_until(self.flushed_until)
         if self.is_flushing:
             self._table.running_passes.add(self)
@@ -318,12 +333,14 @@ class LruEvictor:
             lru.legacy_until = max(lru.legacy_until, min(legacy_until, clock.wall() + LEGACY_MICROS))
             if latest_time > table.max_time:
                 return
-            # The next local write needs a timestamp above the peer's eviction cutoff, or it is evicted at once.
+            # Advance the clock. A new write with a timestamp in the range that the peer has evicted would be evicted
+            # too.
             clock.observe(latest_time)
             watermark = min(watermark, latest_time)
             if watermark <= self.watermark:
                 return
-            # Eviction sets its cutoff time, the watermark, to an entry's last use. Any other time may be a cache flush.
+            # `watermark` is the time up to which the peer has removed cache entries. Eviction always picks some entry's
+            # last-use time, so any other time may be a cache flush, unless an old release has turned eviction off.
             may_be_flush = clock.latest >= lru.legacy_until and not lru.by_use.has(watermark)
         is_flush = may_be_flush and latest_time - watermark < FLUSH_MICROS
         if not was_partitioned and not is_flush:
@@ -337,12 +354,15 @@ class LruEvictor:
     def admit(self, key: bytes, entry: Entry, used: int, old: Entry | None) -> Entry | None:
         """Returns the entry to store for a peer's cache entry, whose last use is `used`; None to store nothing.
 
-        `used` is in microseconds since the Unix epoch. An entry last used up to the cluster's eviction cutoff is
-        evicted on arrival: it replaces the stored entry `old` by a tombstone or by nothing.
+        `used` is in microseconds since the Unix epoch. If all nodes have evicted the entries last used that long ago,
+        this one is evicted on arrival: the result is its tombstone if it needs one. Otherwise the result is None, and
+        the key's stored entry `old` is removed as well.
         """
         if entry.value is None:
             return entry
-        if key[0] == INTERNAL:  # a counter shard is useless without the cache entry that it adds to
+        # An internal key here holds one node's increments of a counter. They are useless if the counter's start value,
+        # a cache entry, is missing.
+        if key[0] == INTERNAL:
             shard = decode_shard(key, entry)
             return None if shard and is_orphan(shard, self._table.find(client_key(key))) else entry
         if used > self.watermark or not self._lru.may_evict:
@@ -355,7 +375,8 @@ class LruEvictor:
     # Promoting
 
     def was_read(self, key: bytes) -> bool:
-        """Returns whether the key's cache entry was read on this node after its stored last use. Takes the lock."""
+        """Returns whether a client has read the key here since the last-use time that its entry records for LRU
+        eviction. Takes the store's lock."""
         with self._table.lock:
             return key in self.reads or self._lru.read_at(key, self._lru.last_use_of(key)) > 0
 
@@ -379,16 +400,19 @@ class LruEvictor:
 
     @property
     def _is_partitioned(self) -> bool:
-        """Whether this node has peers, but none of them has reported in the last 30 seconds how far it has evicted."""
+        """Whether this node seems cut off from its peers: they report their eviction progress whenever they gossip, but
+        no report has arrived for 30 seconds. False if none ever has."""
         return 0 < self.watermark_heard_at < self._table.clock.monotonic() - PROPAGATION_MICROS
 
     def _has_turned_over(self, fill: float) -> bool:
-        """Returns whether the cache has changed so much that the entries near eviction must be determined again.
+        """Returns whether the cache has changed so much that this node must recompute which entries are close to
+        eviction.
 
-        `fill` is the fraction of the store that values take. Reads don't count as a change, because every read would
-        then be replicated.
+        `fill` is the fraction of the store that values take. Reads don't count as a change. Peers are told of reads of
+        the entries close to eviction, and recomputing after reads would end up telling them of every read.
         """
-        if self._near_eviction_until > self._table.clock.latest:  # the LRU cutoff predates a clock set-back
+        # The last-use time up to which entries count as near eviction is in the future, so the clock was set back.
+        if self._near_eviction_until > self._table.clock.latest:
             return True
         if self._lru.turnover * PROMOTION_PASSES > self._lru.count:
             return True
@@ -401,14 +425,15 @@ class LruEvictor:
         """
         table, lru = self._table, self._lru
         cache_fill = max(lru.size / table.max_bytes, lru.count / table.max_entries)
-        available = cache_fill + max(0.0, 1 - fill)  # the cache can't use memory taken by non-evictable values
+        # The fraction of the store that the cache can use: what it has now, plus what is free.
+        available = cache_fill + max(0.0, 1 - fill)
         near_fraction = 1 - (1 - PROMOTION_MARGIN) * available / cache_fill if cache_fill else 0
         self._near_eviction_until = lru.by_use.time_at(int(lru.count * near_fraction))
         self._measured_fill, lru.turnover = fill, 0
 
     def _continue_promotion_pass(self, fill: float) -> None:
-        """Tells peers of local reads of the next batch of cache entries near eviction, so that peers keep them. Starts
-        a new scan of the LRU order if one is due.
+        """Continues the scan of the cache entries that are close to eviction by one batch, or starts a new scan if one
+        is due. For each entry that a client has read here, sends peers the time of the read, so that they keep it.
 
         `fill` is the fraction of the store that values take. Writes call this, so the scan keeps pace with writes
         however fast the cache turns over.
@@ -423,9 +448,10 @@ class LruEvictor:
             self._promotion_cursor = self._promote_batch(self._promotion_cursor, self._near_eviction_until)
 
     def _promote_until(self, until: int) -> None:
-        """Replicates the local reads of all cache entries last used up to `until`, so that peers keep the entries.
+        """For each cache entry last used up to `until` that a client has since read here, makes the read's time its
+        last use, and queues it for peers, so that they don't evict it.
 
-        `until` is in microseconds since the Unix epoch. Takes the lock itself, in batches.
+        `until` is in microseconds since the Unix epoch. Takes the store's lock itself, in batches.
         """
         cursor: _Cursor | None = _START
         with self._table.lock:
@@ -442,10 +468,10 @@ class LruEvictor:
                 time.sleep(0)
 
     def _promote_batch(self, after: _Cursor, until: int) -> _Cursor | None:
-        """Replicates the local reads of one batch of cache entries. Returns the next LRU position; None if done.
+        """Sends peers the times when clients have read a batch of cache entries here, so that peers don't evict them.
 
-        The batch begins past the LRU position `after`, and ends at the latest at the last use `until`, in microseconds
-        since the Unix epoch.
+        The batch begins past the position `after` in the LRU order, and has only entries last used up to `until`, in
+        microseconds since the Unix epoch. Returns the position to continue from; None if done.
         """
         self._lru.index_reads(LOCK_BATCH_SIZE)
         read_items = self._lru.by_use.read_items(after, until, LOCK_BATCH_SIZE)
@@ -463,10 +489,12 @@ class LruEvictor:
         read_at = self._lru.read_at(key, used)
         if read_at <= max(used, self.watermark) or used <= self.flushed_until:
             return False
-        if read_at > table.clock.latest:  # the read time dates from before the clock was set back
+        # The time noted for the client's read of this key is in the future, so the clock was set back since.
+        if read_at > table.clock.latest:
             read_at = table.clock.issue()
         table.set(key, entry._replace(attributes=replace_last_use(entry.attributes, read_at)))
         self._promotions.append((key, used, read_at))
-        for needed in (key, *self._shards.keys_of(key)):  # a peer may have evicted a counter's shards as well
+        # A peer that has evicted a counter has also removed each node's increments, so resend those with the entry.
+        for needed in (key, *self._shards.keys_of(key)):
             table.outbox.add(needed)
         return True

@@ -53,7 +53,8 @@ class Expiry:
     def inherit(self, key: bytes, old: Entry | None, attributes: bytes) -> bytes:
         """Returns the attributes for a write that replaces the entry `old`.
 
-        If `old` would outlive the write, they record its expiry, so that the key's tombstone is kept until then.
+        If `old` would expire later than the new value, they record its expiry. The tombstone that the new value leaves
+        when it expires is then kept until that time, so that no peer can bring `old` back.
         """
         if not attributes or (old is None and key not in self._counter_keys):
             return attributes
@@ -84,7 +85,8 @@ class Expiry:
         now = self._table.clock.wall()
         if not self.queue.has_until(now):
             return False
-        self._counters.flush()  # a buffered counter increment may expire later than its stored entry says
+        # Store the counter increments that are buffered in memory first, because they may extend a counter's TTL.
+        self._counters.flush()
         keys = self.queue.take_until(now, LOCK_BATCH_SIZE)
         self._expire(keys, now)
         return bool(keys)
@@ -122,7 +124,8 @@ class Expiry:
         holds either the tombstones of deletes, or those of expired and evicted keys.
         """
         table, watermark, size = self._table, 0, 0
-        # Tombstones that must be kept forever are dated in the future, so a cutoff of at most `now` spares them.
+        # Only tombstones dated up to `now` may be dropped. This spares those of keys with an initial value, which must
+        # be kept forever and so are dated in the future.
         now = max(table.clock.wall(), table.clock.latest)
         for count, (key, tombstone) in enumerate(table.find_all(pool.by_age.until(now, LOCK_BATCH_SIZE))):
             if not pool.exceeds_reserve(count, size):
@@ -160,12 +163,12 @@ class Expiry:
         return absent_since(tombstone) <= pool.watermark and not self._is_spared(pool, tombstone)
 
     def _is_spared(self, pool: Pool, tombstone: Entry) -> bool:
-        """Returns whether a tombstone must stay, although a peer with a full store has dropped equally old tombstones
-        of `pool`, which holds either deletes or expired and evicted keys.
+        """Returns whether a tombstone is exempt from an early drop. When a peer's store is full, all nodes drop the
+        oldest tombstones of `pool` (either deletes, or expired and evicted keys), so that their stores stay equal.
 
-        It stays if this node made the delete, and the peer may never have seen it.
+        It is exempt if this node made the delete, and the peer may never have seen it.
         """
-        # A tombstone that has escaped an early drop gets an expiry as its new age for GC, so it escapes only once.
+        # A tombstone is exempt only once: its age is then reset by giving it an expiry, which this check sees.
         if pool is not self.tombstones.deletes or not self._is_unsynced(tombstone) or expiry_of(tombstone.attributes):
             return False
         watermark = self._table.find(pool.watermark_key)
@@ -176,11 +179,13 @@ class Expiry:
         return entry.origin == self._table.node_id and entry.stamp > self._synced_until
 
     def adopt_gc_watermark(self, gc_watermark: int, legacy_until: int, synced_until: int) -> None:
-        """Adopts a peer's `gc_watermark`, the time up to which tombstones are dropped, so that both drop the same.
+        """Adopts a peer's `gc_watermark`, the time up to which tombstones are dropped, so that it and this node drop
+        the same ones.
 
-        Until `legacy_until`, tombstones are kept longer, for nodes of release 0.2.0. Peers have this node's own writes
-        up to `synced_until`. They still need its later tombstones, so the age of those tombstones is reset. All three
-        are in microseconds since the Unix epoch. Takes the lock itself.
+        Peers have received this node's writes only up to `synced_until`. So its later tombstones are made to count as
+        new, and survive to reach them. Until `legacy_until`, more tombstones are kept, because a node of release 0.2.0,
+        which can't drop them early, may return. All three are in microseconds since the Unix epoch. Takes the lock
+        itself.
         """
         table, tombstones, now = self._table, self.tombstones, self._table.clock.wall()
         self._synced_until = synced_until
@@ -200,5 +205,8 @@ class Expiry:
 
 
 def _reset_age(tombstone: Entry, now: int) -> Entry:
-    """Returns the tombstone with the same timestamp, but with an age for tombstone GC that counts from `now`."""
+    """Returns the tombstone with its expiry set to `now`, from which tombstone GC then counts its age.
+
+    Its timestamp, which decides merges, stays the same.
+    """
     return tombstone._replace(attributes=add_shadowed_expiry(encode_attributes(now), NEVER))

@@ -19,12 +19,13 @@ class GcFreezer:
         self._freeze_at = FREEZE_EVERY
 
     def freeze_if_due(self) -> None:
-        """Freezes all live objects if enough entries have changed since the last freeze. Call this without the lock.
+        """Exempts all existing objects from future garbage collector scans (`gc.freeze`), if enough entries have
+        changed since the last time. Call this without the store's lock.
 
         Two threads may freeze at once, which is harmless.
         """
         changes = self._table.hashed_changes
         if changes >= self._freeze_at:
             self._freeze_at = changes + FREEZE_EVERY
-            gc.collect()  # frozen garbage would never be freed, so collect it first
+            gc.collect()  # collect first: `gc.freeze` exempts all existing objects from collection, even garbage
             gc.freeze()

@@ -35,10 +35,10 @@ class KeyIndex:
         self._lists: list[list[bytes]] = []
 
     def fill(self, keys: Iterable[bytes], sample: list[bytes]) -> None:
-        """Adds many distinct keys to an empty index. `sample` holds about one in 250 of the keys.
+        """Fills this index, which must be empty, with many distinct keys. `sample` holds about one in 250 of the keys.
 
-        A sort holds the GIL throughout. So the keys are first distributed over short lists, by ranges taken from the
-        sample.
+        Sorting all keys in one call would hold the GIL and stall all other threads. So the keys are distributed over
+        short lists, by ranges taken from the sample, and each list is sorted on its own.
         """
         ends = sorted(sample)[::4]
         lists: list[list[bytes]] = [[] for _ in range(len(ends) + 1)]
@@ -112,8 +112,8 @@ class KeyListing:
                 return self._full_index.keys_from(first, limit, exclusive)
         keys = chain(self._table.keys(), [*self._counter_keys])
         following = (key for key in keys if key > first or (key == first and not exclusive))
-        # A counter that also has an entry under its own key occurs twice, so take twice the limit and remove
-        # duplicates.
+        # A key that is both in the table and among the counters is twice in `following`, so take twice the limit and
+        # remove duplicates.
         found = sorted({*heapq.nsmallest(2 * limit, following)})
         self._start()
         return found[:limit]
@@ -171,7 +171,8 @@ class KeyListing:
                     index.discard(key)
 
         try:
-            # Samples every 251st Merkle leaf: a prime, because leaves whose indexes share bits hold similar keys.
+            # Sample the keys of every 251st Merkle leaf. A key's leaf comes from its CRC-32, which is linear, so a step
+            # that is a power of two would pick similar keys. A prime step avoids that bias.
             sample = [*table.keys(251)]
             index.fill(table.keys(), sample)
             with table.lock:

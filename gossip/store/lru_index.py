@@ -1,8 +1,9 @@
-"""The LRU order of a node's cache entries: their replicated last use, and later reads that only this node knows of.
+"""The LRU order of a node's cache entries, by the last-use time that each entry stores and all nodes share. Also holds
+the times of later reads, which only this node knows of.
 
 Invariants:
 
-- Cheap reads: a read only adds its key to a set, without the lock. The read gets its time later, in two steps.
+- Cheap reads: a read only adds its key to a set, without the lock. The next two points say how it gets its time.
 - Reads and writes keep their order: before the next cache write is indexed, and at least once a second, the keys in the
   set get the current time. Reads between two writes have no order among each other.
 - Compact read times: the times then move into the index batch by batch, where each takes 8 bytes.
@@ -34,22 +35,25 @@ class LruIndex:
         self.size = 0
         """Bytes of the keys, values and attributes of all cache entries."""
         self.turnover = 0
-        """Number of cache entries added or evicted since this node last computed which entries are near eviction."""
+        """Number of evictable entries added or evicted since this node last computed which ones are next in line for
+        LRU eviction."""
         self.legacy_until = 0
         """Wall-clock time, in microseconds since the Unix epoch, until which eviction is off, because a node of a
         release without eviction was seen."""
         self.reads: set[bytes] = set()
-        """Keys that clients have just read, and that have yet to get a read timestamp for the LRU order. They need not
-        belong to cache entries."""
+        """Keys that clients have just read, and that have yet to get a read timestamp for the LRU order. They may
+        include keys whose values are not evictable."""
         self.pending: dict[bytes, int] = {}
-        """Each key's latest read, in microseconds since the Unix epoch, for reads that are not in the LRU index yet."""
+        """The time of each key's latest read, in microseconds since the Unix epoch, until it is moved into `by_use`,
+        the list of keys in LRU order."""
         self.by_use = TimeIndex()
         """The keys of cache entries ordered by last use, each with the time of a later read on this node, if any."""
         self._reads_dated_until = 0
 
     @property
     def may_evict(self) -> bool:
-        """Whether cache entries may be evicted now. They may not soon after contact with a release without eviction."""
+        """Whether cache entries may be evicted now. False for two minutes after contact with a node of an old release
+        that has no eviction, because that node would send evicted entries back."""
         return self._table.clock.wall() >= self.legacy_until
 
     def on_change(
@@ -85,9 +89,10 @@ class LruIndex:
                 self.date_reads(before=new_use)
 
     def _on_promoted(self, key: bytes, old_use: int, new_use: int) -> None:
-        """Moves an unchanged value in the LRU order, from the last-use timestamp `old_use` to `new_use`.
+        """Moves a key in the LRU order, because its last-use time has changed from `old_use` to `new_use` without a
+        write.
 
-        A read on this node that is later than `new_use` is kept.
+        If a client has read the key here after `new_use`, that read's time goes to `pending`, so that it still counts.
         """
         read_at = self.read_at(key, old_use)
         self.by_use.move(key, old_use, new_use)
@@ -97,13 +102,14 @@ class LruIndex:
             self.pending.pop(key, None)
 
     def date_reads(self, before: int) -> None:
-        """Timestamps the clients' latest reads for the LRU order: just below `before`, or below the previous call's
-        time if that is later.
+        """Gives each key that clients have read since the last call a read time for the LRU order, just below `before`.
 
-        `before` is in microseconds since the Unix epoch. Each key gets a different time, because entries with the same
-        time are evicted together.
+        `before` is the current time or a new write's timestamp, in microseconds since the Unix epoch. If the previous
+        call used a later one, that applies instead. Each key gets a different time, because entries with the same time
+        are evicted together.
         """
-        # If the last timestamp given to a read is ahead of the clock, the clock was set back, so it is ignored.
+        # Read times must not go backwards, so use the previous call's upper bound if it is later. But not if that bound
+        # is in the future, which means that the clock was set back.
         if before < self._reads_dated_until <= self._table.clock.latest:
             before = self._reads_dated_until
         self._reads_dated_until = before
@@ -127,8 +133,10 @@ class LruIndex:
         return lru_time(entry) if entry else 0
 
     def read_at(self, key: bytes, used: int) -> int:
-        """Returns when the key's cache entry was last read on this node; 0 if no read of it has a time yet.
+        """Returns when a client last read the key's cache entry here; 0 if none has, or the read is not timestamped
+        yet.
 
-        `used` is the last use that the entry stores. Both times are in microseconds since the Unix epoch.
+        `used` is the last-use time that the entry stores, by which the key is found in the LRU order. Both times are in
+        microseconds since the Unix epoch.
         """
         return self.pending.get(key) or self.by_use.read_time_of(key, used)

@@ -22,8 +22,9 @@ from gossip.store.pn_counter import is_orphan
 from gossip.store.table import LOCK_BATCH_SIZE, Table
 
 MAX_FLUSHED = 1_000
-"""Number of entries of a running cache flush that are removed before the Merkle tree is compared with a peer's. That
-takes a few milliseconds. If more entries remain, the comparison finds useless differences, but does no harm."""
+"""Maximum number of entries, deleted by a cache flush but still in memory, that a node removes before it compares its
+Merkle tree with a peer's. That takes a few milliseconds. Any that remain make the trees differ although clients see the
+same data, which only wastes some work."""
 
 
 class Maintenance:
@@ -49,7 +50,9 @@ class Maintenance:
         table, expiry, evictor, now = self._table, self._expiry, self._evictor, self._table.clock.wall()
         for batches in itertools.count(1):
             with table.lock:
-                self._counters.flush()  # a buffered counter increment may expire later than its stored entry says
+                # Store the counter increments that are buffered in memory first, because they may extend a counter's
+                # TTL.
+                self._counters.flush()
                 if not expiry.is_due(now) and not evictor.is_due() and not expiry.tombstones.advance_gc_watermark(now):
                     break
                 if evictor.is_due():
@@ -69,7 +72,8 @@ class Maintenance:
         table.after_change()
 
     def refresh(self) -> None:
-        """Brings the Merkle tree up to date with buffered counters and with the values that have expired."""
+        """Updates the Merkle tree, after storing the counter increments that are buffered in memory and expiring
+        values."""
         self._counters.lock_and_flush()
         if self.needs_sweep:
             self.sweep(MAX_FLUSHED)
@@ -90,7 +94,8 @@ class Maintenance:
             yield from items
 
     def drop_before(self, time_limit: int, own_time_limit: int) -> int:
-        """Drops entries stamped up to `time_limit`, without tombstones. Returns the number of dropped entries.
+        """Drops the entries with a timestamp up to `time_limit`, and leaves no tombstones for them. Returns their
+        number.
 
         For entries that this node wrote, `own_time_limit` applies instead. Both are in microseconds since the Unix
         epoch.
@@ -107,7 +112,8 @@ class Maintenance:
                     dropped += 1
 
         def drop_orphans(names: list[bytes]) -> None:
-            """Drops the counter shards whose cache entry is gone. Peers refuse them, so the stores would differ."""
+            """Drops each node's increments of the counters with the keys `names`, if the evictable start value that
+            they add to is gone. Peers refuse such increments, so the stores would differ."""
             for name in names:
                 for key, shard in [*shards.shards_of(name).items()]:
                     if is_orphan(shard, table.find(name)) and table.find(key):
@@ -115,7 +121,8 @@ class Maintenance:
 
         with table.lock:
             self._counters.flush()
-            # Peers may send this node's dropped counter shards back, so later increments go to shards with a new ID.
+            # This node's share of each counter may be dropped below, and peers may later resend it. So store further
+            # increments under a new ID, or a share that restarts at 0 would overwrite the earlier increments.
             shards.own_id = secrets.randbits(64)
         table.in_batches(self.items(), drop)
         table.in_batches([*shards.counter_keys], drop_orphans)

@@ -5,8 +5,9 @@ Invariants:
 - Convergence: all nodes end up with the same entry for a key, in whichever order and however often entries arrive.
 - Counted refusals: an entry is refused only if its timestamp is too far in the future, its value is too large, or the
   store is full. Refusals are counted by reason.
-- The expiry of replaced values flows back: if this node knows of a longer-lived older value than the peer does, the
-  merged entry records that value's expiry, and the peer is sent the merged entry.
+- Overwritten values stay gone: a key's tombstone must be kept until all of its older values have expired, or one could
+  return. So if this node knows of an older value that expires later than the peer is aware of, the merged entry records
+  that expiry, and is sent back to the peer.
 """
 
 from collections.abc import Iterable, Iterator
@@ -117,14 +118,17 @@ class Merger:
 
     def _merge_batch(self, items: list[tuple[bytes, Entry]], result: MergeResult) -> None:
         table = self._table
-        self._counters.flush()  # a peer's entry may begin a new rate-limit window, which needs the buffered hits stored
+        # Store the rate-limit hits that are buffered in memory first: a peer's entry may start a new time window for a
+        # limit, and the hits so far belong to the old window.
+        self._counters.flush()
         now = table.clock.wall()
         for key, entry in items:
             if table.running_passes:
                 table.catch_up([client_key(key)])
             is_internal = key[0] == INTERNAL
             if (is_internal or entry.stamp == REVISED_SEED_TIME) and entry.value is not None:
-                # A peer's entry may be part of a new counter, which an outdated entry under its key must not reset.
+                # The peer may have begun a counter on a key after discarding the key's old entry, as by eviction. If
+                # this node still has that entry, drop it, or it would look like a write that resets the counter.
                 self._restart_guard.drop_leftover(key, entry, now)
             if is_internal:
                 admitted = self._counters.admit(key, entry, now)
@@ -161,15 +165,17 @@ class Merger:
         table.clock.observe(latest)
         table.set(key, winner)
         result.applied += 1
-        # Only a new write shows the replication lag: a replicated read or a TTL change keeps the old timestamp.
+        # Only a new write shows the replication lag. An update of the last-use time for LRU or of the TTL keeps the old
+        # timestamp, and an initial value (`SEED_TIME`) has no real one.
         if stamp == latest and stamp != (old.stamp if old else SEED_TIME) and not _is_ttl_change(key, winner, old):
             self.replication_lag.add(now - stamp)
 
     def _resolve(self, key: bytes, entry: Entry, old: Entry | None, now: int, result: MergeResult) -> Entry | None:
         """Applies last write wins. Returns the peer's entry if it beats the stored entry `old`; otherwise None.
 
-        The winner, whichever it is, records the loser's expiry if the loser would have lived longer. The key is then
-        noted in `result`, to be sent back to the peer. `now` is in microseconds since the Unix epoch.
+        If the loser would have expired later, the winner records that expiry, so that its tombstone stays long enough
+        to keep the loser from returning. If this changes the winner, the key is noted in `result`, to be sent back to
+        the peer. `now` is in microseconds since the Unix epoch.
         """
         if entry.value is None and self._is_ignored_tombstone(key, entry, old, now):
             return None
@@ -198,8 +204,9 @@ class Merger:
         """Returns whether a peer's tombstone must not replace the stored entry `old`, even if it is newer."""
         if is_premature_tombstone(tombstone, old, now) or self._tombstones.is_collectable(tombstone, now):
             return True
-        # A counter may have begun after a full node had dropped this tombstone. The placeholder entry that holds the
-        # counter's TTL has an older timestamp than the tombstone, but must survive.
+        # A node that was short of space may have dropped the peer's tombstone early, and then begun a counter on the
+        # key. The entry that holds such a counter's TTL has a fixed timestamp in 2020 (`REVISED_SEED_TIME`). So the
+        # tombstone would win and delete the counter, although the counter began after the delete.
         if old is None or old.value is None or old.stamp != REVISED_SEED_TIME:
             return False
         return self._tombstones.is_shed_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
@@ -233,13 +240,15 @@ class Merger:
 def _records_shadowed_expiry(key: bytes, entry: Entry) -> bool:
     """Returns whether the entry must record when the values that it has replaced expire.
 
-    A counter shard that shares the TTL of the value that it adds to leaves that to the value's entry.
+    One node's share of a counter need not, if it takes its TTL from the counter's start value. The entry of that start
+    value records it instead.
     """
     return key[0] != INTERNAL or not has_revision(entry.attributes)
 
 
 def _is_ttl_change(key: bytes, entry: Entry, old: Entry | None) -> bool:
-    """Returns whether a peer's entry comes from a TTL change, so that its timestamp doesn't say when it was sent.
+    """Returns whether a peer's entry comes from a TTL change. Such an entry keeps the timestamp of the original write,
+    so it can't be used to measure the replication lag.
 
     `old` is the stored entry that it replaces.
     """

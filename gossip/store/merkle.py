@@ -78,11 +78,12 @@ class MerkleTree:
     """
 
     def __init__(self) -> None:
-        # An anonymous mmap takes no memory until its pages are written. A dict would take ten times as much when full.
+        # One 8-byte hash for each subtree of the Merkle tree, by subtree number. An anonymous mmap takes no memory
+        # until its pages are written. A dict of all these hashes would take ten times as much.
         self._fingerprints = memoryview(mmap(-1, 8 * SUBTREES)).cast("Q")
         self.pending: dict[int, int] = {}
-        """Changes of Merkle hashes, as XOR deltas by parent subtree, that have yet to be applied up to the root. There
-        are at most 4,096, or 1 ms of work."""
+        """For each Merkle subtree with a changed child: the number that has yet to be XORed into its hash and those of
+        its ancestors. The 65,536 leaves have 4,096 parents, so there are at most that many, or 1 ms of work."""
 
     def fingerprint(self, subtree: int) -> int:
         """Returns the hash of the Merkle subtree with this number; 0 if the subtree is empty."""

@@ -19,7 +19,8 @@ BATCH_KEYS = 2_000
 """Keys that are sent to peers at a time. A peer merges them within some tens of milliseconds."""
 
 MAX_FULL_BATCHES = 1_000
-"""Batches of keys that may wait for replication. They take 16 MB at most, besides keys that are no longer stored."""
+"""Limit on the batches, usually of 2,000 keys each, that wait for replication. They take about 16 MB at most, as they
+only refer to the store's keys. A key that has left the store meanwhile takes its own bytes in addition."""
 
 
 class Outbox:
@@ -32,7 +33,8 @@ class Outbox:
         self._latest: dict[bytes, None] = {}
         """The newest batch of keys that wait for replication, used as an ordered set. New keys are added here."""
         self._full_batches: deque[list[bytes]] = deque(maxlen=MAX_FULL_BATCHES)
-        """The earlier batches of keys that wait for replication, oldest first. On overflow, the oldest is dropped."""
+        """The batches of keys that wait for replication and accept no more keys, oldest first. On overflow, the oldest
+        is dropped."""
         self._claimed: dict[bytes, None] = {}
         """Written keys that background replication skips, because their client is about to wait for acks, and they are
         sent to peers for that wait."""
@@ -60,7 +62,8 @@ class Outbox:
 
     def postpone(self, keys: Collection[bytes]) -> None:
         """Lets other writes be sent to peers before these keys, which were just added as part of a bulk load."""
-        postponed = [key for key in keys if key in self._latest]  # other keys are in older replication batches
+        # Only keys in the batch that is still being filled need to move. The others are in the backlog already.
+        postponed = [key for key in keys if key in self._latest]
         for key in postponed:
             del self._latest[key]
         if postponed:
@@ -88,7 +91,8 @@ class Outbox:
                 self._full_batches.append(rest)
 
     def release(self, keys: Iterable[bytes]) -> None:
-        """Queues for background replication again those of the keys that `claim` has withheld from it."""
+        """Queues these keys for background replication again, if they were set aside for their writer to send
+        (`claim`)."""
         with self._lock:
             for key in keys:
                 if key in self._claimed:
@@ -115,8 +119,8 @@ class Outbox:
     def take(self) -> list[bytes]:
         """Removes and returns a batch of keys to send to peers, which may be empty.
 
-        Alternates between the batch that is being filled and the newest full one. So other writes overtake a bulk load,
-        even those that have got into its batches.
+        Alternates between the batch that is being filled and the newest one of the backlog. So a single write overtakes
+        a bulk load, even if it has landed in a batch together with the bulk load's keys.
         """
         with self._lock:
             if self._full_batches and (self._took_latest or not self._latest):
@@ -127,7 +131,8 @@ class Outbox:
             return keys
 
     def take_all(self) -> list[bytes]:
-        """Removes and returns all keys that wait for replication, oldest first, even those withheld by `claim`."""
+        """Removes and returns all keys that wait for replication, oldest first, even those that were set aside for
+        their writer to send (`claim`)."""
         with self._lock:
             batches = [*self._full_batches, self._claimed, self._latest]
             self._full_batches.clear()

@@ -92,8 +92,8 @@ class Store:
         listeners.expiry += [self.expiry.queue.move]
         listeners.last_use += [self._lru.on_change]
         listeners.internal += [self.cache.on_internal_change, self._counters.on_internal_change]
-        # Counters come last, because updating a counter's shards changes further entries, which watchers must see
-        # later.
+        # The counters' callback comes last. It may change further entries (the nodes' shares of a counter), and clients
+        # that watch keys must see those changes after the change that caused them.
         listeners.change += [self._listing.on_change, self.changes.on_change, self._counters.on_change]
         listeners.drop += [self.changes.on_drop]
         listeners.catch_up += [self.clock_repair.repair_key, self.cache.remove_if_flushed]
@@ -236,8 +236,8 @@ class Store:
         with self.lock:
             self._check_writable(items)
             for key, (value, attributes) in items.items():
-                # A TTL ends at most 30 years after its entry's timestamp, so an initial value with a TTL is dated in
-                # 2020, not 1970.
+                # Values that a node loads at its start normally get a timestamp in 1970, so that every write beats
+                # them. But a TTL ends at most about 30 years after the timestamp, so those with a TTL get one in 2020.
                 stamp = REVISED_SEED_TIME if expiry_of(attributes) else SEED_TIME
                 entry = Entry(stamp=stamp, origin=0, value=value, attributes=attributes)
                 self._table.set(key, entry._replace(origin=fingerprint(key, entry)))
@@ -337,7 +337,9 @@ class Store:
                 raise StoreDraining
             try:
                 entry = self._ttl_changer.plan(key, visible, change, now)
-            except BaseMissing:  # the counter's value has not arrived yet, so answer as if the key did not exist
+            # A peer's increments of this counter have arrived, but the start value that they add to has not. So answer
+            # as if the key did not exist.
+            except BaseMissing:
                 return None
             if entry:
                 self.capacity.check({key: (entry.value, entry.attributes)})
@@ -360,7 +362,8 @@ class Store:
             if self.draining:
                 raise StoreDraining
             if name not in self._counters.rate_limits.by_name:
-                # A rate limit takes over twice the memory of a key, so rate limits may use only half of the entries.
+                # A rate limit takes over twice the memory of a key. So accept a new one only while half of the store's
+                # entry limit is free: ask for room for that half, plus the one new entry.
                 self.capacity.check_growth(new_bytes=len(name), new_entries=1 + self.limits.entries // 2)
             return self._counters.count_request(name, quota, seconds, cost)
 
@@ -396,7 +399,9 @@ class Store:
                 raise StoreDraining
             now = self.clock.issue()
             is_flushed = self.cache.flush(until=now)
-        while not is_flushed:  # a peer of an old release can't flush by time, and needs a tombstone for each key
+        # A peer of an old release can't delete all cache entries up to a given time, and needs a tombstone for each
+        # key.
+        while not is_flushed:
             with self.lock:
                 keys = self._lru.by_use.until(now, LOCK_BATCH_SIZE)
             self.delete(keys)
@@ -424,7 +429,8 @@ class Store:
     # Internal entries of other packages
 
     def attach(self, extension: Extension) -> None:
-        """Registers pub/sub as the owner of its internal entries. Call this once, while the store is empty."""
+        """Registers `extension` (pub/sub), which keeps its data in the store under keys that clients can't see, to be
+        told when these entries change. Call this once, while the store is empty."""
         self._table.attach(extension)
 
     def write_internal(self, key: bytes, value: bytes, attributes: bytes) -> None:
@@ -446,7 +452,8 @@ class Store:
         return self._table.merkle_tree.fingerprint(ROOT)
 
     def child_hashes(self, subtree: int) -> tuple[int, ...]:
-        """Returns the hashes of a Merkle subtree's 16 children, as of the last call of `fingerprint` or later."""
+        """Returns the hashes of a Merkle subtree's 16 children. They may lack the changes since the last call of
+        `fingerprint`, which brings the tree up to date."""
         return self._table.merkle_tree.child_hashes(subtree)
 
     def flush_counters(self) -> None:

@@ -1,4 +1,5 @@
-"""The background thread that expires values, replicates reads for LRU eviction, and frees memory."""
+"""The background thread that expires values, frees memory, and tells peers which cache entries clients have read here,
+so that peers don't evict them."""
 
 import itertools
 import logging
@@ -16,7 +17,8 @@ log = logging.getLogger("gossipcar.sweeper")
 class Sweeper:
     """A thread that removes expired and evicted entries at each whole second.
 
-    It also replicates the reads of cache entries near eviction, so that peers keep them.
+    It also tells peers which of the entries next in line for LRU eviction clients have read here, so that peers keep
+    them.
     """
 
     RELEASE_EVERY = 10
