@@ -501,7 +501,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     # Sending
 
     def _send(self) -> None:
-        """Sends as many reply bytes as the socket accepts. Raises OSError, also if the client was evicted."""
+        """Sends as many reply bytes as the socket accepts. Raises OSError, also if the client was disconnected for
+        holding too much memory."""
         if self._output.send():
             self._stall_deadline = 0.0
         self._count_memory()

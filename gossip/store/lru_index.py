@@ -26,7 +26,8 @@ def lru_time(entry: Entry) -> int:
 
 
 class LruIndex:
-    """The cache entries of a store in LRU order. The store's lock guards the index, except for adding to `reads`."""
+    """The cache entries of a store in LRU order. The store's lock guards the index, except for adding to `reads`,
+    the set of recently read keys."""
 
     def __init__(self, table: Table) -> None:
         self._table = table

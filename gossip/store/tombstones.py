@@ -8,8 +8,8 @@ Invariants:
 - No longer needed: a tombstone is dropped once all older values of its key have expired (see `gossip.store.entry`). So
   a key that had only short-lived values leaves nothing.
 - Lifetime: any other tombstone is dropped after `TOMBSTONE_TTL`.
-- Quota: if tombstones exceed their quota, those older than five minutes are dropped early, second by second. Nodes
-  exchange this GC watermark, and all adopt the highest.
+- Quota: if tombstones exceed their quota, those older than five minutes are dropped early, oldest first. Nodes
+  exchange the time up to which they have dropped them, the GC watermark, and all adopt the highest.
 - Legacy peers: nodes of release 0.2.0 drop tombstones only after their lifetime. After a partition, such a node would
   bring back keys whose tombstones the others have dropped early. So for one lifetime after contact with such a node, no
   node drops tombstones early, unless they take half of the store.

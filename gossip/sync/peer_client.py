@@ -102,7 +102,17 @@ class PeerClient:
         """
         if not self.peers.needs_identity_check(address):
             return
-        question = Message(NodeMeta(own.cluster, own.node_id, own.time, 0, getrandbits(64), 0, leaving=False))
+        question = Message(
+            NodeMeta(
+                cluster=own.cluster,
+                node_id=own.node_id,
+                time=own.time,
+                latest_time=0,
+                fingerprint=getrandbits(64),
+                max_value_bytes=0,
+                leaving=False,
+            )
+        )
         answer = codec.decode(self._transport.post(address, codec.encode(question), timeout, fail_fast=True))
         self.answered(address, own, answer.sender)
         if address not in self.peers:

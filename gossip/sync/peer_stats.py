@@ -56,8 +56,8 @@ class PeerStatsTable:
         """Stats by node ID, ordered from the least to the most recently heard peer."""
 
     def answered(self, sender: NodeMeta, in_sync: bool, address: Address, round_trip: float, offset: int) -> None:
-        """Records an exchange that this node began. Drops expired stats, and those of an earlier process at the
-        address.
+        """Records an exchange that this node began. Drops expired records of peers, and the record of an earlier
+        process at the address.
 
         `in_sync` says whether both nodes had the same entries, `round_trip` is in seconds, and `offset` is the
         microseconds by which the peer's clock is ahead.
