@@ -15,6 +15,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Iterable, Sequence
+from operator import attrgetter
 
 from gossip.address import Address
 from gossip.net.poller import Waker
@@ -114,6 +115,8 @@ class Links:
             until = min(until, self._write(link, now))
         if self._unconnected:
             self._start_connecting()
+        if len(self._connected) > MAX_IDLE_LINKS_IF_CROWDED and self._is_crowded():
+            self._close_idle(sum(link.is_idle for link in self._connected) - MAX_IDLE_LINKS_IF_CROWDED)
         until = now if self._failed else min(until, self._check_at)
         ready = self._selector.select(None if until == math.inf else max(0.0, until - now))
         now = time.monotonic()
@@ -250,26 +253,24 @@ class Links:
 
     # Connecting
 
+    def _close_idle(self, count: int) -> None:
+        """Closes up to `count` links on which no push is queued or unacked, the least recently used first."""
+        if count > 0:
+            for link in sorted((link for link in self._connected if link.is_idle), key=attrgetter("last_ack"))[:count]:
+                self._disconnect(link)
+                self._remove(link)
+
     def _start_connecting(self) -> None:
-        """Opens the peer connections that are waiting, up to the limit of `MAX_LINKS`. Closes idle ones to make
-        room."""
-        idle = sorted((link for link in self._connected if link.is_idle), key=lambda link: link.last_ack)
-        surplus = max(
-            len(idle) - self._max_idle_links(),
-            len(self._connected) + len(self._connecting) + len(self._unconnected) - MAX_LINKS,
-            0,
-        )
-        for link in idle[:surplus]:
-            self._disconnect(link)
-            self._remove(link)
+        """Opens the links that wait for a socket, up to the limit of `MAX_LINKS`. Closes idle links to make room."""
+        self._close_idle(len(self._connected) + len(self._connecting) + len(self._unconnected) - MAX_LINKS)
         for link in [*self._unconnected][: MAX_LINKS - len(self._connected) - len(self._connecting)]:
             del self._unconnected[link]
             self._connect(link, after_timeout=False)
 
-    def _max_idle_links(self) -> int:
+    def _is_crowded(self) -> bool:
+        """Whether the peers' connection limits don't allow an open link from each node to each other node."""
         has_legacy_peer = any(link.last_ack > -math.inf for link in self._legacy)
-        is_crowded = self._client.peers.size() > (MAX_LEGACY_PEERS if has_legacy_peer else MAX_LINKS)
-        return MAX_IDLE_LINKS_IF_CROWDED if is_crowded else MAX_LINKS
+        return self._client.peers.size() > (MAX_LEGACY_PEERS if has_legacy_peer else MAX_LINKS)
 
     def _connect(self, link: Link, after_timeout: bool) -> None:
         first_push = link.unsent[0] if link.unsent else None

@@ -95,8 +95,12 @@ def test_writes_share_one_connection_per_peer_and_start_no_thread(signed, monkey
         assert (node.metrics.links_opened.total, names.count("dial"), node.faults.counts) == (2, 0, {})
 
 
-@pytest.mark.parametrize(("peers", "reconnects"), [(63, False), (70, True)])
-def test_write_for_all_reconnects_only_beyond_64_pods(peers, reconnects):
+@pytest.mark.parametrize(
+    ("peers", "is_legacy", "reconnects"), [(63, False, False), (70, False, True), (32, True, False), (40, True, True)]
+)
+def test_write_for_all_reconnects_only_if_peers_could_run_out_of_connections(peers, is_legacy, reconnects, monkeypatch):
+    if is_legacy:
+        monkeypatch.setattr(codec, "_SUPPORTS_LINKS", 0)
     with peer_ports(peers) as (addresses, _), Writer(addresses) as node:
         assert [node.write() for _ in range(3)] == [(peers, True)] * 3
         assert (node.metrics.links_opened.total > peers) == reconnects
