@@ -1,9 +1,11 @@
 """With PEER_ADMISSION=discovered, only the nodes that DNS lists share the map, also behind source NAT."""
 
+import time
+
 import pytest
 import requests
 
-from tests.support.netns.network import PEER_PORT, HostNode, Network, are_writes_acked, wait_for_entries
+from tests.support.netns.network import NAME, PEER_PORT, HostNode, Network, are_writes_acked, wait_for_entries
 from tests.support.nodes import wait_until
 from tests.support.releases import check_out
 
@@ -66,3 +68,15 @@ def test_node_of_0_5_0_is_admitted_behind_source_nat(
     nodes = [start(network, 0), network.node(1, root=check_out("0.5.0", tmp_path_factory))]
     wait_until(lambda: all(node.is_ready() for node in nodes) and are_writes_acked(nodes), 20, "acks")
     assert nodes[1].put_everywhere("large", b"compressible" * 10_000) == 1
+
+
+def test_first_install_behind_a_dns_cache_starts_with_one_map(network: Network) -> None:
+    """A cache repeats its first answer, that the Service has no address, for 30 s."""
+    network.dns.run(ttl=30)
+    nodes = [start(network, host, SERVICE_DNS_NAME=f"{NAME}.") for host in range(3)]
+    cache_expires = time.monotonic() + 30
+    wait_until(lambda: any(node.is_ready() for node in nodes) or time.monotonic() > cache_expires, 60)
+    assert [node.is_ready() for node in nodes] == [False] * 3, "a pod that is ready now would serve a map of its own"
+    network.dns.hosts(*network.records(0, 1, 2))
+    wait_until(lambda: all(node.is_ready() for node in nodes), 40, "nodes that are ready")
+    assert [node.put_everywhere("key", b"value") for node in nodes] == [2, 2, 2]
