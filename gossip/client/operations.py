@@ -377,6 +377,10 @@ class Operations:
         """Iterates over the whole map in pages of records: a line of JSON for each key, with all its attributes.
 
         Pass each page to `import_records` of another node's client to copy the map.
+
+        >>> _ = client.put("colour", "blue")
+        >>> any(b'"colour"' in page for page in client.export_records())
+        True
         """
         after = b""
         while page := (await self._request("POST", "/export", after)).body:
@@ -391,6 +395,9 @@ class Operations:
 
         Errors count the lines from `first_line`. With `wait` (a number of peers, `"majority"` or `"all"`), the call
         waits up to `wait_timeout` seconds for their acks. Too few acks raise no error: check `is_acked` in the result.
+
+        >>> client.import_records(b'{"key": "copied", "value": "tea"}')
+        Imported(imported=1, expired=0, is_acked=True)
         """
         response = await self._request(
             "POST", "/import", records, wait=wait, timeout=wait_timeout, needs_acks=False, line=first_line

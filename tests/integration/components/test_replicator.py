@@ -177,6 +177,7 @@ def test_missing_ack_makes_a_peer_suspect_or_unreachable(state, monkeypatch):
 
 def test_queue_of_a_peer_that_reads_nothing_is_bounded(monkeypatch):
     monkeypatch.setattr("gossip.sync.group_commit.ACK_SECONDS", 60)
+    monkeypatch.setattr("gossip.sync.group_commit.RETRY_SECONDS", 60)  # a retry would be dropped and counted, too
     hung = TinyServer(lambda _: hung.over.wait())
     with hung, peer_ports(1) as ([healthy], _), Writer([hung.address, healthy]) as node:
         for _ in range(18):
