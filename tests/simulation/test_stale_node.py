@@ -315,7 +315,7 @@ def test_ended_value_does_not_return_with_a_renewal_at_a_disconnected_node(end: 
     cluster = Cluster(3, StoreLimits())
     cluster.stores[0].write(b"session", b"ann", encode_attributes(NOON + 90 * MICROS))
     cluster.keep_in_sync(0, 1, 2)
-    cluster.stores[2].renew(b"session", NOON + 3600 * MICROS)
+    cluster.stores[2].set_expiry(b"session", NOON + 3600 * MICROS)
     end(cluster.stores[0])
     cluster.keep_in_sync(0, 1, seconds=280)
     cluster.sync(2, 0)

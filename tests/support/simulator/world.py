@@ -183,8 +183,21 @@ class Pusher:
 
     def carry_publications(self, broker) -> None:
         """Sends the publications of this broker, too."""
-        self._write_publications = lambda: write_publications(broker)
-        broker.bridge.start(lambda: self._world.schedule(0.0, self._push_own))
+        is_scheduled = False  # as in a real node, publications share the push that is already scheduled
+
+        def wake() -> None:
+            nonlocal is_scheduled
+            if not is_scheduled:
+                is_scheduled = True
+                self._world.schedule(0.0, self._push_own)
+
+        def write() -> list[bytes]:
+            nonlocal is_scheduled
+            is_scheduled = False
+            return write_publications(broker)
+
+        self._write_publications = write
+        broker.bridge.start(wake)
 
     def _write_publications(self) -> list[bytes]:
         return []

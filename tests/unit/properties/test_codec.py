@@ -61,7 +61,7 @@ def test_incomplete_message_is_refused_or_lacks_whole_sections(message: Message,
     part = decoded(raw[: data.draw(st.integers(0, len(raw) - 1), "length")])
     if isinstance(part, Message):
         without_sections = message.sender._replace(
-            sync_window=SyncWindow(0, 0), gc_watermark=None, eviction_watermark=None, name="", version=""
+            sync_window=SyncWindow(0, 0), gc_watermark=None, eviction_watermark=None, name="", version="", host=""
         )
         for here, whole, missing in zip(part.sender, message.sender, without_sections, strict=True):
             assert here in (whole, missing)
