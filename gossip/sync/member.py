@@ -27,7 +27,12 @@ because it may be a lost packet. The first request to a peer that hangs takes up
 
 
 class Member(NamedTuple):
-    """What this node knows about one peer address. Immutable. All times are seconds on the monotonic clock."""
+    """One row of the cluster's membership table: the health of the peer at one address (IP address and port).
+
+    It holds the peer's state (such as alive, suspect or dead), its node ID, and its recent failed requests. These
+    decide whether the peer gets gossip and pushes, and whether writes wait for its acks. A record is immutable: methods
+    return a new one. All times are seconds on the monotonic clock.
+    """
 
     state: State = State.NEW
     node_id: int | None = None
@@ -37,6 +42,7 @@ class Member(NamedTuple):
     first_failure: float = 0.0
     """When the first of the consecutive failed requests to the peer failed, in monotonic seconds."""
     last_failure: float = 0.0
+    """When the latest request to the peer failed, in monotonic seconds; 0 if none has since its last answer."""
     failed_since_answer: bool = False
     """Whether a request has failed since the last answer. Unlike `failures`, an incoming message doesn't reset it."""
     revivals: int = 0
