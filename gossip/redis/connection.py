@@ -22,7 +22,7 @@ from gossip.command_port.port import Port, open_command_port
 from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.errors import ClientGone
 from gossip.net.server import Server
-from gossip.redis.commands import COMMANDS, Args, CommandSpec, InTransaction
+from gossip.redis.commands import COMMANDS
 from gossip.redis.database import Database, parse_integer
 from gossip.redis.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
 from gossip.redis.replies import (
@@ -39,6 +39,7 @@ from gossip.redis.replies import (
     size_of,
 )
 from gossip.redis.session import Session
+from gossip.redis.spec import Args, CommandSpec, InTransaction
 from gossip.redis.subscriber import Subscriber
 from gossip.redis.transaction import Transaction
 from gossip.redis.unsupported import ENDING_THE_CONNECTION, PROBES, UNSUPPORTED

@@ -3,10 +3,11 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from gossip.redis.commands import SELECT, CommandSpec
+from gossip.redis.commands import SELECT
 from gossip.redis.database import Database
 from gossip.redis.parser import ARG_OVERHEAD_BYTES
 from gossip.redis.replies import CommandError, OverLimit
+from gossip.redis.spec import CommandSpec
 from gossip.service.isolation import Keys
 from gossip.service.keys import check_key
 from gossip.service.keyspace import MAX_SHORT_WRITES

@@ -11,7 +11,7 @@ A front end parses a request, calls the keyspace, and encodes the result. So the
 """
 
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from itertools import chain, islice
@@ -21,7 +21,7 @@ from typing import NamedTuple, TypeVar
 from gossip.service.isolation import KeyLocks, Keys
 from gossip.service.keys import check_key, is_internal, is_valid
 from gossip.service.write_record import WriteRecord
-from gossip.store.entry import Entry, has_value
+from gossip.store.entry import Entry, expiry_of, has_value, write_of
 from gossip.store.errors import ConditionFailed, StoreDraining
 from gossip.store.merkle import LEAVES
 from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
@@ -144,6 +144,15 @@ class Keyspace:
         now = self.now()
         stored = store.get_all_stored(keys)
         return [(key, entry) for key, entry in stored if has_value(entry, now) and not is_internal(key)]
+
+    def version(self, key: bytes) -> Hashable:
+        """Returns a token that changes when the key is written, deleted, expires or gets another TTL, as for WATCH."""
+        entry = self.peek(key)
+        if entry is None:
+            stored = self._store.get_stored(key)
+            return stored and write_of(stored)
+        total = entry.value if self.is_counter(key) else None
+        return write_of(entry), expiry_of(entry.attributes), total
 
     def is_counter(self, key: bytes) -> bool:
         """Whether a key is a counter (a PN-counter CRDT), whose value is the sum of one shard per node."""

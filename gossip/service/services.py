@@ -8,6 +8,7 @@ from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
 from gossip.pubsub.broker import Broker
 from gossip.security.signing import Signer
+from gossip.service.atomic import AtomicCommands
 from gossip.service.keyspace import Keyspace
 from gossip.service.write_record import Replicate, WriteRecord
 from gossip.store.store import Store
@@ -57,6 +58,7 @@ class Services:
         """Wall-clock time of the node's start, in microseconds since the Unix epoch."""
         self.keyspace = Keyspace(self.store, self.bootstrap)
         """The map as clients see it. Front ends use `store` only for statistics, limits and the log of changes."""
+        self.atomic = AtomicCommands(self.keyspace, self.peers)
 
     def new_write_record(self) -> WriteRecord:
         """Returns a new record that tracks one client's writes, so that the client can wait for peers to ack them."""

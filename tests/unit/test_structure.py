@@ -17,6 +17,7 @@ LAYERS = [
     ["pubsub"],
     ["net", "security"],
     ["sync"],
+    ["atomic"],
     ["http", "service"],
     ["command_port"],
     ["api", "memcached", "redis"],

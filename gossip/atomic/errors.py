@@ -1,0 +1,32 @@
+"""The ways in which an atomic command can fail. Each exception's text is the message for the client."""
+
+from gossip.store.errors import WriteRefused
+
+
+class AtomicFailed(WriteRefused):
+    """An atomic command has not succeeded. Clients should treat it as lost, and may retry."""
+
+
+class KeysBusy(AtomicFailed):
+    """The keys could not be reserved in time, because other commands held them. Nothing was written."""
+
+    def __init__(self) -> None:
+        super().__init__("other commands have kept the key busy for too long; nothing was written, so try again")
+
+
+class NoMajority(AtomicFailed):
+    """The wait setting is `majority`, and too few nodes have reserved the keys. Nothing was written."""
+
+    def __init__(self) -> None:
+        super().__init__("this pod can't reach a majority of the pods; nothing was written, so try again later")
+
+
+class Unconfirmed(AtomicFailed):
+    """The command's writes were sent after its reservation had ended. Unlike other refused writes, they may last."""
+
+    def __init__(self) -> None:
+        super().__init__("too few pods have acked the write in time; it may or may not last, so read the key again")
+
+
+class TooManyKeys(AtomicFailed):
+    """The command uses more keys than one reservation can hold. Nothing was written."""
