@@ -11,7 +11,7 @@ from threading import get_ident
 from time import monotonic
 
 DURATION_BOUNDS = (1e-4, 2.5e-4, 5e-4, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
-"""Upper bounds, in seconds, of the buckets of the request duration histogram. A final bucket (+Inf) is implied."""
+"""Upper bounds, in seconds, of the buckets of the duration histograms. A final bucket (+Inf) is implied."""
 
 LAG_BOUNDS = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)
 """Upper bounds, in seconds, of the buckets of the replication lag histogram. A final bucket (+Inf) is implied."""
@@ -85,6 +85,23 @@ class CommandCounter:
         """The count of each (protocol, command) pair, sorted by descending count."""
         totals = {labels: counter.total for labels, counter in self._counters.copy().items()}
         return dict(sorted(totals.items(), key=lambda item: (-item[1], item[0])))
+
+
+class DurationHistogram:
+    """A lock-free histogram of durations, with the buckets of DURATION_BOUNDS."""
+
+    def __init__(self) -> None:
+        self._buckets = [Counter() for _ in range(len(DURATION_BOUNDS) + 1)]
+        self._micros = Counter()
+
+    def add(self, seconds: float) -> None:
+        self._buckets[bisect_left(DURATION_BOUNDS, seconds)].add()
+        self._micros.add(round(seconds * 1_000_000))
+
+    @property
+    def durations(self) -> tuple[list[int], float]:
+        """The histogram's data: (number of durations in each bucket, sum of all durations in seconds)."""
+        return [bucket.total for bucket in self._buckets], self._micros.total / 1_000_000
 
 
 class Tally:
@@ -202,6 +219,11 @@ class Metrics:
         `unknown`."""
         self.unacked_writes = LabelledCounter("http", "redis", "memcached")
         """Number of writes whose wait for replication ended with too few acks from peers, by protocol."""
+        self.atomic_commands = LabelledCounter("ok", "busy", "no_majority", "unconfirmed")
+        """Number of atomic commands that this node ran for its clients, by outcome. Each outcome but `ok` stands for an
+        exception of `gossip/atomic/errors.py`."""
+        self.atomic_seconds = DurationHistogram()
+        """Durations of atomic commands, from the request for their keys to the last ack of their writes."""
         self.evicted_clients = Counter()
         """Number of clients that were disconnected because all client connections together used too much memory."""
         self.cache_hits = Counter()
