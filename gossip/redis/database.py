@@ -81,6 +81,7 @@ class Database:
     def __init__(self, keyspace: Keyspace, metrics: Metrics, number: int = 0) -> None:
         self._keyspace = keyspace
         self._metrics = metrics
+        self._number = number
         self.prefix = b"db%d:" % number if number else b""
         """The prefix of this database's keys in the map, such as `db1:`; empty for database 0."""
 
@@ -89,6 +90,10 @@ class Database:
         if not 0 <= parse_integer(number) < DATABASES:
             raise CommandError("ERR DB index is out of range")
         return Database(self._keyspace, self._metrics, int(number))
+
+    def on(self, keyspace: Keyspace) -> "Database":
+        """Returns the database with the same number on another keyspace, such as the draft of an atomic command."""
+        return Database(keyspace, self._metrics, self._number)
 
     def stored_bytes(self, key: bytes) -> int:
         """Returns the length of the value under a key, which includes the database's prefix; 0 without a value."""

@@ -1,0 +1,98 @@
+"""The encoding of hashes and sets."""
+
+import json
+import random
+from contextlib import suppress
+
+import pytest
+
+from gossip.store.collection import (
+    MAX_JSON_GROWTH,
+    DamagedCollection,
+    Fields,
+    ValueType,
+    collection_attributes,
+    encoded_bytes,
+    to_json,
+    type_of,
+)
+from gossip.store.entry import NO_EVICT, Entry, flags_of, is_flushable
+
+ENCODED = b"\x01\0\0\0\x02\0\0\0\x0d" + b"\xf6b\xf71" + b"\xf6a\xf7\xf50\xf51\xf52"
+
+
+def entry_of(value, value_type=ValueType.HASH):
+    return Entry(1, 1, value, collection_attributes(value_type, expiry=0))
+
+
+def awkward_bytes(rng, longest=3):
+    return bytes(rng.choices(b"\xf5\xf6\xf7012", k=rng.randint(0, longest)))
+
+
+def test_format_is_stable():
+    assert Fields.of({b"b": b"1", b"a": b"\xf5\xf6\xf7"}).encoded == ENCODED
+    assert collection_attributes(ValueType.SET, expiry=0) == b"\x02\0\x1bapplication/x-gossipcar-set\x06\0\0"
+
+
+def test_collection_is_evictable_only_with_a_ttl_and_always_flushable():
+    permanent, expiring = (collection_attributes(ValueType.HASH, expiry) for expiry in (0, 10**15))
+    assert flags_of(permanent) is None
+    assert flags_of(expiring) is not None
+    assert is_flushable(permanent)
+    assert is_flushable(expiring)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_fields_behave_like_a_dict(seed):
+    rng, fields, model = random.Random(seed), Fields(), {}
+    for _ in range(60):
+        changed = {awkward_bytes(rng): awkward_bytes(rng) for _ in range(rng.choice([1, 2, 40]))}
+        assert fields.get_many([*changed]) == [*map(model.get, changed)]
+        if rng.random() < 0.6:
+            limit = len(fields.encoded) + encoded_bytes([*changed, *changed.values()])
+            fields, model = fields.updated(changed), model | changed
+            assert len(fields.encoded) <= limit
+        else:
+            fields, model = fields.without(changed), {field: model[field] for field in model if field not in changed}
+        assert [*fields.decode().items()] == [*model.items()]
+        assert len(fields) == len(model)
+
+
+@pytest.mark.parametrize("value", [b"", b"text", ENCODED[:-1], ENCODED + b"x", b"\x02" + ENCODED[1:], Fields().encoded])
+def test_value_without_a_matching_header_is_a_string(value):
+    assert type_of(entry_of(value)) is ValueType.STRING
+    assert to_json(entry_of(value)) is None
+
+
+def test_encoded_hash_without_the_content_type_is_a_string():
+    assert type_of(Entry(1, 1, ENCODED, NO_EVICT)) is ValueType.STRING
+    assert type_of(entry_of(ENCODED)) is ValueType.HASH
+
+
+def test_damaged_fields_raise_only_damaged_collection():
+    rng = random.Random(0)
+    for _ in range(300):
+        body = awkward_bytes(rng, 12).ljust(4, b"\xf6")
+        value = bytes([1, 0, 0, 0, rng.randint(1, 2), 0, 0, 0, len(body)]) + body
+        fields, names = Fields(value), [b"", b"0", b"1", b"2"]
+        to_json(entry_of(value))
+        fields.get_many(names)
+        with suppress(DamagedCollection):
+            fields.updated({b"0": b""}).without(names).decode()
+
+
+@pytest.mark.parametrize(
+    ("value_type", "fields", "expected"),
+    [
+        (ValueType.HASH, {b"a": b"1", "é".encode(): b"\xff"}, {"a": "1", "é": {"base64": "/w=="}}),
+        (ValueType.HASH, {b"a": b"1", b"\xff": b"2"}, [["a", "1"], [{"base64": "/w=="}, "2"]]),
+        (ValueType.SET, {b"b": b"", b"\xff": b""}, ["b", {"base64": "/w=="}]),
+    ],
+)
+def test_json_shows_binary_data_in_base64(value_type, fields, expected):
+    assert to_json(entry_of(Fields.of(fields).encoded, value_type)) == expected
+
+
+def test_json_of_the_shortest_binary_fields_stays_within_its_bound():
+    encoded = Fields.of({bytes([byte]): b"\xff" for byte in range(128, 240)}).encoded
+    assert len(json.dumps(to_json(entry_of(encoded)))) <= MAX_JSON_GROWTH * len(encoded)
