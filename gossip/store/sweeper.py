@@ -6,8 +6,8 @@ import logging
 import threading
 import time
 from collections.abc import Callable
-from contextlib import suppress
 
+from gossip.allocator import release_free_memory
 from gossip.clock import MICROS
 from gossip.store.store import Store
 
@@ -60,21 +60,10 @@ class Sweeper:
                         has_evicted = True  # warn only once, because a full cache evicts all the time
                         log.warning("the map is full, so it drops cached values and sessions; see MAX_STORE_BYTES")
                     if next(sweeps) % self.RELEASE_EVERY == 0:
-                        _release_free_memory()
+                        release_free_memory()
             except Exception:  # a bug may cost one round of expiry, but must not end the thread
                 log.exception("removing expired keys failed")
 
     def _next_second(self) -> float:
         """Returns the `time.monotonic` value at which the wall clock reaches its next whole second."""
         return time.monotonic() + 1 - self._store.clock.wall() % MICROS / MICROS
-
-
-def _release_free_memory() -> None:
-    """Returns freed heap memory to the operating system, because glibc would keep it after a burst.
-
-    This takes about 0.1 ms, plus a little per page. Other C libraries neither have nor need `malloc_trim`.
-    """
-    with suppress(ImportError, OSError, TypeError, AttributeError):
-        import ctypes
-
-        ctypes.CDLL(None).malloc_trim(ctypes.c_size_t(0))

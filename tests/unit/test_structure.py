@@ -11,7 +11,7 @@ ROOT = Path(__file__).parent.parent.parent
 SOURCES = [*sorted((ROOT / "gossip").rglob("*.py")), ROOT / "gossipcar.py"]
 
 LAYERS = [
-    ["bounded", "clock", "output", "units"],
+    ["allocator", "bounded", "clock", "output", "units"],
     ["address", "logs", "metrics", "client"],
     ["settings", "store"],
     ["pubsub"],
