@@ -194,6 +194,11 @@ class RequestMetrics:
         return [sum(column) for column in columns], sum(tally.seconds for tally in tallies)
 
     @property
+    def total(self) -> int:
+        """Number of requests answered."""
+        return sum(self.counts.values())
+
+    @property
     def succeeded(self) -> int:
         """Number of requests answered with a status below 400."""
         return sum(count for (_, status), count in self.counts.items() if status < 400)
@@ -214,6 +219,8 @@ class Metrics:
         """Counts and durations of memcached commands, by command name and equivalent HTTP status."""
         self.redis_commands = RequestMetrics()
         """Counts and durations of Redis commands, by command name and equivalent HTTP status."""
+        self.redis_connections = Counter()
+        """Number of connections that the Redis port has accepted."""
         self.refused_commands = CommandCounter()
         """Number of Redis and memcached commands rejected as unsupported. An unrecognized name is counted as
         `unknown`."""

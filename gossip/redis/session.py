@@ -8,11 +8,9 @@ from gossip.command_port.login import Login
 from gossip.command_port.port import Port
 from gossip.pubsub.broker import TooManyChannels, TooManySubscriptions
 from gossip.redis.database import Database, check_pattern
+from gossip.redis.info import VERSION, render_info
 from gossip.redis.replies import OK, CommandError, MultiReply, OverLimit, Reply, SimpleString, Unsupported
 from gossip.redis.subscriber import Subscriber
-
-VERSION = "7.2.0"
-"""The Redis version that HELLO and INFO report. Some clients refuse to work with older versions."""
 
 MAX_CLIENT_NAME_BYTES = 1024
 """The most bytes in a name that CLIENT SETNAME accepts."""
@@ -37,6 +35,7 @@ class Session:
         self._subscriber = subscriber
         self._id = client_id
         self._name = b""
+        port.services.metrics.redis_connections.add()
         self.database = database
         self.is_resp3 = False
         self.has_failed_watch = False
@@ -176,25 +175,9 @@ class Session:
             raise CommandError(f"ERR unknown subcommand '{action[:50].decode(errors='replace')}' of CLIENT")
         return OK
 
-    def info(self, *_: bytes) -> Reply:
-        """INFO: returns the fields that client libraries check on connect, and those that monitoring tools show."""
-        services, store, metrics = self._services, self._services.store, self._services.metrics
-        found = {
-            "redis_version": VERSION,
-            "redis_mode": "standalone",
-            "role": "master",
-            "loading": 0 if services.bootstrap.serves_reads else 1,
-            "uptime_in_seconds": int(services.uptime),
-            "connected_clients": services.connections().get("redis", 0),
-            "used_memory": store.total_bytes,
-            "maxmemory": store.limits.store_bytes,
-            "maxmemory_policy": "volatile-lru",
-            "total_commands_processed": metrics.redis_commands.succeeded + metrics.redis_commands.failed,
-            "keyspace_hits": metrics.cache_hits.total,
-            "keyspace_misses": metrics.cache_misses.total,
-            "evicted_keys": store.cache.evictions,
-        }
-        return "".join(["# Server\r\n", *(f"{name}:{value}\r\n" for name, value in found.items())]).encode()
+    def info(self, *sections: bytes) -> Reply:
+        """INFO: returns the node's statistics, all or of the named sections."""
+        return render_info(self._services, sections)
 
     def config(self, action: bytes, *_: bytes) -> Reply:
         """CONFIG: returns no settings for GET, and refuses other subcommands.
