@@ -9,7 +9,7 @@ from functools import partial
 from gossip.redis.key_commands import KEY_COMMANDS
 from gossip.redis.replies import Reply
 from gossip.redis.session import Session
-from gossip.redis.spec import ANY_NUMBER, CommandSpec, InTransaction, always
+from gossip.redis.spec import ALL_ARGS, ANY_NUMBER, CommandSpec, InTransaction, always
 
 
 def _subscription(run: Callable[..., Reply], min_args: int) -> CommandSpec:
@@ -37,6 +37,7 @@ _SPECS: dict[bytes, CommandSpec] = {
     b"RESET": _control(),
     b"QUIT": _control(max_args=ANY_NUMBER),
     b"WAIT": CommandSpec(None, 2, 2, in_transaction=InTransaction.REFUSED),
+    b"WATCH": CommandSpec(None, 1, ANY_NUMBER, keys=ALL_ARGS, in_transaction=InTransaction.RUNS),
     b"UNWATCH": CommandSpec(Session.unwatch, 0, 0),
     b"PING": CommandSpec(Session.ping, 0, 1),
     b"ECHO": CommandSpec(Session.echo, 1, 1),

@@ -1,15 +1,11 @@
 """The Redis port: the connection class, which dispatches each command, and the function that opens the port.
 
-Invariants:
-
-- Atomic transactions: if a command is refused or shed between MULTI and EXEC, no command of the transaction runs.
-- Pub/sub order: a subscriber gets the confirmation of SUBSCRIBE before the channel's messages, and all messages before
-  the confirmation of UNSUBSCRIBE.
+Invariant: a subscriber gets the confirmation of SUBSCRIBE before the channel's messages, and all messages before the
+confirmation of UNSUBSCRIBE.
 """
 
 import itertools
 import socket
-import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
@@ -17,34 +13,21 @@ from typing import Any
 from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, Deferred, FastCommand
 from gossip.command_port.login import Login
 from gossip.command_port.memory import ClientMemory
-from gossip.command_port.output import coalesce
 from gossip.command_port.port import Port, open_command_port
 from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.errors import ClientGone
 from gossip.net.server import Server
 from gossip.redis.commands import COMMANDS
 from gossip.redis.database import Database, parse_integer
+from gossip.redis.executor import Executor
+from gossip.redis.multi import TransactionRunner
 from gossip.redis.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
-from gossip.redis.replies import (
-    OK,
-    CommandError,
-    EncodedReply,
-    OverLimit,
-    Reply,
-    SimpleString,
-    Unsupported,
-    encode,
-    encode_messages,
-    error_for,
-    size_of,
-)
+from gossip.redis.replies import OK, CommandError, OverLimit, Reply, Unsupported, encode_messages
 from gossip.redis.session import Session
 from gossip.redis.spec import Args, CommandSpec, InTransaction
 from gossip.redis.subscriber import Subscriber
-from gossip.redis.transaction import Transaction
 from gossip.redis.unsupported import ENDING_THE_CONNECTION, PROBES, UNSUPPORTED
 from gossip.security.credentials import Credentials
-from gossip.service.keyspace import MAX_SHORT_WRITES
 from gossip.service.services import Services
 from gossip.service.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.settings import Settings
@@ -57,13 +40,14 @@ _BATCHES_PER_TURN = 16
 """The most batches of pub/sub messages that a subscriber is sent before the event loop serves other connections."""
 
 _ENCODED_OK = (b"+OK\r\n",)
-_QUEUED = SimpleString(b"QUEUED")
+_TTL_OPTIONS = frozenset((b"EX", b"PX", b"ex", b"px"))
+"""The only options of a SET on the fast path. Others, such as NX, may need a reservation at all nodes."""
 _COMMANDS_BY_SPELLING = {spelling: spec for name, spec in COMMANDS.items() for spelling in (name, name.lower())}
 """Command specs by upper-case and by lower-case name, so that common spellings need no call of `upper`."""
 
 
 class RedisConnection(CommandConnection[Request, Reply]):
-    """One Redis client's connection: dispatches its commands, runs its transactions, and sends it pub/sub messages."""
+    """One Redis client's connection: dispatches its commands, and sends it pub/sub messages."""
 
     disconnected = "Redis client disconnected"
     no_majority_error = f"-NOREPLICAS {NO_MAJORITY}\r\n".encode()
@@ -78,34 +62,32 @@ class RedisConnection(CommandConnection[Request, Reply]):
         self._subscriber = Subscriber(port.services.broker, self._account, self._wake)
         database = Database(self._keyspace, port.services.metrics)
         self._session = Session(port, next(client_ids), database, login, self._subscriber)
-        self._transaction: Transaction | None = None
+        self._executor = Executor(port, self._session, self._keyspace, self._account, self._wait_for_bootstrap)
+        self._transactions = TransactionRunner(port, self._session, self._keyspace, self._executor)
 
     # Dispatching
 
     def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
         command, args = self._admit(request)
-        if self._transaction and command.in_transaction is not InTransaction.RUNS:
-            if command.in_transaction is InTransaction.REFUSED:
-                raise Unsupported(f"{command.label.upper()} is not allowed in transactions; send it after EXEC")
-            self._transaction.add(command, args)
-            return _QUEUED
-        if command.run is None:
-            return _CONNECTION_COMMANDS[command.label](self, *args)
-        needs_bootstrap = not self._bootstrap.serves_reads and command.needs_bootstrap(args)
-        may_be_locked = command.is_on_database and self._keyspace.long_transactions
-        if needs_bootstrap or may_be_locked or command.is_blocking or len(args) > command.max_nonblocking_args:
-            return Deferred(partial(self._run_blocking, command, args))
-        return self._run(command, args)
+        if self._transactions.open and command.in_transaction is not InTransaction.RUNS:
+            return self._transactions.queue(command, args)
+        if command.run is not None:
+            return self._executor.run(command, args)
+        if command.label in _TRANSACTION_COMMANDS:
+            return _TRANSACTION_COMMANDS[command.label](self._transactions, *args)
+        return _CONNECTION_COMMANDS[command.label](self, *args)
 
     def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
-        if self._transaction or self._subscriber.subscriptions or len(packet) > self._keyspace.max_value_bytes:
+        if self._transactions.open or self._subscriber.subscriptions or len(packet) > self._keyspace.max_value_bytes:
             return None
         database = self._session.database
         if key := parse_get(packet):
             return "get", database.get, (key,), key
         if args := parse_set(packet):
-            is_setex = len(args) == 3
-            return ("setex", database.setex, args, args[0]) if is_setex else ("set", database.set, args, args[0])
+            if len(args) == 3:
+                return "setex", database.setex, args, args[0]
+            if len(args) == 2 or args[2] in _TTL_OPTIONS:
+                return "set", database.set, args, args[0]
         return None
 
     def _admit(self, request: Request) -> tuple[CommandSpec, Args]:
@@ -142,112 +124,19 @@ class RedisConnection(CommandConnection[Request, Reply]):
             shown = name[:50].decode("ascii", "backslashreplace")
             return CommandError(f"ERR unknown command '{shown}'", is_reported=name not in PROBES)
         self._call.label = name.decode().lower()
-        self._session.has_failed_watch |= name == b"WATCH"
         self._is_closing = name in ENDING_THE_CONNECTION
         return Unsupported(UNSUPPORTED[name])
 
-    def _run(self, command: CommandSpec, args: Args) -> Reply | Deferred[Reply]:
-        assert command.run, "a command without a handler is in _CONNECTION_COMMANDS, and is never queued"
-        session = self._session
-        return command.run(session.database if command.is_on_database else session, *args)
-
-    def _run_blocking(self, command: CommandSpec, args: Args) -> Reply:
-        """Runs a command to completion on a worker thread, after waiting for bootstrap if the command needs it."""
-        if command.needs_bootstrap(args):
-            self._require_bootstrap()
-        reply = self._run(command, args)
-        return reply.finish() if isinstance(reply, Deferred) else reply
-
-    def _require_bootstrap(self) -> None:
-        """Blocks until the node has bootstrapped. Raises CommandError with the code LOADING if the wait times out."""
-        if missing := self._wait_for_bootstrap():
-            raise CommandError(f"LOADING {missing}; try again later", 503)
-
     def _refusal(self, error: WriteRefused) -> Reply:
-        if self._call.label == "exec":
-            self._transaction = None
-        elif self._transaction:
-            self._transaction.abort()
-        return self._report(error, self._call.label)
-
-    def _report(self, error: WriteRefused, label: str) -> CommandError:
-        """Returns a refused command's error reply. Logs and counts the refusal if real Redis would run the command.
-
-        `label` is the command's name, for the log and the metric.
-        """
-        refusal = error_for(error)
-        if refusal.is_reported:
-            self._port.report_refusal(label, str(refusal))
+        refusal = self._executor.report(error, self._call.label)
+        self._transactions.on_refusal(self._call.label, refusal)
         return refusal
 
     def _shed(self, request: Request) -> bool:
-        command = COMMANDS.get(request[0].upper())
-        label = self._call.label = command.label if command else self._call.label
-        if label in ("exec", "discard"):
-            self._transaction = None
-        elif label == "multi" or self._transaction:  # refusing any command of a transaction aborts all of it
-            self._transaction = Transaction()
-            self._transaction.abort()
+        if command := COMMANDS.get(request[0].upper()):
+            self._call.label = command.label
+        self._transactions.on_shed(self._call.label)
         return True
-
-    # Transactions
-
-    def _multi(self) -> Reply:
-        if self._transaction:
-            return CommandError("ERR MULTI calls can not be nested")  # raising would abort the transaction
-        self._transaction = Transaction()
-        return OK
-
-    def _discard(self) -> Reply:
-        if not self._transaction:
-            raise CommandError("ERR DISCARD without MULTI")
-        self._transaction = None
-        return self._session.unwatch()
-
-    def _exec(self) -> Reply | Deferred[Reply]:
-        transaction = self._transaction
-        if not transaction:
-            raise CommandError("ERR EXEC without MULTI")
-        has_failed_watch, self._session.has_failed_watch = self._session.has_failed_watch, False
-        if has_failed_watch:
-            raise CommandError("EXECABORT Transaction discarded, because Gossipcar has refused the WATCH before it.")
-        if transaction.is_aborted:
-            raise CommandError("EXECABORT Transaction discarded because of previous errors.")
-        needs_bootstrap = transaction.needs_bootstrap and not self._bootstrap.serves_reads
-        if needs_bootstrap or transaction.is_long or self._keyspace.long_transactions:
-            return Deferred(partial(self._run_transaction, transaction, needs_bootstrap))
-        return self._run_transaction(transaction, needs_bootstrap=False)
-
-    def _run_transaction(self, transaction: Transaction, needs_bootstrap: bool) -> Reply:
-        """Runs the queued commands in isolation, and returns the array of their replies.
-
-        Runs no command if the store lacks capacity or a key is invalid. Otherwise, as in Redis, a command that fails
-        gets an error as its reply, and the other commands still run.
-        """
-        if needs_bootstrap:
-            self._require_bootstrap()
-        chunks, size = [b"*%d\r\n" % len(transaction.commands)], 0
-        try:
-            plan = transaction.plan(self._session.database)
-        except WriteRefused as error:
-            raise CommandError(
-                f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True
-            ) from None
-        with self._keyspace.transaction(plan.keys, plan.sizes, is_long=transaction.is_long):
-            for number, (command, args) in enumerate(transaction.commands, 1):
-                try:
-                    reply = self._run(command, args)
-                    if isinstance(reply, Deferred):
-                        reply = reply.finish()
-                except WriteRefused as error:
-                    reply = self._report(error, command.label)
-                encoded = self._encode_within_limits(reply, command.label, size)
-                size += sum(map(len, encoded))
-                chunks += encoded
-                if not number % MAX_SHORT_WRITES and self._may_block:
-                    time.sleep(0)  # releases the GIL, so that other clients are served
-        self._transaction = None
-        return EncodedReply(coalesce(chunks))
 
     # WAIT, RESET and QUIT
 
@@ -268,7 +157,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return Deferred(wait)
 
     def _reset(self) -> Reply:
-        self._transaction = None
+        self._transactions.close()
         self._subscriber.unsubscribe_all()
         return self._session.reset()
 
@@ -277,7 +166,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return OK
 
     def _session_bytes(self) -> int:
-        return self._subscriber.size + (self._transaction.size if self._transaction else 0)
+        return self._subscriber.size + self._transactions.size
 
     # Replies
 
@@ -290,24 +179,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         if reply is OK:
             return _ENCODED_OK, 200
         status = reply.status if isinstance(reply, CommandError) else 200
-        return self._encode_within_limits(reply, self._call.label), status
-
-    def _encode_within_limits(self, reply: Reply, label: str, earlier_bytes: int = 0) -> list[bytes]:
-        """Encodes a reply, or an error in its place if the reply exceeds the clients' memory limits.
-
-        `label` is the command's name, for logs and metrics. `earlier_bytes` is the total size of the earlier replies in
-        the same transaction.
-        """
-        if isinstance(reply, list) or (earlier_bytes > COALESCE_BYTES and type(reply) is bytes):
-            size, limit = size_of(reply), self._port.memory.max_reply_bytes
-            if earlier_bytes + size > COALESCE_BYTES and (
-                earlier_bytes + size > limit or not self._account.reserve(size)
-            ):
-                message = f"the command has run, but its reply is too large (limit {limit} bytes); read less at once"
-                reply = self._report(OverLimit(message), label)
-        chunks: list[bytes] = []
-        encode(reply, self._session.is_resp3, chunks)
-        return chunks
+        return self._executor.encode(reply, self._call.label), status
 
     # Pub/sub
 
@@ -353,18 +225,24 @@ class RedisConnection(CommandConnection[Request, Reply]):
     def on_close(self) -> None:
         super().on_close()
         self._subscriber.close()
-        self._transaction = None
+        self._transactions.close()
+        self._executor.close()
 
+
+_TRANSACTION_COMMANDS: dict[str, Callable[..., Reply | Deferred[Reply]]] = {
+    "multi": TransactionRunner.multi,
+    "exec": TransactionRunner.exec,
+    "discard": TransactionRunner.discard,
+    "watch": TransactionRunner.watch,
+}
+"""The handlers of the commands that control a transaction, by lower-case command name."""
 
 _CONNECTION_COMMANDS: dict[str, Callable[..., Reply | Deferred[Reply]]] = {
-    "multi": RedisConnection._multi,
-    "exec": RedisConnection._exec,
-    "discard": RedisConnection._discard,
     "reset": RedisConnection._reset,
     "quit": RedisConnection._quit,
     "wait": RedisConnection._wait,
 }
-"""The handlers of the commands that change the connection's own state, such as MULTI, by lower-case command name."""
+"""The handlers of the commands that change the connection's own state, such as RESET, by lower-case command name."""
 
 
 def open_redis_port(

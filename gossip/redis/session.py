@@ -11,6 +11,7 @@ from gossip.redis.database import Database, check_pattern
 from gossip.redis.info import VERSION, render_info
 from gossip.redis.replies import OK, CommandError, MultiReply, OverLimit, Reply, SimpleString, Unsupported
 from gossip.redis.subscriber import Subscriber
+from gossip.redis.watch import WatchedKeys
 
 MAX_CLIENT_NAME_BYTES = 1024
 """The most bytes in a name that CLIENT SETNAME accepts."""
@@ -38,12 +39,11 @@ class Session:
         port.services.metrics.redis_connections.add()
         self.database = database
         self.is_resp3 = False
-        self.has_failed_watch = False
-        """Whether a WATCH was refused. The next EXEC must then fail, because some clients ignore the error of WATCH."""
+        self.watched = WatchedKeys()
 
     def unwatch(self) -> Reply:
-        """UNWATCH: forgets that this client's WATCH was refused as unsupported, so that the next EXEC may run."""
-        self.has_failed_watch = False
+        """UNWATCH: stops watching all keys."""
+        self.watched.clear()
         return OK
 
     def auth(self, *args: bytes) -> Reply:
@@ -151,7 +151,7 @@ class Session:
     def reset(self) -> Reply:
         """Handles part of Redis' RESET: logs out, clears the client's name, and returns to RESP2 and database 0."""
         self._login.reset()
-        self._name, self.is_resp3, self.has_failed_watch = b"", False, False
+        self._name, self.is_resp3 = b"", False
         self.database = self.database.select(b"0")
         return SimpleString(b"RESET")
 

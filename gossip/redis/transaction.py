@@ -1,14 +1,13 @@
-"""Redis transactions: queues the commands between MULTI and EXEC, and works out the keys and capacity they need."""
+"""Redis transactions: queues the commands between MULTI and EXEC, and works out the keys and isolation they need."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from gossip.redis.commands import SELECT
 from gossip.redis.database import Database
 from gossip.redis.parser import ARG_OVERHEAD_BYTES
 from gossip.redis.replies import CommandError, OverLimit
-from gossip.redis.spec import CommandSpec
-from gossip.service.isolation import Keys
+from gossip.redis.spec import Atomicity, CommandSpec
 from gossip.service.keys import check_key
 from gossip.service.keyspace import MAX_SHORT_WRITES
 
@@ -20,12 +19,19 @@ _MAX_SHORT_BYTES = 2**20
 _ATTRIBUTES_BYTES = 64
 """The most bytes that the store adds to a Redis value: metadata such as the expiry, or a node's share of a counter."""
 
+_STRONGEST_FIRST = (Atomicity.ALWAYS, Atomicity.IF_WAITING)
+
 
 class Plan(NamedTuple):
-    """The keys that a transaction must lock (None for all), and the most bytes that it may write under each key."""
+    """The keys, the capacity and the atomicity that a transaction needs."""
 
-    keys: Keys
+    keys: set[bytes]
+    """The keys that the transaction names or watches."""
+    uses_all_keys: bool
+    """Whether a command such as KEYS may access any other key, too."""
     sizes: dict[bytes, int]
+    """The most bytes that the transaction may write under each key."""
+    atomicity: Atomicity
 
 
 class Transaction:
@@ -64,14 +70,17 @@ class Transaction:
         """Whether the transaction is too slow for the event loop, and must run on a worker thread."""
         return self._has_blocking_command or self._key_operations > MAX_SHORT_WRITES or self.size > _MAX_SHORT_BYTES
 
-    def plan(self, database: Database) -> Plan:
-        """Returns the keys that the queued commands use, and how large their values may become.
+    def plan(self, database: Database, watched: Collection[bytes]) -> Plan:
+        """Returns the keys that the queued commands use, how large their values may become, and their atomicity.
 
-        `database` is the one selected before the first command. Raises WriteRefused for a key that Redis accepts but
-        Gossipcar does not, so that the whole transaction fails instead of being applied in part.
+        `database` is the one selected before the first command, and `watched` has the keys of WATCH. Raises
+        WriteRefused for a key that Redis accepts but Gossipcar does not, so that the whole transaction fails instead of
+        being applied in part.
         """
-        keys: set[bytes] = set()
+        read: set[bytes] = set()
+        written: set[bytes] = set()
         sizes: dict[bytes, int] = {}
+        atomicities = {Atomicity.ALWAYS} if watched else set()
         uses_all_keys = False
         for command, args in self.commands:
             if command is SELECT:
@@ -80,8 +89,17 @@ class Transaction:
                 except CommandError:
                     continue  # an invalid SELECT keeps the database, and gets its error reply during EXEC
             uses_all_keys = uses_all_keys or command.uses_all_keys
-            keys.update(map(database.key, args[command.keys]))
-            for name, value in command.values(args):
+            atomicities.add(command.atomicity(args))
+            keys, values = [*map(database.key, args[command.keys])], [*command.values(args)]
+            # INCR reads its key, because it stores a value that depends on the old one. SET, DEL and EXPIRE do not.
+            reads = not command.writes or (bool(values) and command.needs_bootstrap(args))
+            if (command.writes and not read.isdisjoint(keys)) or (reads and not written.isdisjoint(keys)):
+                atomicities.add(Atomicity.IF_WAITING)
+            if reads:
+                read.update(keys)
+            if command.writes:
+                written.update(keys)
+            for name, value in values:
                 key = database.key(name)
                 check_key(key)
                 before = sizes.get(key, 0)
@@ -89,4 +107,5 @@ class Transaction:
                     sizes[key] = max(before, database.stored_bytes(key) + _ATTRIBUTES_BYTES) + len(value)
                 else:
                     sizes[key] = max(before, len(value) + _ATTRIBUTES_BYTES)
-        return Plan(None if uses_all_keys else keys, sizes)
+        strongest = next((each for each in _STRONGEST_FIRST if each in atomicities), Atomicity.NEVER)
+        return Plan({*watched, *read, *written}, uses_all_keys, sizes, strongest)

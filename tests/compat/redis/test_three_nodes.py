@@ -262,7 +262,7 @@ def test_exec_is_aborted_after_a_refused_watch(
 ) -> None:
     transaction = [("MULTI",), ("INCR", "n"), ("EXEC",)]
     with connected(nodes[0].redis_port) as client:
-        assert client.ask("WATCH", "n").startswith("-UNSUPPORTED ")
+        assert client.ask("WATCH", "db1:n").startswith("-UNSUPPORTED ")
         if between:
             client.ask(between)
         else:

@@ -70,16 +70,25 @@ def test_transaction_in_a_full_map_runs_whole_or_not_at_all() -> None:
 
 def test_exec_fails_after_a_refused_watch() -> None:
     with serving() as redis, redis.client() as client:
-        assert str(client.ask("WATCH", "k")).startswith("-UNSUPPORTED ")
+        assert str(client.ask("WATCH", *range(5001))).startswith("-ERR too many keys are watched (limit 5000 keys")
         assert [client.ask("MULTI"), client.ask("SET", "k", "2"), client.ask("EXEC")] == ["+OK", "+QUEUED", ABORTED]
         assert [client.ask("MULTI"), client.ask("GET", "k"), client.ask("EXEC")] == ["+OK", "+QUEUED", [None]]
 
 
-@pytest.mark.parametrize("between", [["UNWATCH"], ["RESET"], ["MULTI", "DISCARD"]])
-def test_refused_watch_can_be_given_up(between: list[str]) -> None:
+@pytest.mark.parametrize("change", [("SET", "k", "1"), ("DEL", "k"), ("INCR", "k"), ("EXPIRE", "k", 100)])
+def test_exec_runs_nothing_after_a_watched_key_has_changed(change: tuple[object, ...]) -> None:
     with serving() as redis:
-        replies = redis.talk(encode("WATCH", "k"), *map(encode, between), transaction(("SET", "k", "2")))
-        assert replies.endswith(b"*1\r\n+OK\r\n")
+        watch = encode("SET", "k", "1") + encode("WATCH", "k")
+        assert redis.talk(watch, encode(*change), transaction(("SET", "a", "1"))).endswith(b"+QUEUED\r\n*-1\r\n")
+        assert redis.store.get(b"a") is None
+        assert redis.talk(watch, transaction(("SET", "a", "1"))).endswith(b"+QUEUED\r\n*1\r\n+OK\r\n")
+
+
+@pytest.mark.parametrize("between", [["UNWATCH"], ["RESET"], ["MULTI", "DISCARD"], ["MULTI", "EXEC"]])
+def test_watch_can_be_given_up(between: list[str]) -> None:
+    with serving() as redis:
+        changed = encode("WATCH", "k") + encode("SET", "k", "1")
+        assert redis.talk(changed, *map(encode, between), transaction(("SET", "k", "2"))).endswith(b"*1\r\n+OK\r\n")
 
 
 @pytest.mark.parametrize("command", [("SUBSCRIBE", "a"), ("UNSUBSCRIBE",), ("WAIT", 1, 0), ("SET", "b", bytes(2000))])

@@ -1,0 +1,207 @@
+"""MULTI, EXEC, DISCARD and WATCH: runs a client's transactions, on the local replica or atomically across nodes.
+
+Invariants:
+
+- All or nothing: if a command is refused or shed between MULTI and EXEC, no command of the transaction runs.
+- Side effects happen once: in a transaction that is atomic across nodes, the commands on keys may run several times on
+  drafts. The other commands, such as PUBLISH and SELECT, take effect in their order after the commit.
+"""
+
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+
+from gossip.command_port.connection import Deferred
+from gossip.command_port.output import coalesce
+from gossip.command_port.port import Port
+from gossip.redis.commands import SELECT
+from gossip.redis.executor import Executor, finished
+from gossip.redis.replies import OK, CommandError, EncodedReply, Reply, SimpleString, Unsupported, error_for, size_of
+from gossip.redis.session import Session
+from gossip.redis.spec import Args, CommandSpec, InTransaction
+from gossip.redis.transaction import Plan, Transaction
+from gossip.service.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES, Keyspace
+from gossip.store.errors import WriteRefused
+
+_QUEUED = SimpleString(b"QUEUED")
+_NULL_ARRAY = EncodedReply((b"*-1\r\n",))
+
+_Step = Callable[[], Reply | Deferred[Reply]]
+"""Runs what is left to do of one command in a transaction, and returns the command's reply."""
+
+
+class TransactionRunner:
+    """The open transaction of one connection, and the handlers of MULTI, EXEC, DISCARD and WATCH."""
+
+    def __init__(self, port: Port, session: Session, keyspace: Keyspace, executor: Executor) -> None:
+        self._session = session
+        self._watched = session.watched
+        self._keyspace = keyspace
+        self._executor = executor
+        self._bootstrap = port.services.bootstrap
+        self._max_reply_bytes = port.memory.max_reply_bytes
+        self.open: Transaction | None = None
+        """The commands queued since MULTI; None outside a transaction."""
+
+    @property
+    def size(self) -> int:
+        """Memory that the queued commands and the watched keys take, in bytes."""
+        return self._watched.size + (self.open.size if self.open else 0)
+
+    def queue(self, command: CommandSpec, args: Args) -> Reply:
+        """Adds a command to the open transaction. Raises CommandError if the transaction can't have it."""
+        assert self.open
+        if command.in_transaction is InTransaction.REFUSED:
+            raise Unsupported(f"{command.label.upper()} is not allowed in transactions; send it after EXEC")
+        self.open.add(command, args)
+        return _QUEUED
+
+    def close(self) -> None:
+        """Drops the open transaction, if any, and stops watching keys."""
+        self.open = None
+        self._watched.clear()
+
+    def on_refusal(self, label: str, error: CommandError) -> None:
+        """Notes that the command named `label` has got an error reply, which aborts an open transaction."""
+        if self.open and label == "exec":
+            self.close()
+        elif self.open:
+            self.open.abort()
+        elif label == "watch" and (error.is_reported or error.status == 503):
+            self._watched.is_incomplete = True
+
+    def on_shed(self, label: str) -> None:
+        """Notes that the command named `label` is not run because of load shedding, which aborts its transaction."""
+        if label in ("exec", "discard"):
+            self.close()
+        elif label == "multi" or self.open:
+            self.open = Transaction()
+            self.open.abort()
+        elif label == "watch":
+            self._watched.is_incomplete = True
+
+    # Command handlers
+
+    def watch(self, *names: bytes) -> Reply | Deferred[Reply]:
+        """WATCH: makes the next EXEC run only if no client of any node changes one of the keys before it."""
+        if self.open:
+            return CommandError("ERR WATCH inside MULTI is not allowed")  # raising would abort the transaction
+
+        def add() -> Reply:
+            self._executor.require_bootstrap()
+            self._watched.add(map(self._session.database.key, names), self._keyspace)
+            return OK
+
+        may_block = not self._bootstrap.serves_reads or self._keyspace.long_transactions or len(names) > MAX_SHORT_READS
+        return Deferred(add) if may_block else add()
+
+    def multi(self) -> Reply:
+        """MULTI: opens a transaction."""
+        if self.open:
+            return CommandError("ERR MULTI calls can not be nested")  # raising would abort the transaction
+        self.open = Transaction()
+        return OK
+
+    def discard(self) -> Reply:
+        """DISCARD: drops the open transaction."""
+        if not self.open:
+            raise CommandError("ERR DISCARD without MULTI")
+        self.close()
+        return OK
+
+    def exec(self) -> Reply | Deferred[Reply]:
+        """EXEC: runs the queued commands, and returns the array of their replies; null if a watched key has changed.
+
+        Runs no command if the store lacks capacity or a key is invalid. Otherwise, as in Redis, a command that fails
+        gets an error as its reply, and the other commands still run.
+        """
+        transaction = self.open
+        if not transaction:
+            raise CommandError("ERR EXEC without MULTI")
+        if self._watched.is_incomplete:
+            raise CommandError("EXECABORT Transaction discarded, because Gossipcar has refused the WATCH before it.")
+        if transaction.is_aborted:
+            raise CommandError("EXECABORT Transaction discarded because of previous errors.")
+        needs_bootstrap = transaction.needs_bootstrap and not self._bootstrap.serves_reads
+        is_long = transaction.is_long or len(self._watched.versions) > MAX_SHORT_READS
+        if not (needs_bootstrap or is_long or self._keyspace.long_transactions):
+            return self._run(transaction, is_long)
+
+        def run_blocking() -> Reply:
+            if needs_bootstrap:
+                self._executor.require_bootstrap()
+            return finished(self._run(transaction, is_long))
+
+        return Deferred(run_blocking)
+
+    # Running a transaction
+
+    def _run(self, transaction: Transaction, is_long: bool) -> Reply | Deferred[Reply]:
+        try:
+            plan = transaction.plan(self._session.database, self._watched.versions)
+        except WriteRefused as error:
+            raise CommandError(
+                f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True
+            ) from None
+        if self._executor.needs_reservation(plan.atomicity, plan.keys, is_long):
+            return Deferred(partial(self._run_atomically, transaction, plan, is_long))
+        with self._keyspace.transaction(None if plan.uses_all_keys else plan.keys, plan.sizes, is_long):
+            if self._watched.have_changed(self._keyspace):
+                return self._conflict()
+            steps = (partial(self._executor.call, command, args) for command, args in transaction.commands)
+            return self._finish(transaction, steps)
+
+    def _run_atomically(self, transaction: Transaction, plan: Plan, is_long: bool) -> Reply:
+        def run_on(draft: Keyspace) -> list[_Step] | None:
+            return None if self._watched.have_changed(draft) else [*self._run_on_draft(transaction, draft)]
+
+        steps = self._executor.run_atomically(plan.keys, run_on, is_long)
+        return self._conflict() if steps is None else self._finish(transaction, steps)
+
+    def _run_on_draft(self, transaction: Transaction, draft: Keyspace) -> Iterator[_Step]:
+        """Runs the transaction's commands on keys, and yields for each command the step that follows the commit."""
+        database, reply_bytes = self._session.database.on(draft), 0
+        for command, args in transaction.commands:
+            if command is SELECT:
+                with suppress(CommandError):  # an invalid SELECT keeps the database
+                    database = database.select(args[0])
+            if not command.is_on_database:
+                yield partial(self._executor.call, command, args)
+                continue
+            assert command.run
+            try:
+                reply = finished(command.run(database, *args))
+            except WriteRefused as error:
+                reply = error_for(error)
+            if reply_bytes + (size := size_of(reply)) > self._max_reply_bytes:
+                reply, size = self._executor.reply_too_large(), 0
+            reply_bytes += size
+            yield partial(_reply_or_raise, reply)
+
+    def _finish(self, transaction: Transaction, steps: Iterable[_Step]) -> Reply:
+        """Takes one step for each of the transaction's commands, and returns the array of their replies."""
+        chunks, size = [b"*%d\r\n" % len(transaction.commands)], 0
+        for number, ((command, _), step) in enumerate(zip(transaction.commands, steps, strict=True), 1):
+            try:
+                reply = finished(step())
+            except WriteRefused as error:
+                reply = self._executor.report(error, command.label)
+            encoded = self._executor.encode(reply, command.label, size)
+            size += sum(map(len, encoded))
+            chunks += encoded
+            if not number % MAX_SHORT_WRITES and transaction.is_long:
+                time.sleep(0)  # releases the GIL, so that other clients are served
+        self.close()
+        return EncodedReply(coalesce(chunks))
+
+    def _conflict(self) -> Reply:
+        """Drops the transaction because a watched key has changed, and returns the reply of EXEC."""
+        self.close()
+        return None if self._session.is_resp3 else _NULL_ARRAY
+
+
+def _reply_or_raise(reply: Reply) -> Reply:
+    if isinstance(reply, CommandError):
+        raise reply
+    return reply
