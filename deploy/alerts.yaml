@@ -65,18 +65,18 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} finds only {{ $value | humanizePercentage }} of what memcached clients read"
-          description: It drops values to make room for others. With more room, it would find more.
+          summary: "{{ $labels.instance }} has a hit rate of only {{ $value | humanizePercentage }}"
+          description: It evicts values in LRU order. A higher MAX_STORE_BYTES would raise the hit rate.
           runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcachetoosmall
       - alert: GossipcarSessionsDropped
-        # A cache that drops half of its values within an hour may still be good. But applications that keep sessions in
+        # A cache that evicts half of its values within an hour may still be good. But applications that keep sessions in
         # the map lose them, and no error tells them. If yours only caches, remove this alert.
         expr: increase(gossipcar_cache_evictions_total[1h]) > 0.5 * gossipcar_cache_entries
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} dropped {{ $value | humanize }} values within an hour to make room for others"
+          summary: "{{ $labels.instance }} evicted {{ $value | humanize }} values within an hour"
           description: If clients of Redis or memcached keep sessions in the map, users are logged out.
           runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarsessionsdropped
       - alert: GossipcarClockOff
@@ -102,3 +102,13 @@ groups:
           summary: "{{ $labels.job }} refuses the {{ $labels.protocol }} command {{ $labels.command }}"
           description: Client libraries may swallow the error, so a lock or a rate limit may not work.
           runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcommandsrefused
+      - alert: GossipcarAtomicCommandsFailing
+        # A few failures are normal while a pod crashes or hangs, so the alert waits for failures that go on.
+        expr: sum by (namespace, job, outcome) (increase(gossipcar_atomic_commands_total{outcome!="ok"}[5m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Atomic commands of {{ $labels.job }} keep failing with the outcome {{ $labels.outcome }}"
+          description: Clients get errors for locks, conditional writes, hashes, sets, transactions or scripts.
+          runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcaratomiccommandsfailing

@@ -27,7 +27,7 @@ from gossip.commands import (
 )
 from gossip.units import to_seconds
 
-_TOO_FEW_PEERS = "too few peers confirmed the write in time"
+_TOO_FEW_PEERS = "too few peers acked the write in time"
 _DEMO = (
     "Start a cluster on this machine, write to it every few seconds, and show how the writes spread. Type k 3 and "
     "Enter to kill node 3, r 3 to restart it, and q to quit. This also stops all nodes."

@@ -13,7 +13,14 @@ from gossip.address import ALL_INTERFACES, Address
 from gossip.client import Client, GossipcarError, RequestRefused
 from gossip.commands.doctor import OK, Finding, ok, warning, wrong
 from gossip.commands.doctor.peers import PeerCheck, connection_problem
-from gossip.commands.doctor.reports import check_agreement, check_memory, check_readiness, check_refusals
+from gossip.commands.doctor.reports import (
+    check_agreement,
+    check_atomic_commands,
+    check_memory,
+    check_readiness,
+    check_refusals,
+    check_releases,
+)
 from gossip.http.request import Endpoint
 from gossip.http.response import text_response
 from gossip.http.server import HttpServer
@@ -105,12 +112,14 @@ class PortCheck:
             if reports:
                 self._serves_clients = True
                 yield ok(subject, f"a node runs here, at {url}")
-                sizes, stats, peers = reports
+                stats, peers = reports
                 self._stats = stats
                 yield from check_readiness(stats)
-                yield from check_memory(sizes, settings.max_store_bytes)
+                yield from check_memory(stats, settings.max_store_bytes)
                 yield check_agreement(peers)
+                yield from check_releases(peers)
                 yield from check_refusals(stats)
+                yield from check_atomic_commands(stats)
                 return
         yield self._try_port("CLIENT_PORT", fallback)
 
@@ -191,8 +200,8 @@ def _port_advice(error: BaseException | None, name: str) -> str:
     return f"stop the program that uses it, or choose another {name}"
 
 
-def _query_node(url: str, token: str | None) -> tuple[dict[str, int], dict[str, str], dict[str, Any]] | None:
-    """Returns a node's memory use, statistics and report on its peers, or None if no node serves clients at this URL.
+def _query_node(url: str, token: str | None) -> tuple[dict[str, str], dict[str, Any]] | None:
+    """Returns a node's statistics and its report on its peers, or None if no node serves clients at this URL.
 
     Raises RequestRefused if the node requires another token.
     """
@@ -201,8 +210,8 @@ def _query_node(url: str, token: str | None) -> tuple[dict[str, int], dict[str, 
             # The peer port rejects `GET /stats`, so a peer port is not mistaken for the client port.
             stats = client.stats()
             peers = client.peers()
-        sizes = {name: int(stats[name]) for name in ("bytes", "entries")}
-        return (sizes, stats, peers) if "notHeard" in peers else None
+        is_node = stats["bytes"].isdecimal() and stats["entries"].isdecimal() and "notHeard" in peers
+        return (stats, peers) if is_node else None
     except RequestRefused as refused:
         if refused.status == 401:
             raise

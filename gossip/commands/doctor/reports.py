@@ -1,4 +1,4 @@
-"""The doctor's checks of a running node's `/stats` and `/peers` reports: memory, rejected commands, acks and sync."""
+"""The doctor's checks of a running node's `/stats` and `/peers` reports: memory, failed commands, acks and peers."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -11,15 +11,31 @@ _DIFFERS_SECONDS = 10.0
 during writes."""
 _NEARLY_FULL = 0.9
 """Fraction of the store's capacity from which the doctor warns that the store is nearly full."""
+_NAMED_PEERS = 5
+"""The most peers that one line of the doctor's report names."""
+
+_ATOMIC_FAILURES = {
+    "busy": "other commands held their keys for too long: look for a hot key, a slow script or a paused pod",
+    "no_majority": "the node could not reach a majority of the pods: check the peers and the network",
+    "unconfirmed": "too few peers acked the write in time: check the peers, their CPU limits and the network",
+}
+"""The cause and the advice for each outcome in the statistic `failedAtomicCommands`."""
 
 
-def check_memory(stats: Mapping[str, int], max_store_bytes: int) -> Iterator[Finding]:
-    """Yields a warning if the running node's store is close to its limit in bytes or in entries."""
-    for name, limit in {"bytes": max_store_bytes, "entries": StoreLimits(max_store_bytes).entries}.items():
-        used = stats[name] / limit
+def check_memory(stats: Mapping[str, str], max_store_bytes: int) -> Iterator[Finding]:
+    """Yields a warning if values that can't be evicted nearly fill the running node's store, in bytes or in entries.
+
+    A full cache is healthy, because LRU eviction frees its space. Nodes before 0.6.0 don't report the cache's size.
+    """
+    size = int(stats["bytes"]) - int(stats.get("cacheBytes", 0)) - int(stats.get("tombstoneBytes", 0))
+    entries = int(stats["entries"]) - int(stats.get("cacheEntries", 0))
+    for name, used in {
+        "bytes": size / max_store_bytes,
+        "entries": entries / StoreLimits(max_store_bytes).entries,
+    }.items():
         if used >= _NEARLY_FULL:
             advice = f"delete keys, or raise MAX_STORE_BYTES ({max_store_bytes}) on all nodes"
-            yield warning("store", f"the node here has reached {used:.0%} of its limit for {name}: {advice}")
+            yield warning("store", f"values that can't be evicted take {used:.0%} of the limit for {name}: {advice}")
 
 
 def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:
@@ -60,6 +76,32 @@ def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
         )
 
 
+def check_atomic_commands(stats: Mapping[str, str]) -> Iterator[Finding]:
+    """Yields a warning for each way in which the running node's atomic commands have failed."""
+    for failure in filter(None, stats.get("failedAtomicCommands", "").split(",")):
+        outcome, _, count = failure.partition(":")
+        yield warning(
+            "atomic",
+            f"{count} of {stats['nAtomicCommands']} atomic commands have failed since the node here started, because "
+            f"{_ATOMIC_FAILURES.get(outcome, outcome)}",
+        )
+
+
+def check_releases(report: dict[str, Any]) -> Iterator[Finding]:
+    """Yields a warning if a node's `/peers` report has running peers of an older release than the node's."""
+    if older := [peer for peer in report["peers"] if peer.get("older") and not peer["leaving"]]:
+        names = ", ".join(f"{_peer_name(peer)} has {peer['version']}" for peer in older[:_NAMED_PEERS])
+        yield warning(
+            "releases",
+            f"older releases run at {len(older)} of {len(report['peers'])} peers ({names}). Nodes before 0.6 take "
+            "no part in reserving keys, so a conditional write such as SET NX may have two winners: update all pods",
+        )
+
+
+def _peer_name(peer: Mapping[str, str]) -> str:
+    return peer.get("name") or peer["address"] or peer["origin"]
+
+
 def check_agreement(report: dict[str, Any]) -> Finding:
     """Checks whether a node's peers have the same data as the node, given its `/peers` report.
 
@@ -78,7 +120,7 @@ def check_agreement(report: dict[str, Any]) -> Finding:
         others = "; the others differ for a moment, which is normal during writes" if agreeing < len(peers) else ""
         return ok(subject, f"{node} is in sync with {agreeing} of {len(peers)} peers{others}")
     seconds = max(peer["agreesSinceSecs"] for peer in differing)
-    names = ", ".join(peer["address"] or peer["origin"] for peer in differing[:5])
+    names = ", ".join(_peer_name(peer) for peer in differing[:_NAMED_PEERS])
     return warning(
         subject,
         f"{node} differs from {len(differing)} of {len(peers)} peers, for up to {seconds:,.0f} s ({names}): "

@@ -164,8 +164,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: small}
             exp_annotations:
-              summary: small finds only 40% of what memcached clients read
-              description: It drops values to make room for others. With more room, it would find more.
+              summary: small has a hit rate of only 40%
+              description: It evicts values in LRU order. A higher MAX_STORE_BYTES would raise the hit rate.
               runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcachetoosmall
   - name: nodes that drop most of their sessions within two hours, and within a week
     interval: 5m
@@ -182,7 +182,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: full}
             exp_annotations:
-              summary: full dropped 600 values within an hour to make room for others
+              summary: full evicted 600 values within an hour
               description: If clients of Redis or memcached keep sessions in the map, users are logged out.
               runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarsessionsdropped
   - name: a node that sees a clock that is off, and one whose peers are a little apart
@@ -225,3 +225,19 @@ tests:
               description: Client libraries may swallow the error, so a lock or a rate limit may not work.
               runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcommandsrefused
       - {alertname: GossipcarCommandsRefused, eval_time: 55m, exp_alerts: [*eval]}
+  - name: atomic commands that keep failing, and some that failed once
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_atomic_commands_total{job="shop", instance="a", outcome="busy"}', values: 0+2x30}
+      - {series: 'gossipcar_atomic_commands_total{job="well", instance="b", outcome="ok"}', values: 0+50x30}
+      - {series: 'gossipcar_atomic_commands_total{job="well", instance="b", outcome="unconfirmed"}', values: 0x12 3x18}
+    alert_rule_test:
+      - {alertname: GossipcarAtomicCommandsFailing, eval_time: 9m, exp_alerts: []}
+      - alertname: GossipcarAtomicCommandsFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop, outcome: busy}
+            exp_annotations:
+              summary: Atomic commands of shop keep failing with the outcome busy
+              description: Clients get errors for locks, conditional writes, hashes, sets, transactions or scripts.
+              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcaratomiccommandsfailing

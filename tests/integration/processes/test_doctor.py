@@ -116,7 +116,7 @@ def tls_and_token(folder: Path) -> list[str]:
 
 
 SECRET = "one of the nodes refuses the other's signature: use the same PEER_SECRET_FILE on all nodes ("
-TLS = "TLS failed: use certificates of the same authority on all nodes (PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA) ("
+TLS = "TLS failed: use certificates of the same CA on all nodes (PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA) ("
 NO_TLS = (
     "it requires TLS, which is not set up here: set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA on all nodes "
     "(127.0.0.1:"

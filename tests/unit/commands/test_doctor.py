@@ -6,7 +6,7 @@ import pytest
 from gossip.address import Address
 from gossip.commands.doctor import warning, wrong
 from gossip.commands.doctor.peers import check_reply
-from gossip.commands.doctor.reports import check_agreement, check_memory, check_refusals
+from gossip.commands.doctor.reports import check_agreement, check_memory, check_refusals, check_releases
 from gossip.commands.doctor.run import check_waits
 from gossip.settings import load_settings
 from gossip.sync.peer_client import Reply
@@ -71,11 +71,27 @@ def test_agreement_with_peers(peers: dict[str, Any], level: str, text: str) -> N
 
 
 def test_nearly_full_memory_is_a_warning() -> None:
-    assert [*check_memory({"bytes": 89000, "entries": 1400}, 100_000)] == []
+    assert [*check_memory({"bytes": "89000", "entries": "1400"}, 100_000)] == []
     advice = "delete keys, or raise MAX_STORE_BYTES (100000) on all nodes"
-    assert [*check_memory({"bytes": 91000, "entries": 1562}, 100_000)] == [
-        ("warning", "store", f"the node here has reached 91% of its limit for bytes: {advice}"),
-        ("warning", "store", f"the node here has reached 100% of its limit for entries: {advice}"),
+    assert [*check_memory({"bytes": "91000", "entries": "1562"}, 100_000)] == [
+        ("warning", "store", f"values that can't be evicted take 91% of the limit for bytes: {advice}"),
+        ("warning", "store", f"values that can't be evicted take 100% of the limit for entries: {advice}"),
+    ]
+
+
+def test_full_cache_is_no_warning() -> None:
+    stats = {"bytes": "99000", "cacheBytes": "8000", "tombstoneBytes": "2000", "entries": "1562", "cacheEntries": "200"}
+    assert [*check_memory(stats, 100_000)] == []
+
+
+def test_running_peers_of_older_releases_are_a_warning() -> None:
+    peers = report(("a0", 1.0), ("b1", 1.0))
+    assert [*check_releases(peers)] == []
+    peers["peers"][1] |= {"older": True, "name": "shop-1", "version": "0.5.0"}
+    peers["peers"][2] |= {"older": True, "leaving": True}
+    assert [*map(str, check_releases(peers))] == [
+        "warning  releases: older releases run at 1 of 3 peers (shop-1 has 0.5.0). Nodes before 0.6 take no part in "
+        "reserving keys, so a conditional write such as SET NX may have two winners: update all pods"
     ]
 
 
@@ -114,13 +130,15 @@ def test_password_is_no_warning_if_its_port_is_closed_or_needs_a_token(tmp_path:
     assert [report.about("settings")[1:] for report in reports] == [[], [], []]
 
 
-def test_refused_commands_and_unacked_writes_of_a_running_node_are_warnings() -> None:
+def test_failed_commands_and_unacked_writes_of_a_running_node_are_warnings() -> None:
     with running() as node:
         flags = f"--client-port={node.servers['clients'][0].port}", f"--peer-port={node.servers['peers'][0].port}"
         before = doctor(*flags)
         for protocol, command in (("redis", "hset"), ("redis", "eval"), ("redis", "hset"), ("memcached", "unknown")):
             node.metrics.refused_commands.add(protocol, command)
         node.metrics.unacked_writes.add("redis")
+        node.metrics.atomic_commands.add("ok", 7)
+        node.metrics.atomic_commands.add("no_majority", 2)
         report = doctor(*flags)
     assert report.about("commands") == [
         "warning commands: the node here has refused commands since it started: redis hset (2), memcached unknown (1), "
@@ -131,8 +149,12 @@ def test_refused_commands_and_unacked_writes_of_a_running_node_are_warnings() ->
         "warning acks: the node here has answered 1 write with too few acks since it started, so other pods may have "
         "returned old values: if the number grows while no pod starts or stops, check the peers and the network"
     ]
+    assert report.about("atomic") == [
+        "warning atomic: 2 of 9 atomic commands have failed since the node here started, because the node could not "
+        "reach a majority of the pods: check the peers and the network"
+    ]
     assert report.status == 0
-    assert before.about("commands") == before.about("acks") == []
+    assert before.about("commands") == before.about("acks") == before.about("atomic") == []
 
 
 def test_node_of_an_earlier_release_reports_no_refusals() -> None:
