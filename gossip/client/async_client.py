@@ -157,7 +157,7 @@ class AsyncClient(Operations):
     """
 
     def __init__(self, url: str | None = None, timeout: float | None = None, token: str | None = None) -> None:
-        """Creates a client of the node at `url`, by default on localhost, without connecting.
+        """Creates a client of the node at `url`, by default at GOSSIPCAR_URL or on localhost, without connecting.
 
         `timeout` is in seconds per request. `token` is the bearer token, if the node requires one.
         """

@@ -67,7 +67,7 @@ class Closing:
 
 
 class Client(Closing):
-    """A client of one node: the node at `url`, or by default the node on localhost, at port 80 or 8080.
+    """A client of one node: the node at `url`, or else at GOSSIPCAR_URL, or else on localhost, at port 80 or 8080.
 
     Keys are text. Values are bytes; text is stored as UTF-8. Each call raises NotReachable if no node answers within
     `timeout` seconds, and RequestRefused if the node refuses the request. Without a `timeout`, a call to a hung node
@@ -85,8 +85,8 @@ class Client(Closing):
     def __init__(self, url: str | None = None, timeout: float | None = None, token: str | None = None) -> None:
         """Creates a client, which connects on its first request. Raises ValueError for an invalid argument.
 
-        `url` defaults to the node on localhost, and `timeout` is in seconds per request. Nodes that set
-        CLIENT_TOKEN_FILE require a bearer `token`.
+        `url` defaults to the environment variable GOSSIPCAR_URL, and without it to the node on localhost. `timeout` is
+        in seconds per request. Nodes that set CLIENT_TOKEN_FILE require a bearer `token`.
         """
         self._connections = Connections(_connect, _sleep, url, timeout, token)
         self._operations = Operations(self._connections)

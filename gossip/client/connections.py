@@ -17,6 +17,7 @@ Invariants:
 from __future__ import annotations
 
 import json
+import os
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import suppress
@@ -248,8 +249,8 @@ class Connections:
         """Creates an empty pool. Raises ValueError for an invalid URL, token or timeout.
 
         `connect` and `sleep` are the blocking or the asyncio functions, `timeout` is in seconds, and `token` is a
-        bearer token. Without a URL, the first request looks for a node on localhost. `per_owner` is the class that
-        keeps idle connections apart: `PerProcess` for each process, or `PerLoop` for each event loop.
+        bearer token. Without a URL or GOSSIPCAR_URL, the first request looks for a node on localhost. `per_owner` is
+        the class that keeps idle connections apart: `PerProcess` for each process, or `PerLoop` for each event loop.
         """
         if token is not None and not re.fullmatch("[!-~]+", token):
             raise ValueError("a token is printable ASCII characters without spaces")
@@ -260,6 +261,8 @@ class Connections:
         self._arguments = connect, sleep, url, timeout, token, per_owner
         self._connect = connect
         self.sleep = sleep
+        if url is None:
+            url = os.environ.get("GOSSIPCAR_URL") or None
         self._url = url
         self._address = _parse_url(url) if url is not None else None
         self.timeout = HANG_SECONDS if timeout is None else timeout

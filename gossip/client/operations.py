@@ -22,6 +22,7 @@ from .results import (
     GossipcarError,
     Imported,
     ManyWritten,
+    NotConfirmed,
     RateLimit,
     Written,
     encode_value,
@@ -127,8 +128,8 @@ class Operations:
         """Writes a value. With `ttl`, it expires after that many seconds.
 
         `if_none_match=True` writes only if the key is absent, `if_match` only if the value has that ETag. Otherwise
-        the call raises ConditionFailed. Only this node checks the condition, so these are not locks: another node may
-        accept a different write at the same moment, and the later write wins.
+        the call raises ConditionFailed. With `wait="all"` or `wait="majority"`, concurrent calls at several nodes have
+        one winner. Otherwise only this node checks the condition, and of several winners the last write wins.
 
         >>> client.put("colour", "blue", if_none_match=True).created
         True
@@ -206,18 +207,23 @@ class Operations:
         """
         return sum([page["deleted"] async for page in self._pages("DELETE", prefix=prefix, limit=_DELETED_AT_ONCE)])
 
-    async def take(self, key: str) -> bytes | None:
+    async def take(self, key: str, *, wait: int | str | None = None, wait_timeout: float | None = None) -> bytes | None:
         """Deletes a key and returns its value, or None if the key is absent. Use it for tokens that are valid once.
 
-        Among concurrent callers at one node, only one gets the value. Callers at two different nodes can both get the
-        value if they call within a few milliseconds of each other.
+        Among concurrent callers at one node, only one gets the value; with `wait="all"` or `wait="majority"`, only one
+        among all nodes. With `wait`, the call waits up to `wait_timeout` seconds for acks. If they are too few, it
+        raises NotConfirmed, which has the deleted `value`.
 
         >>> client.put("token/8f3a", "ann").created
         True
         >>> client.take("token/8f3a"), client.take("token/8f3a")
         (b'ann', None)
         """
-        response = await self._request("POST", "/take", k=_check_key(key))
+        response = await self._request(
+            "POST", "/take", wait=wait, timeout=wait_timeout, needs_acks=False, k=_check_key(key)
+        )
+        if response.status == 202:
+            raise NotConfirmed(response.confirmed or 0, response.body)
         return response.body if response.found else None
 
     async def add(
@@ -239,18 +245,35 @@ class Operations:
         )
         return int(response.json())
 
-    async def renew(self, key: str, ttl: float, *, if_match: str | None = None) -> str | None:
+    async def renew(
+        self,
+        key: str,
+        ttl: float,
+        *,
+        if_match: str | None = None,
+        wait: int | str | None = None,
+        wait_timeout: float | None = None,
+    ) -> str | None:
         """Makes a value expire in `ttl` seconds from now. Returns its ETag, or None if the key is absent.
 
         A renewal doesn't undo a concurrent write or delete at another node. With `if_match`, the call raises
-        ConditionFailed unless the value has that ETag.
+        ConditionFailed unless the value has that ETag. With `wait` (a number of peers, `"majority"` or `"all"`), the
+        call waits up to `wait_timeout` seconds for their acks.
 
         >>> client.put("session", "ann", ttl=5).created
         True
         >>> client.renew("session", 60) == client.entry("session").etag
         True
         """
-        response = await self._request("POST", "/map", headers={"If-Match": if_match}, k=_check_key(key), renew=ttl)
+        response = await self._request(
+            "POST",
+            "/map",
+            headers={"If-Match": if_match},
+            wait=wait,
+            timeout=wait_timeout,
+            k=_check_key(key),
+            renew=ttl,
+        )
         return response.header("ETag") if response.found else None
 
     async def limit(self, key: str, *, max: int, per: int, cost: int = 1) -> RateLimit:

@@ -20,7 +20,10 @@ class NotReachable(GossipcarError):
 
 
 class RequestRefused(GossipcarError):
-    """The node refused the request. `status` is the HTTP status, `sentence` the node's explanation."""
+    """The node refused the request. `status` is the HTTP status, `sentence` the node's explanation.
+
+    Nothing was written, except that a conditional write with status 504 may or may not last.
+    """
 
     def __init__(self, status: int, sentence: str) -> None:
         super().__init__(sentence)
@@ -35,12 +38,13 @@ class ConditionFailed(RequestRefused):
 class NotConfirmed(GossipcarError):
     """The write was applied and keeps replicating, but too few peers acked it in time.
 
-    `confirmed` is the number of acks.
+    `confirmed` is the number of acks. For `take`, `value` is the deleted value, which would otherwise be lost.
     """
 
-    def __init__(self, confirmed: int) -> None:
+    def __init__(self, confirmed: int, value: bytes | None = None) -> None:
         super().__init__(f"written, but when the time was up {confirmed} peers were known to hold it")
         self.confirmed = confirmed
+        self.value = value
 
 
 def refusal(status: int, body: bytes) -> RequestRefused:

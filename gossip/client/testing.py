@@ -6,6 +6,9 @@ node with an empty map:
     with running_node() as node:
         node.client.put("colour", "blue")
         assert my_application(node.url).colour == "blue"
+
+The fixture `gossipcar_cluster` and `running_cluster` give several nodes that share a map, like the pods of a
+Deployment.
 """
 
 import os
@@ -14,15 +17,26 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
+import time
+import uuid
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any
 
 from .client import Client
+from .ports import free_ports
 
 _PROGRAM = Path(__file__).parents[1] / "commands" / "leash.py"
-_FLAGS = ("--client-host=127.0.0.1", "--client-port=0", "--peer-host=127.0.0.1", "--peer-port=0", "--gossip-interval=1")
+_FLAGS = (
+    "--client-host=127.0.0.1",
+    "--client-port=0",
+    "--peer-host=127.0.0.1",
+    "--peer-port=0",
+    "--redis-port=0",
+    "--gossip-interval=1",
+)
 """Default flags of a test node: listen on loopback only, on ports that the system picks."""
 _ENVIRONMENT = ("PATH", "LD_LIBRARY_PATH", "SYSTEMROOT")
 """The only environment variables that a test node inherits: Python may need them to start. All others are dropped, so
@@ -30,12 +44,18 @@ that the test's environment cannot change the node's settings."""
 _START_SECONDS = 30.0
 
 
-class PrivateNode(NamedTuple):
-    """A node started for a test, which only this machine can reach: its URL, and a client for it."""
+@dataclass(frozen=True)
+class PrivateNode:
+    """A node started for a test, which only this machine can reach. It unpacks as `url, client`."""
 
     url: str
     """The base URL of the node's HTTP API, to pass to the application under test."""
     client: Client
+    redis_url: str = ""
+    """The URL of the node's Redis port, for the application's REDIS_URL; empty if a flag has turned the port off."""
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter((self.url, self.client))
 
 
 @contextmanager
@@ -45,6 +65,30 @@ def running_node(*flags: str) -> Iterator[PrivateNode]:
     `flags` are settings, such as `--max-store-bytes=1000000`. Settings in the environment are ignored. Raises
     RuntimeError if the node doesn't start.
     """
+    with _running_process(*flags) as urls, Client(urls["clients"]) as client:
+        yield PrivateNode(urls["clients"], client, urls.get("redis", ""))
+
+
+@contextmanager
+def running_cluster(*flags: str, size: int = 3) -> Iterator[list[PrivateNode]]:
+    """Starts `size` nodes that share one map, and kills them at the end of the `with` block.
+
+    `flags` are settings for each node, such as `--redis-wait=majority`. Settings in the environment are ignored. Raises
+    RuntimeError if a node doesn't start, or if the nodes don't find each other.
+    """
+    ports = free_ports(size)
+    peers = ",".join(f"127.0.0.1:{port}" for port in ports)
+    # The name is unique, so that a node of another test that gets one of these ports later cannot join.
+    shared = (f"--peers={peers}", f"--cluster-name=test-{uuid.uuid4().hex}", *flags)
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(running_node(f"--peer-port={port}", *shared)) for port in ports]
+        _wait_until_in_sync(nodes)
+        yield nodes
+
+
+@contextmanager
+def _running_process(*flags: str) -> Iterator[dict[str, str]]:
+    """Runs a node's process for a `with` block. Yields its URLs by the name of the port, such as `clients`."""
     with tempfile.TemporaryFile() as errors:
         process = subprocess.Popen(  # noqa: S603
             [sys.executable, str(_PROGRAM), *_FLAGS, *flags],
@@ -55,26 +99,37 @@ def running_node(*flags: str) -> Iterator[PrivateNode]:
         )
         with process:
             try:
-                url = _read_url(process)
-                if url is None:
+                urls = _read_urls(process)
+                if not urls:
                     errors.seek(0)
                     raise RuntimeError(f"the node did not start: {errors.read().decode(errors='replace').strip()}")
-                with Client(url) as client:
-                    yield PrivateNode(url, client)
+                yield urls
             finally:
                 process.kill()
 
 
-def _read_url(process: "subprocess.Popen[bytes]") -> str | None:
-    """Returns the client URL from the first line that the node prints, or None if the node exits or times out first."""
+def _read_urls(process: "subprocess.Popen[bytes]") -> dict[str, str]:
+    """Returns the URLs that a starting node prints, by the name of the port; none if it exits or times out first."""
     timer = threading.Timer(_START_SECONDS, process.kill)
     timer.start()
     try:
         assert process.stdout
-        match = re.search(rb"http://\S+", process.stdout.readline())
-        return match[0].decode() if match else None
+        # The node prints all its URLs in one write, so one read gets them all.
+        printed = os.read(process.stdout.fileno(), 65_536).decode()
+        return dict(re.findall(r"(\w+) at (\w+://\S+)", printed))
     finally:
         timer.cancel()
+
+
+def _wait_until_in_sync(nodes: Sequence[PrivateNode]) -> None:
+    """Blocks until each node has synced with all others, so that `wait=all` reaches them. Raises RuntimeError."""
+    deadline = time.monotonic() + _START_SECONDS
+    for node in nodes:
+        with Client(node.url, timeout=_START_SECONDS) as client:
+            while client.peers()["agreeing"] < len(nodes) - 1:
+                if time.monotonic() > deadline:
+                    raise RuntimeError(f"the nodes did not find each other within {_START_SECONDS:g} s")
+                time.sleep(0.02)
 
 
 try:
@@ -88,3 +143,9 @@ else:
         """The pytest fixture: a private node with an empty map, which runs until the end of the test."""
         with running_node() as node:
             yield node
+
+    @pytest.fixture
+    def gossipcar_cluster() -> Iterator[list[PrivateNode]]:
+        """The pytest fixture for several pods: three private nodes that share an empty map until the test ends."""
+        with running_cluster() as nodes:
+            yield nodes

@@ -1,9 +1,11 @@
 """`gossip.client.testing`, which gives other projects a node for their tests."""
 
 import pytest
+import redis
 
 from gossip.client import NotReachable
-from gossip.client.testing import running_node
+from gossip.client.testing import running_cluster, running_node
+from tests.support.nodes import wait_until
 
 
 def test_private_node_is_empty_and_ends_with_the_block(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -22,3 +24,12 @@ def test_node_that_cannot_start_is_an_error() -> None:
         running_node("--max-watchers=x"),
     ):
         pass
+
+
+def test_cluster_shares_one_map_over_redis_and_http() -> None:
+    with running_cluster() as (first, second, third), redis.from_url(first.redis_url) as database:
+        database.set("colour", "blue")
+        wait_until(lambda: third.client.get("colour"))
+        url, client = third
+        assert (url, client.get("colour")) == (third.url, b"blue")
+        assert second.client.put("shape", "round", wait="all", wait_timeout=30).confirmed == 2

@@ -233,3 +233,14 @@ def test_invalid_wait_timeout_is_left_to_the_node_to_reject(seconds: float) -> N
         pytest.raises(RequestRefused, match="timeout must be a number of seconds"),
     ):
         client.put("a", "1", wait=1, wait_timeout=seconds)
+
+
+def test_take_and_renew_wait_for_acks() -> None:
+    replies = [response(200, b"ann"), response(204, b"", 'ETag: "17-ab"'), response(202, b"bob", "Gossip-Confirmed: 1")]
+    with scripted_node(replies) as node, Client(node.url) as client:
+        assert client.take("a", wait="all") == b"ann"
+        assert client.renew("a", 60, wait=2, wait_timeout=3) == '"17-ab"'
+        with pytest.raises(NotConfirmed) as raised:
+            client.take("b", wait="all")
+        assert (raised.value.confirmed, raised.value.value) == (1, b"bob")
+        assert node.lines[:2] == ["POST /take?k=a&wait=all", "POST /map?k=a&renew=60&wait=2&timeout=3"]

@@ -1,9 +1,10 @@
+import asyncio
 import socket
 from collections.abc import Callable
 
 import pytest
 
-from gossip.client import Client, NotReachable, RequestRefused, connections
+from gossip.client import AsyncClient, Client, NotReachable, RequestRefused, connections
 from gossip.commands.demo.nodes import free_ports
 from tests.support.fakes import TinyServer
 from tests.support.nodes import wait_until
@@ -207,3 +208,16 @@ def test_without_url_the_client_finds_a_node_that_starts_later(monkeypatch: pyte
         with scripted_node([STATS], [OK]) as node:
             monkeypatch.setattr(connections, "DEFAULT_URLS", (node.url,))
             assert client.get("a") == b"1"
+
+
+def test_gossipcar_url_is_the_default_url(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def get() -> bytes | None:
+        async with AsyncClient() as client:
+            return await client.get("b")
+
+    with scripted_node([OK], [OK]) as node, scripted_node([OK]) as other:
+        monkeypatch.setenv("GOSSIPCAR_URL", node.url)
+        with Client() as default, Client(other.url) as explicit:
+            assert default.get("a") == explicit.get("c") == b"1"
+        assert asyncio.run(get()) == b"1"
+        assert (node.lines, other.lines) == (["GET /map/a", "GET /map/b"], ["GET /map/c"])
