@@ -6,8 +6,10 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from gossip.api.collections_json import collection_json, is_collection
 from gossip.clock import MICROS
 from gossip.http.response import OCTET_STREAM, Headers, HttpError, Response, http_date
+from gossip.store.collection import MAX_JSON_GROWTH, type_of
 from gossip.store.entry import (
     MAX_TYPE_BYTES,
     Entry,
@@ -38,6 +40,8 @@ MAX_JSON_BYTES = 32 * 2**20
 
 _MAX_ESCAPED = 6
 """The most bytes that JSON escaping makes of one byte: a control character becomes `\\u001f`, for example."""
+_MAX_QUOTED_COLLECTION = 2 * MAX_JSON_GROWTH
+"""The most bytes for one stored byte of a hash or set, when its JSON is quoted as a string within other JSON."""
 _KEY_OVERHEAD, _ENTRY_OVERHEAD = 4, 160
 """Upper bounds in bytes for the JSON syntax around a key in a list, and for an entry's field names and metadata."""
 
@@ -71,18 +75,18 @@ def entries_response(entries: Mapping[bytes, Entry]) -> Response:
 def max_json_bytes(keys: Iterable[bytes] = (), entries: Iterable[tuple[bytes, Entry]] = ()) -> int:
     """Returns an upper bound in bytes for the JSON of a list of `keys` plus an object of `entries`."""
     return sum(_MAX_ESCAPED * len(key) + _KEY_OVERHEAD for key in keys) + sum(
-        _MAX_ESCAPED * entry_size(key, entry) + _ENTRY_OVERHEAD for key, entry in entries
+        (_MAX_QUOTED_COLLECTION if is_collection(entry) else _MAX_ESCAPED) * entry_size(key, entry) + _ENTRY_OVERHEAD
+        for key, entry in entries
     )
 
 
 def entry_to_json(entry: Entry) -> dict[str, Any]:
     """Returns the JSON object with an entry's value and metadata. The entry must not be a tombstone."""
-    value = entry.value or b""
-    try:
-        content = {"value": value.decode()}
-    except UnicodeDecodeError:
-        content = {"base64": base64.b64encode(value).decode()}
-    content_type = content_type_of(entry.attributes)
+    if collection := collection_json(entry):
+        # The JSON is quoted, because clients expect each `value` to be a string.
+        content, content_type = {"value": collection.decode(), "type": type_of(entry).value}, JSON.encode()
+    else:
+        content, content_type = _value_to_json(entry.value or b""), content_type_of(entry.attributes)
     stamp, origin = write_of(entry)
     return {
         **content,
@@ -91,6 +95,13 @@ def entry_to_json(entry: Entry) -> dict[str, Any]:
         "expiry": expiry_of(entry.attributes) or None,
         **({"contentType": content_type.decode("latin-1")} if content_type else {}),
     }
+
+
+def _value_to_json(value: bytes) -> dict[str, str]:
+    try:
+        return {"value": value.decode()}
+    except UnicodeDecodeError:
+        return {"base64": base64.b64encode(value).decode()}
 
 
 def etag(entry: Entry) -> str:
@@ -124,8 +135,11 @@ def entry_headers(entry: Entry) -> Headers:
 
 
 def value_response(entry: Entry) -> Response:
-    """Returns a 200 response whose body is the entry's raw value, with its content type and metadata headers."""
-    return Response(200, (entry.value or b"",), _content_type(entry), entry_headers(entry) + _SANDBOXED)
+    """Returns a 200 response whose body is the entry's value, with its content type and metadata headers."""
+    headers = entry_headers(entry) + _SANDBOXED
+    if is_collection(entry) and (collection := collection_json(entry)):
+        return Response(200, (collection,), JSON, (*headers, ("Gossip-Type", type_of(entry).value)))
+    return Response(200, (entry.value or b"",), _content_type(entry), headers)
 
 
 def _content_type(entry: Entry) -> str:

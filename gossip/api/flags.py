@@ -10,6 +10,7 @@ import threading
 from functools import lru_cache
 from typing import Any, NamedTuple
 
+from gossip.api.collections_json import shown_value
 from gossip.api.conditions import matches_etag
 from gossip.api.encoding import JSON, max_json_bytes
 from gossip.api.events import KeyFilter
@@ -216,7 +217,7 @@ def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
     The stored value is read as `on` or `off`, as JSON, or else as a string. Raises _EvaluationError if it is not text.
     """
     try:
-        text = to_utf8(entry.value or b"").decode()
+        text = to_utf8(shown_value(entry)).decode()
     except UnicodeDecodeError:
         raise _EvaluationError(
             "PARSE_ERROR", "the value of this flag is not valid UTF-8; write it as text or JSON"

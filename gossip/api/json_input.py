@@ -14,13 +14,12 @@ from contextlib import suppress
 from itertools import accumulate
 from typing import Any, TypeGuard
 
+from gossip.api.collections_json import refuse_marker
 from gossip.api.encoding import validate_content_type
 from gossip.api.parameters import validate_key
 from gossip.api.text import ONE_OBJECT, explain_json_error
 from gossip.http.response import HttpError
-from gossip.store.entry import (
-    encode_attributes,
-)
+from gossip.store.entry import content_type_of, encode_attributes
 
 MAX_ITEMS = 1_000
 """Maximum number of keys in one bulk write. A write of this size blocks other writes for about 10 ms."""
@@ -38,7 +37,20 @@ _ALL_BYTES_BUT_BRACKETS = bytes(set(range(256)) - set(b"[]{}"))
 _ITEM = '{"value": "text"} or {"base64": "dGV4dA=="}'
 _FORM = 'a JSON object is needed, such as {"key": {"value": "text"}}'
 
-_KNOWN_FIELDS = {"value", "base64", "ttl", "expiry", "contentType", "stamp", "origin", "etag", "key", "event", "id"}
+_KNOWN_FIELDS = {
+    "value",
+    "base64",
+    "ttl",
+    "expiry",
+    "contentType",
+    "type",
+    "stamp",
+    "origin",
+    "etag",
+    "key",
+    "event",
+    "id",
+}
 """The JSON fields of an entry that cause no warning: those of a write, and those that the node itself outputs."""
 
 MIN_EXPIRY, MAX_EXPIRY = 10**15, 10**17
@@ -82,6 +94,8 @@ def parse_items(
         )
         for key, item in items.items()
     }
+    for _, attributes in parsed.values():
+        refuse_marker(content_type_of(attributes))
     # Unknown fields cause only a warning, because the API promises to ignore them.
     if unknown := {name for item in items.values() for name in item} - _KNOWN_FIELDS:
         log.warning("unknown JSON fields ignored", extra={"fields": ",".join(sorted(unknown))[:100]})

@@ -2,10 +2,12 @@
 `/map/<key>`.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
+from gossip.api.collections_json import is_collection, max_collection_bytes, refuse_marker, shown_value
 from gossip.api.conditions import has_condition, is_not_modified, write_condition
 from gossip.api.encoding import (
+    MAX_JSON_BYTES,
     SAME_ORIGIN_HEADER,
     entries_response,
     entry_headers,
@@ -24,6 +26,7 @@ from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes, wri
 from gossip.http.request import Request
 from gossip.http.response import OCTET_STREAM, HttpError, Response
 from gossip.net.connection import COALESCE_BYTES
+from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.service.keyspace import Keyspace
 from gossip.store.entry import REVISED_SEED_TIME, Entry, entry_size
 from gossip.store.errors import StoreDraining, WriteRefused
@@ -52,21 +55,40 @@ def read_values(services: ApiServices, request: Request) -> Response:
         raise HttpError(422, "no key given; name the keys to read: GET /map?k=<key>&k=<key>")
     if (parameters or b"accept" in head.headers) and asks_for_json(head):
         return _read_json(services.keyspace, request, keys)
-    lines = _lines(services.keyspace, keys)
+    lines = _lines(request, services.keyspace.get_many(keys))
     return Response(200, lines, OCTET_STREAM, SAME_ORIGIN_HEADER) if lines else ABSENT
 
 
-def _lines(keyspace: Keyspace, keys: tuple[bytes, ...]) -> list[bytes]:
-    """Returns the `key=value` lines for the keys that have a value, as chunks of a response body."""
+def _lines(request: Request, found: Sequence[tuple[bytes, Entry]]) -> list[bytes]:
+    """Returns a `key=value` line for each (key, entry), as chunks of a response body."""
     lines: list[bytes] = []
-    copied_bytes = SMALL_VALUE_BYTES if len(keys) <= _FEW_KEYS else 0
-    for key, entry in keyspace.get_many(keys):
+    copied_bytes = SMALL_VALUE_BYTES if len(found) <= _FEW_KEYS else 0
+    has_collections = False
+    for key, entry in found:
         value = entry.value or b""
+        if entry.attributes and is_collection(entry):
+            if not has_collections:
+                has_collections = True
+                _prepare_for_collections(request, [entry for _, entry in found])
+            value = shown_value(entry)
         if len(value) < copied_bytes:
             lines.append(b"%b=%b\n" % (key, value))
         else:
             lines += (key, b"=", value, b"\n")
     return lines
+
+
+def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None:
+    """Gets a worker thread and memory for the JSON of the hashes and sets among the entries, if they are large.
+
+    Raises HttpError 422 if they are too large for one response.
+    """
+    size = max_collection_bytes(entries)
+    if size > MAX_JSON_BYTES and len(entries) > 1:
+        raise HttpError(422, "the hashes and sets are too large for one response; read fewer keys at once")
+    if size > SMALL_BODY_BYTES:
+        request.require_thread()
+        request.reserve_memory(size)
 
 
 def _read_json(keyspace: Keyspace, request: Request, keys: tuple[bytes, ...]) -> Response:
@@ -157,12 +179,15 @@ def read_value(services: ApiServices, request: Request) -> Response:
         has_date = not keyspace.is_counter(key) and entry.stamp > REVISED_SEED_TIME
         if is_not_modified(headers, entry, has_date):
             return Response(304, headers=entry_headers(entry))
+    if entry.attributes and is_collection(entry):
+        _prepare_for_collections(request, (entry,))
     return value_response(entry)
 
 
 def write_value(services: ApiServices, request: Request) -> Response:
     """Stores the body, with its content type, under the key in the path: 201 for a new key, 204 for an overwrite."""
     content_type = validate_content_type(request.head.headers.get(b"content-type", b""))
+    refuse_marker(content_type)
     return _write(services, request, _path_key(request), parse_query(request.head.query).parameters, content_type)
 
 

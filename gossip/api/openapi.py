@@ -44,6 +44,7 @@ ORIGIN: Spec = {
     "description": "ID of the node that wrote it; a node gets a new ID when it starts",
 }
 FINGERPRINT: Spec = {"type": "string", "pattern": "^[0-9a-f]{16}$"}
+VALUE_TYPE: Spec = {"type": "string", "description": "`hash` or `set` if the value is the JSON of a Redis hash or set"}
 TTL: Spec = {
     "type": "number",
     "exclusiveMinimum": 0,
@@ -105,6 +106,7 @@ VALUE_HEADERS = {
     "Last-Modified": _header(STRING),
     "Gossip-Origin": _header(ORIGIN),
     "Gossip-Expiry": _header(MICROS, required=False),
+    "Gossip-Type": _header(VALUE_TYPE, required=False),
 }
 
 ERRORS = {
@@ -437,7 +439,14 @@ def _keys(max_items: int | None = None, required: bool = True) -> Spec:
 def _schemas() -> Spec:
     number = {"type": "number"}
     value = {"value": {**STRING, "description": "the value, if it is valid UTF-8"}, "base64": BASE64}
-    entry = {**value, "stamp": MICROS, "origin": ORIGIN, "expiry": _or_null(MICROS), "contentType": STRING}
+    entry = {
+        **value,
+        "stamp": MICROS,
+        "origin": ORIGIN,
+        "expiry": _or_null(MICROS),
+        "contentType": STRING,
+        "type": VALUE_TYPE,
+    }
     content_type = {"type": "string", "maxLength": 255, "pattern": "^([!-~][ -~]*)?$"}
     expiry = {
         **MICROS,
@@ -459,6 +468,7 @@ def _schemas() -> Spec:
         "origin": ORIGIN,
         "name": {**STRING, "description": "host name of the pod"},
         "version": STRING,
+        "older": {"type": "boolean"},
         "address": _or_null(STRING),
         "agrees": {"type": "boolean"},
         "agreesSinceSecs": number,
@@ -479,7 +489,7 @@ def _schemas() -> Spec:
     }
     return {
         "Problem": _object({"error": {**STRING, "description": "what to do"}, "status": COUNT}),
-        "Entry": _object(entry, optional=("value", "base64", "expiry", "contentType")),
+        "Entry": _object(entry, optional=("value", "base64", "expiry", "contentType", "type")),
         "Item": {**_object(item, optional=item), "description": "`value` or `base64` is needed"},
         "Page": _object(page, optional=("entries",)),
         "Deleted": _object({"deleted": COUNT, "next": _or_null(KEY)}),
@@ -488,7 +498,7 @@ def _schemas() -> Spec:
         "Flag": _object(flag, optional=flag),
         "Flags": _object({"flags": _array(_ref("Flag"))}),
         "Peers": _object(peers),
-        "Peer": _object(peer, optional=("name", "version")),
+        "Peer": _object(peer, optional=("name", "version", "older")),
     }
 
 

@@ -17,6 +17,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from gossip.api.collections_json import is_collection
 from gossip.api.encoding import json_response, max_json_bytes
 from gossip.api.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock
 from gossip.api.keys import entries_with_prefix
@@ -26,6 +27,7 @@ from gossip.api.writes import Write, expiry_after, write_error
 from gossip.http.request import BodyLimit, Request
 from gossip.http.response import OCTET_STREAM, HttpError, Response
 from gossip.service.keyspace import Item, Keyspace
+from gossip.store.collection import to_json
 from gossip.store.entry import (
     MAX_KEY_BYTES,
     NO_EVICT,
@@ -183,6 +185,9 @@ def _parse_record(services: ApiServices, line: bytes) -> _Record:
         attributes += NO_EVICT
     if fields.get("leaseFlags"):
         attributes = replace_lease_flags(attributes, fields["leaseFlags"])
+    entry = Entry(stamp=0, origin=0, value=value, attributes=attributes)
+    if is_collection(entry) and to_json(entry) is None:
+        raise HttpError(422, "this hash or set is damaged; remove the line, or export again")
     return _Record(key, Item(value, attributes), is_counter=fields.get("counter", False))
 
 

@@ -5,6 +5,7 @@
 
 import re
 
+from gossip.api.collections_json import max_collection_bytes
 from gossip.api.conditions import write_condition
 from gossip.api.encoding import JSON, etag, value_response
 from gossip.api.parameters import has_parameter, parse_query, parse_seconds
@@ -92,7 +93,12 @@ def takes_large_value(services: ApiServices, request: Request) -> bool:
     The deleted value has left the store, so the response must first reserve memory for it, which may block.
     """
     entries = map(services.keyspace.peek, parse_query(request.head.query).keys)
-    return any(entry and len(entry.value or b"") > SMALL_BODY_BYTES for entry in entries)
+    return any(_response_bytes(entry) > SMALL_BODY_BYTES for entry in entries)
+
+
+def _response_bytes(entry: Entry | None) -> int:
+    """Returns an upper bound in bytes for the body of the response that has an entry's value."""
+    return max_collection_bytes((entry,)) or len(entry.value or b"") if entry else 0
 
 
 def take_value(services: ApiServices, request: Request) -> Response:
@@ -103,9 +109,7 @@ def take_value(services: ApiServices, request: Request) -> Response:
     write, condition = Write(services, parameters), write_condition(request.head.headers)
     if len(keys) != 1:
         raise HttpError(422, "name one key to take: POST /take?k=<key>")
-    request.read_within_budget(
-        lambda: write.keyspace.peek(keys[0]), lambda entry: len(entry.value or b"") if entry else 0
-    )
+    request.read_within_budget(lambda: write.keyspace.peek(keys[0]), _response_bytes)
     taken: list[Entry | None] = []
 
     def take(entry: Entry | None) -> bool:

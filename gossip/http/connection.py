@@ -9,7 +9,7 @@ paths share the parser, the router and the request cache.
 - Parking: a response that waits for acks leaves its connection on the event loop, without a thread. If the client
   sends more meanwhile, a worker thread takes over, because later requests must wait, too.
 - Endpoints run once: an endpoint is never interrupted and restarted, so the connection decides beforehand whether the
-  request needs a worker thread.
+  request needs a worker thread. Only a read may ask for its own restart, with `Request.require_thread`.
 """
 
 import logging
@@ -133,6 +133,8 @@ class Connection(PipelinedConnection):
                 if endpoint.blocks_now and endpoint.blocks_now(request):
                     break
                 response = endpoint.answer(request)
+            except NeedsThread:
+                break
             except HttpError as error:
                 response, self.lingering = error.response, error.close
             except Exception:
@@ -210,8 +212,10 @@ class Connection(PipelinedConnection):
             if not (self.partial and self.partial.is_timed_out):
                 raise
             response, close = request_timeout(incomplete.part).response, True
-        except (ClientGone, NeedsThread):
+        except ClientGone:
             raise
+        except NeedsThread:
+            self.reader.restart_in_thread()
         except StreamResponse as stream:
             assert request
             self._begin_stream(stream, request, method_label)

@@ -11,6 +11,7 @@ from typing import NamedTuple, TypeVar
 from gossip.http.parser import RequestHead
 from gossip.http.reader import Reader
 from gossip.http.response import HttpError, Response, StreamResponse
+from gossip.net.errors import NeedsThread
 from gossip.net.limits import SMALL_BODY_BYTES
 
 T = TypeVar("T")
@@ -82,6 +83,11 @@ class Request:
         """
         return self._reader is not None and self._reader.may_block
 
+    def require_thread(self) -> None:
+        """On the event loop, ends the endpoint's call, so that a worker thread calls it again. Only for reads."""
+        if self._reader and not self._reader.may_block:
+            raise NeedsThread
+
     def reserve_memory(self, count: int) -> None:
         """Replaces the body's reservation in the memory budget by `count` bytes for the response. Raises HttpError 503.
 
@@ -138,7 +144,8 @@ class Request:
 class Endpoint(NamedTuple):
     """A request handler, with the information that the server needs to choose a thread and to limit the body.
 
-    The handler runs exactly once for each request and is never restarted, so it may have side effects in any order.
+    The handler runs once for each request, so it may have side effects in any order, unless it calls
+    `Request.require_thread`.
     """
 
     answer: Callable[[Request], Response]

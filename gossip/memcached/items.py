@@ -7,6 +7,7 @@ Invariants:
 - Local conditions: `add`, `replace`, `cas`, `append` and `prepend` check this node's replica only, as conditional
   writes over HTTP do.
 - Counters: `incr` and `decr` change a PN-counter CRDT, so that increments at several nodes add up.
+- Strings only: a hash or set of a Redis client is a miss, as for Redis' MGET. `set`, `touch` and `delete` still apply.
 """
 
 import re
@@ -20,6 +21,7 @@ from gossip.memcached.arguments import CommandError
 from gossip.metrics import LabelledCounter
 from gossip.service.keyspace import Item, Keyspace, is_absent
 from gossip.service.services import Services
+from gossip.store.collection import MIN_ATTRIBUTES_BYTES, ValueType, type_of
 from gossip.store.entry import (
     MAX_TTL_SECONDS,
     Entry,
@@ -72,6 +74,10 @@ def cas_id(entry: Entry) -> int:
     return version_of(entry) & _MAX_CAS_ID
 
 
+def _is_string(entry: Entry) -> bool:
+    return len(entry.attributes) < MIN_ATTRIBUTES_BYTES or type_of(entry) is ValueType.STRING
+
+
 def _check_cas(entry: Entry, cas: int | None) -> None:
     """Raises CommandError if the client has sent a CAS ID and the entry has a different one."""
     if cas is not None and cas_id(entry) != cas:
@@ -102,12 +108,19 @@ class Items:
         self._keyspace = keyspace
         self._count_hits = services.metrics.cache_hits.add
         self.count_miss = services.metrics.cache_misses.add
-        self.find = keyspace.peek
+
+    def find(self, key: bytes) -> Entry | None:
         """Returns a key's entry, or None, without counting a hit or miss and without touching the key for LRU."""
+        entry = self._keyspace.peek(key)
+        return entry if entry and _is_string(entry) else None
 
     def read(self, keys: Sequence[bytes]) -> Found:
         """Returns (key, entry) for each key that has a value, in the order given, and counts hits and misses."""
         found = self._keyspace.get_many(keys)
+        for _, entry in found:
+            if len(entry.attributes) >= MIN_ATTRIBUTES_BYTES:  # rare, so the usual read builds no second list
+                found = [hit for hit in found if _is_string(hit[1])]
+                break
         if found:
             self._count_hits(len(found))
         if len(found) < len(keys):
@@ -121,10 +134,11 @@ class Items:
         """
         found: Found = []
         for key in keys:
-            found += self.read((key,))
-            # `touch` raises WriteRefused if the key has no value, but for a read that is only a miss.
-            with suppress(WriteRefused):
-                self.touch(key, exptime)
+            if hits := self.read((key,)):
+                found += hits
+                # The read succeeds even if the TTL can't be set, for example because the key was just deleted.
+                with suppress(WriteRefused):
+                    self.touch(key, exptime)
         return found
 
     def count_read(self, key: bytes, is_hit: bool) -> None:
@@ -183,7 +197,7 @@ class Items:
         """Appends (`at_end`) or prepends bytes to an existing value; with `cas`, only if the value has this CAS ID."""
 
         def change(old: Entry | None) -> Item | None:
-            if old is None:
+            if old is None or not _is_string(old):
                 return None
             _check_cas(old, cas)
             value = (old.value or b"") + added if at_end else added + (old.value or b"")
@@ -198,7 +212,7 @@ class Items:
         As in memcached, the result wraps around at 2**64, and does not go below 0.
         """
         while True:
-            entry = self.find(key)
+            entry = self._keyspace.peek(key)
             if entry is None:
                 raise CommandError(NOT_FOUND)
             _check_cas(entry, cas)
@@ -265,7 +279,7 @@ class Items:
         """
 
         def change(old: Entry | None) -> Item | None:
-            if old is None:
+            if old is None or not _is_string(old):
                 return None
             _check_cas(old, cas)
             expires_at = expiry_of(old.attributes) if exptime is None else self._expires_at(exptime)

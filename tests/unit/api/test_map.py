@@ -9,6 +9,7 @@ from gossip.http.reader import Reader
 from gossip.http.request import Request
 from gossip.http.response import Response, text_response
 from gossip.net.limits import Limits, MemoryBudget
+from gossip.store.collection import Fields, ValueType, collection_attributes
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, request_of, socket_with, text_of
@@ -314,7 +315,9 @@ def test_headers_of_a_single_value_are_in_the_openapi_document(api: Api) -> None
         "Cache-Control", "Content-Security-Policy", "Cross-Origin-Resource-Policy", "X-Content-Type-Options",
     }  # fmt: skip
     described = document()["paths"]["/map/{key}"]["get"]["responses"]["200"]["headers"]
-    assert {*dict(api.get("/map/a").headers)} - for_browsers == {*described}
+    api.store.write(b"set", Fields.of({b"a": b""}).encoded, collection_attributes(ValueType.SET, 0))
+    sent = {name for key in ("a", "set") for name, _ in api.get(f"/map/{key}").headers}
+    assert sent - for_browsers == {*described}
 
 
 def test_single_value_has_its_expiry_as_a_header(api: Api) -> None:
