@@ -29,8 +29,8 @@ from gossip.units import to_seconds
 
 _TOO_FEW_PEERS = "too few peers acked the write in time"
 _DEMO = (
-    "Start a cluster on this machine, write to it every few seconds, and show how the writes spread. Type k 3 and "
-    "Enter to kill node 3, r 3 to restart it, and q to quit. This also stops all nodes."
+    "Start a cluster on this machine, write to it every few seconds, and show how the writes replicate. Each node has "
+    "a Redis port, a memcached port, and an HTTP port with a status page. Type help and Enter for the demo's commands."
 )
 _DOCTOR = (
     "Check the settings, name lookup, ports, peers and clocks of a node, and say how to fix problems. Run it with the "

@@ -16,8 +16,7 @@ from pathlib import Path
 from gossip.client import Client, GossipcarError
 
 STARTING, UP, KILLED, ENDED = "starting", "up", "killed", "ended"
-"""States of a demo node, as the demo displays them. KILLED means killed by the demo; ENDED means that the process
-exited."""
+"""States of a demo node. KILLED means killed by the demo; ENDED means that the process exited."""
 
 GREETING = "greeting"
 """The key that the demo invites the user to write, and whose value it shows for each node."""
@@ -52,6 +51,7 @@ class DemoNode:
         client_port, self.memcached_port, self.redis_port, peer_port = ports
         self.number = number
         self.url = f"http://{_LOOPBACK}:{client_port}"
+        self.redis_url = f"redis://{_LOOPBACK}:{self.redis_port}"
         self.client = Client(self.url, timeout=_TIMEOUT_SECONDS)
         self.state = KILLED
         self.stats: dict[str, str] | None = None
@@ -63,6 +63,7 @@ class DemoNode:
             *(f"--client-host={_LOOPBACK}", f"--client-port={client_port}"),
             *(f"--memcached-port={self.memcached_port}", f"--redis-port={self.redis_port}"),
             *(f"--peer-host={_LOOPBACK}", f"--peer-port={peer_port}", "--service-dns-name=", "--my-pod-ip="),
+            f"--my-pod-name=node-{number}",
             *_WITHOUT_CREDENTIALS,
         ]
         self._log = tempfile.TemporaryFile()  # noqa: SIM115

@@ -22,13 +22,13 @@ from gossip.client import GossipcarError
 from gossip.commands import DONE, FAILED, fail, write_line
 from gossip.commands.demo.nodes import ENDED, GREETING, KILLED, STARTING, UP, DemoNode, running_nodes
 
-TITLE = "These nodes share one map. Write at one of them, for example in another terminal:"
-HINT = "Type kill 3 and Enter to kill node 3, start 3 to start it again, quit to end."
+HINT = "Type kill 3, start 3, help or quit, and press Enter."
 
-_HEADINGS = ("node", "address", "state", "keys", "in sync", "last write", GREETING)
+_HEADINGS = ("node", "HTTP and status page", "Redis port", "state", "keys", "last write", GREETING)
 _ALIGNED_RIGHT = ("node", "keys")
 _MAX_MESSAGES = 6
-"""Number of recent status messages that the terminal display shows below the table of nodes."""
+"""Number of recent status messages that the terminal display shows below the table of nodes. With 5 nodes, the whole
+display fits into 80 columns and 24 lines."""
 
 _CLEAR_SCREEN, _CLEAR_BELOW, _CLEAR_LINE = "\x1b[2J", "\x1b[J", "\x1b[K"
 _SAVE_CURSOR, _RESTORE_CURSOR, _MOVE_TO = "\x1b7", "\x1b8", "\x1b[{};1H"
@@ -43,7 +43,7 @@ _FIRST_WRITE_SECONDS = 1.0
 not up yet."""
 _WRITE_SECONDS = 2.0
 _POLL_SECONDS = 0.3
-"""Seconds after a write during which the demo polls the other nodes in a tight loop, to measure replication lag."""
+"""Seconds after a write during which the demo polls the other nodes in a tight loop, to measure replication latency."""
 _WRITE_TIMEOUT = 10.0
 """Seconds after which the demo stops waiting for a write to reach all nodes."""
 
@@ -54,10 +54,10 @@ class Row(NamedTuple):
     """One node's row in the demo's table, as text."""
 
     node: str
-    address: str
+    url: str
+    redis_port: str
     state: str
     keys: str = "-"
-    in_sync: str = "-"
     last_write: str = "-"
     greeting: str = "-"
 
@@ -71,13 +71,45 @@ def format_table(rows: Sequence[Row]) -> list[str]:
     return ["  ".join(line).rstrip() for line in zip(*columns, strict=True)]
 
 
+def _introduction(nodes: Sequence[DemoNode]) -> list[str]:
+    """Returns the lines that invite the user to write at one node and to read at another."""
+    first, second = nodes[:2]
+    return [
+        "These nodes share one map. In another terminal, write at node 1, read at node 2:",
+        f"  redis-cli -p {first.redis_port} set {GREETING} hello",
+        f"  curl {second.url}/map/{GREETING}",
+        "Open a node's HTTP address in a browser to see its status page.",
+    ]
+
+
+def _help(nodes: Sequence[DemoNode]) -> list[str]:
+    """Returns the reply to `help`, in at most `_MAX_MESSAGES` lines."""
+    return [
+        "kill N    kills node N, as a crash would; the other nodes keep the map",
+        "start N   starts node N again; it copies the map from its peers",
+        "quit      stops all nodes and ends the demo",
+        "last write: replication latency of a key that the demo writes every 2 seconds",
+        f"Write over HTTP: curl -X PUT -d hello {nodes[0].url}/map/{GREETING}",
+        f"memcached ports: {', '.join(str(node.memcached_port) for node in nodes)}",
+    ]
+
+
 class Lines:
     """The demo's display when standard output is not a terminal: prints each message as a line, and draws no table."""
 
-    def introduce(self, example: str, addresses: Sequence[str]) -> None:
-        """Shows the introduction once all nodes are up: an example `curl` command, and the address of each node."""
-        for line in (TITLE, example, *addresses, HINT):
+    def introduce(self, nodes: Sequence[DemoNode]) -> None:
+        """Shows example commands and the addresses of each node. Call this once all nodes are up."""
+        addresses = [f"node {node.number}: {node.url} {node.redis_url}" for node in nodes]
+        for line in (*_introduction(nodes), *addresses, HINT):
             write_line(line)
+
+    def show_help(self, lines: Sequence[str]) -> None:
+        """Shows the reply to the command `help`."""
+        for line in lines:
+            write_line(line)
+
+    def hide_help(self) -> None:
+        """Shows the status messages again, if the help has covered them."""
 
     def say(self, message: str) -> None:
         """Shows a status message to the user."""
@@ -96,18 +128,28 @@ class Screen(Lines):
     def __init__(self) -> None:
         self._messages: deque[str] = deque(maxlen=_MAX_MESSAGES)
         self._drawn = False
-        self._example = ""
+        self._introduction: Sequence[str] = ()
+        self._help: Sequence[str] = ()
+        """The help, while it takes the place of the messages, which would otherwise push it off the screen."""
 
-    def introduce(self, example: str, addresses: Sequence[str]) -> None:
-        # Keep the example `curl` command for `draw`. Ignore `addresses`, which the table of nodes shows anyway.
-        self._example = example
+    def introduce(self, nodes: Sequence[DemoNode]) -> None:
+        self._introduction = _introduction(nodes)
+        self._drawn = False  # the introduction moves the prompt down
+
+    def show_help(self, lines: Sequence[str]) -> None:
+        self._help = lines
+
+    def hide_help(self) -> None:
+        self._help = ()
 
     def say(self, message: str) -> None:
         self._messages.append(message)
 
     def draw(self, rows: Sequence[Row], typed: bool) -> None:
-        blank = [""] * (_MAX_MESSAGES - len(self._messages))
-        lines = [TITLE, self._example, "", *format_table(rows), "", *self._messages, *blank, "", HINT]
+        messages = self._help or self._messages
+        blank = [""] * (_MAX_MESSAGES - len(messages))
+        hint = "Press Enter to close the help." if self._help else HINT
+        lines = [*self._introduction, "", *format_table(rows), "", *messages, *blank, "", hint]
         width = shutil.get_terminal_size().columns
         table = "".join(f"{_MOVE_TO.format(row)}{line[:width]}{_CLEAR_LINE}" for row, line in enumerate(lines, 1))
         prompt = f"{_MOVE_TO.format(len(lines) + 1)}{_CLEAR_BELOW}> "
@@ -157,7 +199,7 @@ class NodeNotStarted(Exception):
 
 
 class Write:
-    """A test key that the demo wrote at one node, and the replication lag with which it reached each other node."""
+    """A test key that the demo wrote at one node, and the replication latency with which it reached each other node."""
 
     def __init__(self, number: int, node: DemoNode, nodes: Sequence[DemoNode]) -> None:
         """Writes the key `demo/<number>` at `node`, and starts timing its replication to `nodes`.
@@ -186,7 +228,7 @@ class Write:
     def poll(self) -> None:
         """Reads the written key at each node that lacks it, and records when the key appears.
 
-        Polls in a loop shortly after the write, to measure replication lag precisely, and later once per call.
+        Polls in a loop shortly after the write, to measure replication latency precisely, and later once per call.
         """
         while True:
             for node in self.missing_at:
@@ -199,7 +241,7 @@ class Write:
             time.sleep(0.001)
 
     def status_at(self, node: DemoNode) -> str:
-        """Returns the "last write" cell for `node` in the demo's table of nodes, such as the replication lag."""
+        """Returns the "last write" cell for `node` in the demo's table of nodes, such as the replication latency."""
         if node is self.node:
             return "wrote it"
         if node.number in self._seconds:
@@ -231,10 +273,9 @@ class Demo:
         self._all_started = False
         self._next_write = 0.0
         self._write: Write | None = None
-        """The most recent test write, whose replication lag the table shows; None before the first."""
+        """The most recent test write, whose replication latency the table shows; None before the first."""
         self._replicating: Write | None = None
-        """The write that the demo made to measure replication lag, while it is still replicating; otherwise None. The
-        demo starts no new one until then."""
+        """The latest test write until it has reached all nodes; otherwise None. Meanwhile no new write begins."""
         self._sync_status = ""
         self._greeting: str | None = None
         self._typed = False
@@ -253,13 +294,16 @@ class Demo:
         self._typed = False
 
     def run_command(self, line: str) -> None:
-        """Runs a line that the user typed: `kill <node number>`, `start <node number>`, `quit`, or a short form."""
+        """Runs a line that the user typed: `kill <node number>`, `start <node number>`, `help` or `quit`."""
         self._typed = True
+        self._display.hide_help()
         typed = re.fullmatch(r"([a-z]*)\s*(?:node\s*)?([0-9]*)", line.strip().lower())
         word, number = typed.groups() if typed else ("", "")
         node = next((node for node in self._nodes if str(node.number) == number), None)
         if word in (_QUIT, "quit", "exit"):
             self.is_running = False
+        elif word in ("h", "help") or line.strip() == "?":
+            self._display.show_help(_help(self._nodes))
         elif word in ("k", "kill") and node and self._all_started:
             node.kill()
             self._display.say(f"node {node.number} was killed")
@@ -282,11 +326,7 @@ class Demo:
         missing = [node for node in self._nodes if node.state != UP]
         ended = [node for node in missing if node.state == ENDED]
         if not missing:
-            example = f"curl -X PUT -d hello '{self._nodes[0].url}/map/{GREETING}'"
-            self._display.introduce(example, [f"node {node.number}: {node.url}" for node in self._nodes])
-            self._display.say(f"Redis clients can use redis://localhost:{self._nodes[0].redis_port}")
-            ports = ", ".join(str(node.memcached_port) for node in self._nodes)
-            self._display.say(f"memcached clients can use the nodes at ports {ports}")
+            self._display.introduce(self._nodes)
             self._all_started = True
             self._next_write = time.monotonic() + _FIRST_WRITE_SECONDS
         elif ended or time.monotonic() > self._start_deadline:
@@ -331,10 +371,11 @@ class Demo:
         return node.stats is not None and node.stats["fingerprint"] == fingerprints.most_common(1)[0][0]
 
     def _row(self, node: DemoNode) -> Row:
-        number, last_write = str(node.number), self._write.status_at(node) if self._write else "-"
-        if node.stats:
-            in_sync = "yes" if self._is_in_sync(node) else "no"
-            return Row(number, node.url, node.state, node.stats["entries"], in_sync, last_write, node.greeting or "-")
-        if node.state == UP:
-            return Row(number, node.url, "silent", last_write=last_write)
-        return Row(number, node.url, node.state)
+        row = Row(str(node.number), node.url, str(node.redis_port), node.state)
+        if node.state != UP:
+            return row
+        row = row._replace(last_write=self._write.status_at(node) if self._write else "-")
+        if not node.stats:
+            return row._replace(state="silent")
+        state = "in sync" if self._is_in_sync(node) else "differs"
+        return row._replace(state=state, keys=node.stats["entries"], greeting=node.greeting or "-")

@@ -28,10 +28,10 @@ class Demo:
         self.process = process
         self._lines: queue.Queue[str] = queue.Queue()
         threading.Thread(target=self._read, daemon=True).start()
-        self.example = self.wait_for("curl .*")[0]
-        self.urls = [self.wait_for(rf"node {number}: (http://127\.0\.0\.1:\d+)")[1] for number in (1, 2, 3)]
-        ports = self.wait_for(r"memcached clients can use the nodes at ports (\d+), (\d+), (\d+)")
-        self.memcached_ports = [int(port) for port in ports.groups()]
+        self.write_example = self.wait_for("  (redis-cli .*)")[1]
+        self.read_example = self.wait_for("  (curl .*)")[1]
+        addresses = r"(http://127\.0\.0\.1:\d+) redis://127\.0\.0\.1:\d+"
+        self.urls = [self.wait_for(f"node {number}: {addresses}")[1] for number in (1, 2, 3)]
 
     def _read(self) -> None:
         assert self.process.stdout
@@ -104,8 +104,14 @@ def test_writes_spread_and_a_killed_node_catches_up() -> None:
         demo.wait_for(r"write 1 at node [123] reached all 3 nodes after [\d,]+ ms")
         requests.put(f"{demo.urls[0]}/map?k=own", data=b"word", timeout=5)
         wait_until(lambda: demo.own_key() == "own=word\n")
-        subprocess.run(["sh", "-c", demo.example], check=True, timeout=10)
+        subprocess.run(demo.write_example.split(), check=True, timeout=10)
         demo.wait_for("greeting=hello is at all 3 nodes")
+        assert subprocess.check_output(demo.read_example.split(), timeout=10) == b"hello"
+        demo.type("help")
+        http_example = demo.wait_for("Write over HTTP: (.*)")[1]
+        memcached_port = int(demo.wait_for(r"memcached ports: \d+, \d+, (\d+)")[1])
+        subprocess.run(http_example.replace("hello", "again").split(), check=True, timeout=10)
+        demo.wait_for("greeting=again is at all 3 nodes")
         demo.type("kill 3")
         demo.wait_for("node 3 was killed")
         assert demo.nodes_up() == [1, 2]
@@ -115,7 +121,7 @@ def test_writes_spread_and_a_killed_node_catches_up() -> None:
         demo.wait_for("node 3 is up again")
         demo.wait_for("all 3 nodes in sync")
         assert demo.own_key() == "own=word\n"
-        with socket.create_connection(("127.0.0.1", demo.memcached_ports[2]), timeout=5) as client:
+        with socket.create_connection(("127.0.0.1", memcached_port), timeout=5) as client:
             client.sendall(b"get own\r\n")
             assert client.recv(100) == b"VALUE own 0 4\r\nword\r\nEND\r\n"
         demo.type("r 9")
@@ -147,9 +153,9 @@ def test_demo_ends_after_some_seconds() -> None:
 
 
 def test_terminal_shows_a_table_in_place_and_keeps_typed_text() -> None:
-    with on_a_screen([*COMMAND, "demo", "--nodes=2"], ENVIRON) as screen:
-        screen.wait_for("^node  address +state +keys  in sync  last write  greeting$")
-        up = r"http://127\.0\.0\.1:\d+  up +\d+  yes +(wrote it|[\d,]+ ms) +-$"
+    with on_a_screen([*COMMAND, "demo", "--nodes=2"], {**ENVIRON, "COLUMNS": "80"}) as screen:
+        screen.wait_for("^node  HTTP and status page +Redis port  state +keys  last write  greeting$")
+        up = r"http://127\.0\.0\.1:\d+  \d+ +in sync +\d+  (wrote it|[\d,]+ ms) +-$"
         screen.wait_for(f"^   1  {up}")
         screen.wait_for(f"^   2  {up}")
         screen.type("k")
@@ -157,9 +163,14 @@ def test_terminal_shows_a_table_in_place_and_keeps_typed_text() -> None:
         screen.wait_for(f"^write {writes + 1} at")
         screen.wait_for("^> k$")
         screen.type(" 2\n")
-        screen.wait_for(r"^   2  http://127\.0\.0\.1:\d+  killed +-  - +- +-$")
+        screen.wait_for(r"^   2  http://127\.0\.0\.1:\d+  \d+ +killed +-  - +-$")
         screen.wait_for("^> *$")
         assert screen.text.count("last write") == 1
+        screen.type("help\n")
+        screen.wait_for("^kill N .*(\n.*)+^Press Enter to close the help.$")
+        screen.type("\n")
+        screen.wait_for("^node 2 was killed$|^write .* had no other node to reach$")
+        screen.wait_for(r"^  redis-cli -p (\d+) set greeting hello\n(.*\n)+^   1  \S+  \1 ")
         screen.type("q\n")
         wait_until(lambda: screen.text and screen.process.poll() is not None)
         assert screen.process.returncode == 0
