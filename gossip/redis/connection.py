@@ -17,8 +17,10 @@ from gossip.command_port.port import Port, open_command_port
 from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.errors import ClientGone
 from gossip.net.server import Server
+from gossip.redis import strings
+from gossip.redis.arguments import parse_integer
 from gossip.redis.commands import COMMANDS
-from gossip.redis.database import Database, parse_integer
+from gossip.redis.database import Database
 from gossip.redis.executor import Executor
 from gossip.redis.multi import TransactionRunner
 from gossip.redis.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
@@ -82,12 +84,12 @@ class RedisConnection(CommandConnection[Request, Reply]):
             return None
         database = self._session.database
         if key := parse_get(packet):
-            return "get", database.get, (key,), key
+            return "get", strings.get, (database, key), key
         if args := parse_set(packet):
             if len(args) == 3:
-                return "setex", database.setex, args, args[0]
+                return "setex", strings.setex, (database, *args), args[0]
             if len(args) == 2 or args[2] in _TTL_OPTIONS:
-                return "set", database.set, args, args[0]
+                return "set", strings.set_, (database, *args), args[0]
         return None
 
     def _admit(self, request: Request) -> tuple[CommandSpec, Args]:

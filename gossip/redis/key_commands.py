@@ -1,8 +1,10 @@
 """The Redis command table's rows for the commands that read and write keys."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 
+from gossip.redis import collection, expiry, hashes, keys, sets, strings
+from gossip.redis.arguments import MAX_FLOAT_BYTES, is_integer
 from gossip.redis.database import Database
 from gossip.redis.replies import Reply
 from gossip.redis.spec import (
@@ -12,68 +14,97 @@ from gossip.redis.spec import (
     FIRST_ARG,
     NO_KEYS,
     Args,
+    Atomicity,
     CommandSpec,
+    Sizes,
     always,
     never,
+    no_sizes,
 )
 from gossip.service.keyspace import MAX_SHORT_READS
+from gossip.store.collection import encoded_bytes
+
+Handler = Callable[..., Reply]
+
+_FIRST_TWO_ARGS, _LATER_ARGS = slice(2), slice(1, None)
+_MAX_INTEGER_BYTES = 20
+
+# Kinds of rows. Each takes the command's handler, and the least and the most arguments of the command.
 
 
-def _read(run: Callable[..., Reply], min_args: int = 1, max_args: int = 1, keys: slice = FIRST_ARG) -> CommandSpec:
-    """Returns the command table's entry for a command such as GET, which reads the keys that it names.
-
-    `run` is its handler, and `keys` selects the keys from its arguments.
-    """
-    return _modify(run, min_args, max_args, keys)._replace(max_nonblocking_args=MAX_SHORT_READS)
-
-
-def _all_keys(run: Callable[..., Reply], min_args: int = 0, max_args: int = 0) -> CommandSpec:
-    """Returns the command table's entry for a command with the handler `run` that iterates over the whole database."""
-    return _modify(run, min_args, max_args, NO_KEYS)._replace(uses_all_keys=True, is_blocking=True)
-
-
-def _modify(run: Callable[..., Reply], min_args: int, max_args: int, keys: slice = FIRST_ARG) -> CommandSpec:
-    """Returns the command table's entry for a command such as DEL, which depends on existing values but stores none.
-
-    `run` is its handler, and `keys` selects the keys from its arguments.
-    """
-    return CommandSpec(run, min_args, max_args, is_on_database=True, keys=keys, needs_bootstrap=always)
-
-
-def _store(
-    run: Callable[..., Reply],
-    min_args: int,
-    max_args: int,
-    value_at: int = 1,
-    needs_bootstrap: Callable[[Args], bool] = always,
-) -> CommandSpec:
-    """Returns the command table's entry for a command with the handler `run` that stores one value, such as SET.
-
-    The value is about as long as the argument at index `value_at`. `needs_bootstrap` tells from the arguments whether
-    the command must wait until a new node has copied the map.
-    """
+def _read(run: Handler, min_args: int, max_args: int, names: slice = FIRST_ARG) -> CommandSpec:
+    """Returns the row of a command such as GET, which reads the keys that `names` selects from its arguments."""
     return CommandSpec(
         run,
         min_args,
         max_args,
         is_on_database=True,
-        keys=FIRST_ARG,
-        values=lambda args: [(args[0], args[value_at])],
-        needs_bootstrap=needs_bootstrap,
+        keys=names,
+        needs_bootstrap=always,
+        max_nonblocking_args=MAX_SHORT_READS,
     )
 
 
-def _store_pairs(run: Callable[..., Reply], needs_bootstrap: Callable[[Args], bool]) -> CommandSpec:
-    """Returns the command table's entry for a command such as MSET, whose arguments are alternating keys and values.
-
-    `run` is its handler. `needs_bootstrap` tells from the arguments whether the command must wait until a new node has
-    copied the map.
-    """
-    return _store(run, 2, ANY_NUMBER, needs_bootstrap=needs_bootstrap)._replace(keys=EVERY_OTHER_ARG, values=_pairs)
+def _all_keys(run: Handler, min_args: int, max_args: int, writes: bool = False) -> CommandSpec:
+    """Returns the row of a command such as KEYS, which iterates over the whole database."""
+    return _read(run, min_args, max_args, NO_KEYS)._replace(uses_all_keys=True, is_blocking=True, writes=writes)
 
 
-def _pairs(args: Args) -> Iterable[tuple[bytes, bytes]]:
-    return zip(args[::2], args[1::2], strict=False)
+def _write(
+    run: Handler, min_args: int, max_args: int, sizes: Sizes = no_sizes, names: slice = FIRST_ARG
+) -> CommandSpec:
+    """Returns the row of a command such as DEL or INCR, which depends on existing values but needs no reservation."""
+    return CommandSpec(
+        run, min_args, max_args, is_on_database=True, keys=names, sizes=sizes, needs_bootstrap=always, writes=True
+    )
+
+
+def _overwrite(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
+    """Returns the row of a command such as SETEX, which does not depend on existing values."""
+    return _write(run, min_args, max_args, sizes, names)._replace(needs_bootstrap=never)
+
+
+def _conditional(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
+    """Returns the row of a command such as SETNX, which reserves its keys at all nodes if writes wait for them."""
+    return _write(run, min_args, max_args, sizes, names)._replace(atomicity=lambda _: Atomicity.IF_WAITING)
+
+
+def _atomic(
+    run: Handler, min_args: int, max_args: int, sizes: Sizes = no_sizes, names: slice = FIRST_ARG
+) -> CommandSpec:
+    """Returns the row of a command such as HSET, which always reserves its keys at all nodes."""
+    return _write(run, min_args, max_args, sizes, names)._replace(atomicity=lambda _: Atomicity.ALWAYS)
+
+
+def _all_fields(row: CommandSpec) -> CommandSpec:
+    """Marks a command such as HGETALL, which decodes the whole collection of each of its keys."""
+    return row._replace(is_slow=lambda database, args: collection.is_slow(database, args[row.keys]))
+
+
+def _named_fields(row: CommandSpec) -> CommandSpec:
+    """Marks a command such as HMGET, which decodes its whole collection if it names many fields."""
+    return row._replace(is_slow=lambda database, args: collection.is_slow(database, args[:1], len(args) - 1))
+
+
+def _random_fields(row: CommandSpec) -> CommandSpec:
+    """Marks a command such as SRANDMEMBER, whose reply may be long even for a small collection."""
+
+    def is_slow(database: Database, args: Args) -> bool:
+        repeats_many = len(args) > 1 and is_integer(args[1]) and -int(args[1]) > MAX_SHORT_READS
+        return repeats_many or collection.is_slow(database, args[:1])
+
+    return row._replace(is_slow=is_slow)
+
+
+def _combine(operation: sets.Operation) -> CommandSpec:
+    """Returns the row of SUNION, SINTER or SDIFF."""
+    return _all_fields(_read(partial(sets.combine, operation=operation), 1, ANY_NUMBER, ALL_ARGS))
+
+
+def _combine_and_store(operation: sets.Operation) -> CommandSpec:
+    """Returns the row of SUNIONSTORE, SINTERSTORE or SDIFFSTORE."""
+    run = partial(sets.combine_and_store, operation=operation)
+    return _all_fields(_atomic(run, 2, ANY_NUMBER, _sum_of_sources, ALL_ARGS))
 
 
 def _reads_old_value(args: Args) -> bool:
@@ -81,44 +112,138 @@ def _reads_old_value(args: Args) -> bool:
     return any(option.upper() in (b"NX", b"XX", b"GET", b"KEEPTTL") for option in args[2:])
 
 
-# The two numbers after a handler are the least and the most arguments that the command takes.
+def _atomicity_of_set(args: Args) -> Atomicity:
+    return Atomicity.IF_WAITING if len(args) > 2 and _reads_old_value(args) else Atomicity.NEVER
+
+
+# Upper bounds for the sizes of written values. `stored` returns the bytes of a key's value before the command.
+
+
+def _argument(index: int) -> Sizes:
+    return lambda args, _: [(args[0], len(args[index]))]
+
+
+def _shard(args: Args, _: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [(args[0], len(args[0]))]  # a node's share of a counter is an entry of its own, which repeats the key
+
+
+def _at_most(size: int) -> Sizes:
+    return lambda args, _: [(args[0], size)]
+
+
+def _pairs(args: Args, _: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [*zip(args[::2], map(len, args[1::2]), strict=False)]
+
+
+def _appended(args: Args, stored: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [(args[0], stored(args[0]) + len(args[1]))]
+
+
+def _overwritten_range(args: Args, stored: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [(args[0], max(stored(args[0]), int(args[1]) + len(args[2])))] if is_integer(args[1]) else []
+
+
+def _copied(args: Args, stored: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [(args[1], stored(args[0]))]
+
+
+def _more_fields(number_bytes: int = 0) -> Sizes:
+    """`number_bytes` is the length of the longest number that the command may compute as a field's value."""
+    return lambda args, stored: [(args[0], stored(args[0]) + encoded_bytes(args[1:]) + number_bytes)]
+
+
+def _moved_member(args: Args, stored: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [(args[1], stored(args[1]) + encoded_bytes(args[2:]))]
+
+
+def _sum_of_sources(args: Args, stored: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [(args[0], sum(map(stored, {*args[1:]})))]
+
+
 KEY_COMMANDS: dict[bytes, CommandSpec] = {
-    b"GET": _read(Database.get),
-    b"MGET": _read(Database.mget, 1, ANY_NUMBER, keys=ALL_ARGS),
-    b"EXISTS": _read(Database.exists, 1, ANY_NUMBER, keys=ALL_ARGS),
-    b"TOUCH": _read(Database.touch, 1, ANY_NUMBER, keys=ALL_ARGS),
-    b"STRLEN": _read(Database.strlen),
-    b"GETRANGE": _read(Database.getrange, 3, 3),
-    b"TYPE": _read(Database.type),
-    b"TTL": _read(Database.ttl),
-    b"PTTL": _read(Database.pttl),
-    b"EXPIRETIME": _read(Database.expiretime),
-    b"PEXPIRETIME": _read(Database.pexpiretime),
-    b"KEYS": _all_keys(Database.keys, 1, 1),
-    b"SCAN": _all_keys(Database.scan, 1, 7),
-    b"DBSIZE": _all_keys(Database.dbsize),
-    b"RANDOMKEY": _all_keys(Database.randomkey),
-    b"FLUSHDB": _all_keys(Database.flushdb, 0, ANY_NUMBER),
-    b"FLUSHALL": _all_keys(Database.flushall, 0, ANY_NUMBER),
-    b"SET": _store(Database.set, 2, ANY_NUMBER, needs_bootstrap=_reads_old_value),
-    b"SETEX": _store(Database.setex, 3, 3, value_at=2, needs_bootstrap=never),
-    b"PSETEX": _store(partial(Database.setex, unit=b"PX", command="psetex"), 3, 3, value_at=2, needs_bootstrap=never),
-    b"SETNX": _store(Database.setnx, 2, 2),
-    b"GETSET": _store(Database.getset, 2, 2),
-    b"APPEND": _store(Database.append, 2, 2)._replace(appends=True),
-    b"MSET": _store_pairs(Database.mset, needs_bootstrap=never),
-    b"MSETNX": _store_pairs(Database.msetnx, needs_bootstrap=always),
-    b"INCR": _store(partial(Database.add, amount=1), 1, 1, value_at=0),
-    b"DECR": _store(partial(Database.add, amount=-1), 1, 1, value_at=0),
-    b"INCRBY": _store(Database.incrby, 2, 2, value_at=0),
-    b"DECRBY": _store(Database.decrby, 2, 2, value_at=0),
-    b"DEL": _modify(Database.delete, 1, ANY_NUMBER, keys=ALL_ARGS),
-    b"UNLINK": _modify(Database.delete, 1, ANY_NUMBER, keys=ALL_ARGS),
-    b"GETEX": _modify(Database.getex, 1, ANY_NUMBER),
-    b"EXPIRE": _modify(Database.expire, 2, ANY_NUMBER),
-    b"PEXPIRE": _modify(partial(Database.expire, unit=b"PX"), 2, ANY_NUMBER),
-    b"EXPIREAT": _modify(partial(Database.expire, unit=b"EXAT"), 2, ANY_NUMBER),
-    b"PEXPIREAT": _modify(partial(Database.expire, unit=b"PXAT"), 2, ANY_NUMBER),
-    b"PERSIST": _modify(Database.persist, 1, 1),
-    b"TIME": CommandSpec(Database.time, 0, 0, is_on_database=True),
+    # Keys of any type
+    b"EXISTS": _read(keys.exists, 1, ANY_NUMBER, ALL_ARGS),
+    b"TOUCH": _read(keys.touch, 1, ANY_NUMBER, ALL_ARGS),
+    b"TYPE": _read(keys.type_, 1, 1),
+    b"DEL": _write(keys.delete, 1, ANY_NUMBER, names=ALL_ARGS),
+    b"UNLINK": _write(keys.delete, 1, ANY_NUMBER, names=ALL_ARGS),
+    b"RENAME": _atomic(keys.rename, 2, 2, _copied, _FIRST_TWO_ARGS),
+    b"RENAMENX": _atomic(keys.renamenx, 2, 2, _copied, _FIRST_TWO_ARGS),
+    b"COPY": _atomic(keys.copy, 2, ANY_NUMBER, _copied, _FIRST_TWO_ARGS),
+    b"KEYS": _all_keys(keys.keys, 1, 1),
+    b"SCAN": _all_keys(keys.scan, 1, 7),
+    b"DBSIZE": _all_keys(keys.dbsize, 0, 0),
+    b"RANDOMKEY": _all_keys(keys.randomkey, 0, 0),
+    b"FLUSHDB": _all_keys(keys.flushdb, 0, ANY_NUMBER, writes=True),
+    b"FLUSHALL": _all_keys(keys.flushall, 0, ANY_NUMBER, writes=True),
+    # Expiry
+    b"TTL": _read(expiry.ttl, 1, 1),
+    b"PTTL": _read(expiry.pttl, 1, 1),
+    b"EXPIRETIME": _read(expiry.expiretime, 1, 1),
+    b"PEXPIRETIME": _read(expiry.pexpiretime, 1, 1),
+    b"EXPIRE": _write(expiry.expire, 2, ANY_NUMBER),
+    b"PEXPIRE": _write(partial(expiry.expire, unit=b"PX"), 2, ANY_NUMBER),
+    b"EXPIREAT": _write(partial(expiry.expire, unit=b"EXAT"), 2, ANY_NUMBER),
+    b"PEXPIREAT": _write(partial(expiry.expire, unit=b"PXAT"), 2, ANY_NUMBER),
+    b"PERSIST": _write(expiry.persist, 1, 1),
+    b"TIME": CommandSpec(expiry.time, 0, 0, is_on_database=True),
+    # Strings
+    b"GET": _read(strings.get, 1, 1),
+    b"MGET": _read(strings.mget, 1, ANY_NUMBER, ALL_ARGS),
+    b"STRLEN": _read(strings.strlen, 1, 1),
+    b"GETRANGE": _read(strings.getrange, 3, 3),
+    b"GETEX": _write(strings.getex, 1, ANY_NUMBER),
+    b"GETDEL": _atomic(strings.getdel, 1, 1),
+    b"SET": _write(strings.set_, 2, ANY_NUMBER, _argument(1))._replace(
+        needs_bootstrap=_reads_old_value, atomicity=_atomicity_of_set
+    ),
+    b"SETEX": _overwrite(strings.setex, 3, 3, _argument(2)),
+    b"PSETEX": _overwrite(partial(strings.setex, unit=b"PX", command="psetex"), 3, 3, _argument(2)),
+    b"MSET": _overwrite(strings.mset, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG),
+    b"MSETNX": _conditional(strings.msetnx, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG),
+    b"SETNX": _conditional(strings.setnx, 2, 2, _argument(1)),
+    b"GETSET": _conditional(strings.getset, 2, 2, _argument(1)),
+    b"APPEND": _conditional(strings.append, 2, 2, _appended),
+    b"SETRANGE": _atomic(strings.setrange, 3, 3, _overwritten_range),
+    b"INCR": _write(partial(strings.add, amount=1), 1, 1, _shard),
+    b"DECR": _write(partial(strings.add, amount=-1), 1, 1, _shard),
+    b"INCRBY": _write(strings.incrby, 2, 2, _shard),
+    b"DECRBY": _write(strings.decrby, 2, 2, _shard),
+    b"INCRBYFLOAT": _atomic(strings.incrbyfloat, 2, 2, _at_most(MAX_FLOAT_BYTES)),
+    # Hashes
+    b"HGET": _read(hashes.hget, 2, 2),
+    b"HMGET": _named_fields(_read(hashes.hmget, 2, ANY_NUMBER)),
+    b"HEXISTS": _read(hashes.hexists, 2, 2),
+    b"HSTRLEN": _read(hashes.hstrlen, 2, 2),
+    b"HLEN": _read(hashes.hlen, 1, 1),
+    b"HGETALL": _all_fields(_read(hashes.hgetall, 1, 1)),
+    b"HKEYS": _all_fields(_read(hashes.hkeys, 1, 1)),
+    b"HVALS": _all_fields(_read(hashes.hvals, 1, 1)),
+    b"HSCAN": _all_fields(_read(hashes.hscan, 2, ANY_NUMBER)),
+    b"HRANDFIELD": _random_fields(_read(hashes.hrandfield, 1, ANY_NUMBER)),
+    b"HSET": _named_fields(_atomic(hashes.hset, 3, ANY_NUMBER, _more_fields())),
+    b"HMSET": _named_fields(_atomic(hashes.hmset, 3, ANY_NUMBER, _more_fields())),
+    b"HSETNX": _atomic(hashes.hsetnx, 3, 3, _more_fields()),
+    b"HDEL": _named_fields(_atomic(hashes.hdel, 2, ANY_NUMBER)),
+    b"HINCRBY": _atomic(hashes.hincrby, 3, 3, _more_fields(_MAX_INTEGER_BYTES)),
+    b"HINCRBYFLOAT": _atomic(hashes.hincrbyfloat, 3, 3, _more_fields(MAX_FLOAT_BYTES)),
+    # Sets
+    b"SISMEMBER": _read(sets.sismember, 2, 2),
+    b"SMISMEMBER": _named_fields(_read(sets.smismember, 2, ANY_NUMBER)),
+    b"SCARD": _read(sets.scard, 1, 1),
+    b"SMEMBERS": _all_fields(_read(sets.smembers, 1, 1)),
+    b"SSCAN": _all_fields(_read(sets.sscan, 2, ANY_NUMBER)),
+    b"SRANDMEMBER": _random_fields(_read(sets.srandmember, 1, ANY_NUMBER)),
+    b"SADD": _named_fields(_atomic(sets.sadd, 2, ANY_NUMBER, _more_fields())),
+    b"SREM": _named_fields(_atomic(sets.srem, 2, ANY_NUMBER)),
+    b"SPOP": _all_fields(_atomic(sets.spop, 1, ANY_NUMBER)),
+    b"SMOVE": _atomic(sets.smove, 3, 3, _moved_member, _FIRST_TWO_ARGS),
+    b"SUNION": _combine(sets.union),
+    b"SINTER": _combine(sets.intersection),
+    b"SDIFF": _combine(sets.difference),
+    # The option LIMIT and its number count as keys too, which only locks more than needed.
+    b"SINTERCARD": _all_fields(_read(sets.sintercard, 2, ANY_NUMBER, _LATER_ARGS)),
+    b"SUNIONSTORE": _combine_and_store(sets.union),
+    b"SINTERSTORE": _combine_and_store(sets.intersection),
+    b"SDIFFSTORE": _combine_and_store(sets.difference),
 }

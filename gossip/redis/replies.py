@@ -11,6 +11,7 @@ from gossip.command_port.output import SHARED_BYTES, coalesce
 from gossip.net.connection import COALESCE_BYTES
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.service.keys import InvalidKey, KeyProblem
+from gossip.store.collection import DamagedCollection
 from gossip.store.errors import StoreDraining, WriteRefused
 from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
 
@@ -48,6 +49,13 @@ class OverLimit(CommandError):
         super().__init__(f"ERR {message}", is_reported=True)
 
 
+class WrongType(CommandError):
+    """The error reply for a command on a key whose value has another type, such as GET on a hash."""
+
+    def __init__(self) -> None:
+        super().__init__("WRONGTYPE Operation against a key holding the wrong kind of value")
+
+
 def error_for(error: WriteRefused) -> CommandError:
     """Returns the error reply for an exception from the key-value map, the pub/sub broker or a command handler."""
     if isinstance(error, CommandError):
@@ -56,6 +64,8 @@ def error_for(error: WriteRefused) -> CommandError:
         if error.problem is KeyProblem.NOT_UTF8:
             return Unsupported("keys must be UTF-8 here; encode binary ones, for example with base64")
         return Unsupported(f"keys have 1 to {MAX_COUNTER_KEY_BYTES} bytes here, and don't begin with a zero byte")
+    if isinstance(error, DamagedCollection):
+        return CommandError("WRONGTYPE the key holds a damaged hash or set; delete it", is_reported=True)
     if isinstance(error, StoreDraining):
         return CommandError("LOADING this node is stopping; try again at another one", 503)
     if isinstance(error, PublicationTooLong):
@@ -73,6 +83,18 @@ Reply: TypeAlias = bytes | int | CommandError | Sequence["Reply"] | Mapping[byte
 
 class SimpleString(bytes):
     """A RESP simple string, such as `+OK`. Plain `bytes` are encoded as a bulk string instead."""
+
+
+class MapReply(list[bytes]):
+    """Alternating names and values. Encoded as a map in RESP3, and as an array in RESP2."""
+
+
+class PairsReply(list[bytes]):
+    """Alternating names and values. Encoded as an array of pairs in RESP3, and as a flat array in RESP2."""
+
+
+class SetReply(list[bytes]):
+    """The members of a set. Encoded as a set in RESP3, and as an array in RESP2."""
 
 
 class Push(tuple[Reply, ...]):
@@ -133,9 +155,18 @@ def encode(reply: Reply, is_resp3: bool, chunks: list[bytes]) -> None:
         chunks += reply
     elif isinstance(reply, MultiReply):
         _encode_all(reply, is_resp3, chunks)
+    elif is_resp3 and isinstance(reply, PairsReply):
+        encode([*zip(reply[::2], reply[1::2], strict=True)], is_resp3, chunks)
     else:
-        chunks.append((b">%d\r\n" if is_resp3 and isinstance(reply, Push) else b"*%d\r\n") % len(reply))
+        chunks.append(_resp3_header(reply) if is_resp3 else b"*%d\r\n" % len(reply))
         _encode_all(reply, is_resp3, chunks)
+
+
+def _resp3_header(elements: Sequence[Reply]) -> bytes:
+    if isinstance(elements, MapReply):
+        return b"%%%d\r\n" % (len(elements) // 2)
+    kind = b"~" if isinstance(elements, SetReply) else b">" if isinstance(elements, Push) else b"*"
+    return b"%b%d\r\n" % (kind, len(elements))
 
 
 def _encode_all(replies: Sequence[Reply], is_resp3: bool, chunks: list[bytes]) -> None:

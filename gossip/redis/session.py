@@ -7,7 +7,8 @@ from gossip.command_port.connection import Deferred
 from gossip.command_port.login import Login
 from gossip.command_port.port import Port
 from gossip.pubsub.broker import TooManyChannels, TooManySubscriptions
-from gossip.redis.database import Database, check_pattern
+from gossip.redis.arguments import check_pattern
+from gossip.redis.database import Database
 from gossip.redis.info import VERSION, render_info
 from gossip.redis.replies import OK, CommandError, MultiReply, OverLimit, Reply, SimpleString, Unsupported
 from gossip.redis.subscriber import Subscriber

@@ -5,12 +5,16 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from gossip.command_port.connection import Deferred
+from gossip.redis.database import Database
 from gossip.redis.parser import MAX_ARGS
 from gossip.redis.replies import Reply
 from gossip.service.keyspace import MAX_SHORT_WRITES
 
 Args = Sequence[bytes]
 """A command's arguments, without its name."""
+Sizes = Callable[[Args, Callable[[bytes], int]], Iterable[tuple[bytes, int]]]
+"""Returns (key, most bytes of its value) for each value that a command may make larger. It gets the command's
+arguments, and a function that returns the bytes of a key's value before the command."""
 
 ANY_NUMBER = MAX_ARGS
 """The maximum number of arguments for a command that takes any number of them: the parser's own limit."""
@@ -51,27 +55,30 @@ def never(_: Args) -> bool:
     return False
 
 
-def _no_values(_: Args) -> Iterable[tuple[bytes, bytes]]:
+def no_sizes(_args: Args, _stored: Callable[[bytes], int]) -> Iterable[tuple[bytes, int]]:
+    """The sizes of a command that makes no value larger."""
     return ()
+
+
+def _never_slow(_database: Database, _args: Args) -> bool:
+    return False
 
 
 class CommandSpec(NamedTuple):
     """The handler of a Redis command, and the properties that the dispatcher and transactions need to know."""
 
     run: Callable[..., Reply | Deferred[Reply]] | None
-    """The handler: a method of `Session` or `Database`. None if `RedisConnection` itself handles the command."""
+    """The handler, which takes a `Session` or a `Database` first. None if the connection handles the command."""
     min_args: int
     max_args: int
     is_on_database: bool = False
-    """Whether the handler is a method of `Database` rather than of `Session`."""
+    """Whether the handler takes the selected `Database` rather than the `Session`."""
     keys: slice = NO_KEYS
     """Selects the keys from the command's arguments."""
     uses_all_keys: bool = False
     """Whether the command may access any key, as KEYS does, so that its transaction must lock the whole keyspace."""
-    values: Callable[[Args], Iterable[tuple[bytes, bytes]]] = _no_values
-    """Returns the (key, value) pairs that the command may write, so that EXEC can check the store's capacity first."""
-    appends: bool = False
-    """Whether the command appends to the stored value instead of replacing it."""
+    sizes: Sizes = no_sizes
+    """Bounds the values that the command may write, so that EXEC can check the store's capacity first."""
     needs_bootstrap: Callable[[Args], bool] = never
     """Whether the reply depends on existing data, so that the command waits until a new node has copied the map."""
     atomicity: Callable[[Args], Atomicity] = _not_atomic
@@ -80,6 +87,9 @@ class CommandSpec(NamedTuple):
     """Whether the command may change a key."""
     is_blocking: bool = False
     """Whether the command may be slow, so that it always runs on a worker thread instead of the event loop."""
+    is_slow: Callable[[Database, Args], bool] = _never_slow
+    """Whether the command must run on a worker thread because of the stored values, as HGETALL of a large hash does.
+    Reads the command's keys."""
     max_nonblocking_args: int = MAX_SHORT_WRITES
     """With more arguments than this, the command runs on a worker thread instead of the event loop."""
     may_defer: bool = False

@@ -1,6 +1,7 @@
 """Redis transactions: queues the commands between MULTI and EXEC, and works out the keys and isolation they need."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from gossip.redis.commands import SELECT
@@ -16,7 +17,7 @@ MAX_COMMANDS, MAX_BYTES = 100_000, 48 * 2**20
 
 _MAX_SHORT_BYTES = 2**20
 """A transaction with more bytes of commands runs on a worker thread instead of the event loop."""
-_ATTRIBUTES_BYTES = 64
+_ATTRIBUTES_BYTES = 96
 """The most bytes that the store adds to a Redis value: metadata such as the expiry, or a node's share of a counter."""
 
 _STRONGEST_FIRST = (Atomicity.ALWAYS, Atomicity.IF_WAITING)
@@ -90,7 +91,8 @@ class Transaction:
                     continue  # an invalid SELECT keeps the database, and gets its error reply during EXEC
             uses_all_keys = uses_all_keys or command.uses_all_keys
             atomicities.add(command.atomicity(args))
-            keys, values = [*map(database.key, args[command.keys])], [*command.values(args)]
+            keys = [*map(database.key, args[command.keys])]
+            values = [*command.sizes(args, partial(_planned_bytes, database, sizes))]
             # INCR reads its key, because it stores a value that depends on the old one. SET, DEL and EXPIRE do not.
             reads = not command.writes or (bool(values) and command.needs_bootstrap(args))
             if (command.writes and not read.isdisjoint(keys)) or (reads and not written.isdisjoint(keys)):
@@ -99,13 +101,15 @@ class Transaction:
                 read.update(keys)
             if command.writes:
                 written.update(keys)
-            for name, value in values:
+            for name, size in values:
                 key = database.key(name)
                 check_key(key)
-                before = sizes.get(key, 0)
-                if command.appends:
-                    sizes[key] = max(before, database.stored_bytes(key) + _ATTRIBUTES_BYTES) + len(value)
-                else:
-                    sizes[key] = max(before, len(value) + _ATTRIBUTES_BYTES)
+                sizes[key] = max(sizes.get(key, 0), size + _ATTRIBUTES_BYTES)
         strongest = next((each for each in _STRONGEST_FIRST if each in atomicities), Atomicity.NEVER)
         return Plan({*watched, *read, *written}, uses_all_keys, sizes, strongest)
+
+
+def _planned_bytes(database: Database, sizes: Mapping[bytes, int], name: bytes) -> int:
+    """Returns the most bytes that a key's value may have after the commands whose writes `sizes` has so far."""
+    key = database.key(name)
+    return max(sizes.get(key, 0) - _ATTRIBUTES_BYTES, database.stored_bytes(key))

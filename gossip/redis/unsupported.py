@@ -3,20 +3,16 @@
 They are refused at their first use, with an error that client libraries raise (see `Unsupported`).
 """
 
-_QUEUES = "use a Redis server for queues and shared collections, or store a whole value with SET"
+_QUEUES = "use a Redis server for queues and rankings, or store the data in a string, a hash or a set"
 _KINDS = {
     f"lists; {_QUEUES}": (
         "LPUSH RPUSH LPUSHX RPUSHX LPOP RPOP BLPOP BRPOP LLEN LRANGE LREM LTRIM LINDEX LSET LINSERT LPOS LMOVE BLMOVE "
         "RPOPLPUSH BRPOPLPUSH LMPOP BLMPOP SORT SORT_RO"
     ),
-    f"hashes; {_QUEUES}": (
-        "HSET HGET HMSET HMGET HGETALL HDEL HEXISTS HLEN HKEYS HVALS HINCRBY HINCRBYFLOAT HSETNX HSCAN HEXPIRE HSTRLEN "
-        "HRANDFIELD HGETDEL HSETEX HGETEX HPEXPIRE HTTL HPTTL HPERSIST HEXPIREAT HPEXPIREAT"
+    "TTLs of single hash fields; use EXPIRE on the whole hash, or one key for each field": (
+        "HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HTTL HPTTL HEXPIRETIME HPEXPIRETIME HPERSIST HSETEX HGETEX"
     ),
-    f"sets; {_QUEUES}": (
-        "SADD SREM SMEMBERS SISMEMBER SCARD SPOP SRANDMEMBER SUNION SINTER SDIFF SSCAN SMISMEMBER SMOVE SUNIONSTORE "
-        "SINTERSTORE SDIFFSTORE SINTERCARD"
-    ),
+    "HGETDEL; use HMGET and HDEL in a transaction": "HGETDEL",
     f"sorted sets; {_QUEUES}": (
         "ZADD ZREM ZRANGE ZRANGEBYSCORE ZREVRANGE ZREVRANGEBYSCORE ZCARD ZCOUNT ZSCORE ZINCRBY ZRANK ZREVRANK "
         "ZREMRANGEBYSCORE ZREMRANGEBYRANK ZPOPMIN ZPOPMAX BZPOPMIN BZPOPMAX ZSCAN ZUNIONSTORE ZINTERSTORE ZMSCORE "
@@ -33,11 +29,10 @@ _KINDS = {
     "scripts; configure the library to work without Lua, or use a Redis server": (
         "EVAL EVALSHA EVAL_RO EVALSHA_RO SCRIPT FCALL FCALL_RO FUNCTION"
     ),
-    "commands that move or copy keys; use GET, SET and DEL": "RENAME RENAMENX COPY MOVE SWAPDB DUMP RESTORE MIGRATE",
-    "SETRANGE and LCS; use GET and SET": "SETRANGE LCS",
-    "transactions that depend on other values, because two pods could both succeed; use INCR for numbers": "WATCH",
-    "GETDEL, because two pods could both get the value; use GET and DEL if that does no harm": "GETDEL",
-    "numbers with a fraction; use INCRBY with whole ones, such as cents": "INCRBYFLOAT",
+    "commands that move keys between databases or servers; read and write the values instead": (
+        "MOVE SWAPDB DUMP RESTORE MIGRATE"
+    ),
+    "LCS; use GET, and compare the values in the application": "LCS",
     "sharded channels, which are for a Redis Cluster; use PUBLISH and SUBSCRIBE": "SPUBLISH SSUBSCRIBE SUNSUBSCRIBE",
 }
 
@@ -48,6 +43,6 @@ PROBES = frozenset(b"ACL CLUSTER LATENCY MEMORY MODULE READONLY READWRITE ROLE S
 """Commands with which clients and monitoring tools probe a server. The tools work without them, so these commands get
 the error for an unknown command, and are not logged or counted as refusals."""
 
-ENDING_THE_CONNECTION = (b"HSCAN", b"SSCAN", b"ZSCAN")
+ENDING_THE_CONNECTION = (b"ZSCAN",)
 """Unsupported commands after whose error the connection is closed, because phpredis 5 would match each later reply to
 the wrong command."""

@@ -129,8 +129,8 @@ def test_long_value_changes_nothing_and_is_skipped(size: int) -> None:
         (encode("SET", b"\xe9", "1"), b"-UNSUPPORTED keys must be UTF-8 here; "
          b"encode binary ones, for example with base64\r\n"),
         (encode("foo"), b"-ERR unknown command 'FOO'\r\n"),
-        (encode("INCRBYFLOAT", "a", "1"), b"-UNSUPPORTED Gossipcar has no numbers with a fraction; "
-         b"use INCRBY with whole ones, such as cents\r\n"),
+        (encode("LCS", "a", "b"), b"-UNSUPPORTED Gossipcar has no LCS; "
+         b"use GET, and compare the values in the application\r\n"),
     ],
 )  # fmt: skip
 def test_unusual_commands(sent: bytes, reply: bytes) -> None:
