@@ -21,6 +21,16 @@ class NoMajority(AtomicFailed):
         super().__init__("this pod can't reach a majority of the pods; nothing was written, so try again later")
 
 
+class EntriesRefused(AtomicFailed):
+    """This node can't store a peer's newer entry for one of the keys, so the command would read an outdated value."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "this pod can't store the key's latest value; nothing was written; compare the pods' clocks, "
+            "MAX_VALUE_BYTES and MAX_STORE_BYTES"
+        )
+
+
 class Unconfirmed(AtomicFailed):
     """The command's writes were sent after its reservation had ended. Unlike other refused writes, they may last."""
 

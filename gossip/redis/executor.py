@@ -112,7 +112,7 @@ class Executor:
         Blocks. `command` may be called several times, so it must change nothing but the draft. Raises WriteRefused.
         """
         try:
-            return self._atomic.run(keys, command, wait=self._port.wait, is_long=is_long)
+            return self._atomic.run(keys, command, wait=self._port.wait)
         except AtomicFailed as failure:
             raise _error_for_failure(failure) from None
 

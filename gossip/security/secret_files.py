@@ -116,7 +116,7 @@ def _warn_about_comments(path: str, lines: Sequence[bytes]) -> None:
     for number, line in enumerate(lines, 1):
         if line.startswith(b"#"):
             log.warning(
-                "a line that begins with # counts; delete it if it is a comment, because anybody can guess it",
+                "a line that begins with # counts; delete it if it is a comment, because it is easy to guess",
                 extra={"file": path, "line": number},
             )
 

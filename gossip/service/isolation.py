@@ -5,6 +5,7 @@ Invariants:
 - Mutex first: each keyspace operation holds `KeyLocks.mutex`, and calls `wait_for` with its keys before it runs.
 - Short transactions hold the mutex from their first operation to their last.
 - Long transactions reserve their keys instead of holding the mutex, so that clients of other keys are not blocked.
+- Reads pass long reads: a short read doesn't wait for a long transaction that only reads, such as a huge MGET.
 - No deadlock: a long transaction reserves all its keys in one step.
 
 Writes that arrive from peers are not isolated: they are merged entry by entry.
@@ -34,6 +35,8 @@ class KeyLocks:
         operation may block, so event loops pass their clients to worker threads."""
         self._reserved: dict[int, frozenset[bytes] | None] = {}
         """The keys that each long-running transaction has locked for itself, by thread ID; None stands for all keys."""
+        self._read_only: set[int] = set()
+        """IDs of the threads in `_reserved` that only read their keys."""
         self._released = threading.Condition(self.mutex)
         self._listing_lock = threading.Lock()
 
@@ -45,10 +48,16 @@ class KeyLocks:
         if threading.get_ident() not in self._reserved:
             self._released.wait_for(lambda: self._are_unreserved(keys), seconds)
 
-    def _are_unreserved(self, keys: Keys) -> bool:
+    def wait_to_read(self, keys: Keys) -> None:
+        """Blocks until no other thread's transaction may be writing any of `keys`. The caller must hold `mutex`."""
+        if threading.get_ident() not in self._reserved:
+            self._released.wait_for(lambda: self._are_unreserved(keys, ignored=self._read_only))
+
+    def _are_unreserved(self, keys: Keys, ignored: Collection[int] = ()) -> bool:
         return all(
             keys is not None and reserved is not None and reserved.isdisjoint(keys)
-            for reserved in self._reserved.values()
+            for thread, reserved in self._reserved.items()
+            if thread not in ignored
         )
 
     def listing_lock(self) -> AbstractContextManager[object]:
@@ -69,10 +78,10 @@ class KeyLocks:
             yield
 
     @contextmanager
-    def reserve(self, keys: Keys) -> Iterator[None]:
+    def reserve(self, keys: Keys, is_read_only: bool = False) -> Iterator[None]:
         """Isolates a long transaction: other threads wait for these keys until the `with` block ends.
 
-        Blocks, so it must not be called on an event loop.
+        With `is_read_only`, short reads don't wait. Blocks, so it must not be called on an event loop.
         """
         thread = threading.get_ident()
         # This thread is already inside a `reserve` block, which has locked the keys.
@@ -85,9 +94,12 @@ class KeyLocks:
             time.sleep(_RESERVATION_DELAY_SECONDS)
             with self.lock(own):
                 self._reserved[thread] = own
+                if is_read_only:
+                    self._read_only.add(thread)
             yield
         finally:
             with self.mutex:
                 self._reserved.pop(thread, None)
+                self._read_only.discard(thread)
                 self.long_transactions.discard(thread)
                 self._released.notify_all()

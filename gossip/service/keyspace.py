@@ -104,7 +104,7 @@ class Keyspace:
         """Returns a key's entry; None if the key has no value. With `touch`, a hit delays the key's LRU eviction."""
         with self._mutex:
             if self.long_transactions:
-                self._locks.wait_for((key,))
+                self._locks.wait_to_read((key,))
             entry = self._store.get(key)
         if entry is None or is_internal(key):
             return None
@@ -128,11 +128,14 @@ class Keyspace:
     def peek_many(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
         """Returns (key, entry) for each key that has a value, in the order given, without touching keys for LRU."""
         if len(keys) > MAX_SHORT_READS:
-            with self._locks.reserve(keys):
+            with self._locks.reserve(keys, is_read_only=True):
                 return [item for batch in _batches(keys, MAX_SHORT_READS) for item in self._find_all(batch)]
+        return self._peek_batch(keys)
+
+    def _peek_batch(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
         with self._mutex:
             if self.long_transactions:
-                self._locks.wait_for(keys)
+                self._locks.wait_to_read(keys)
             return self._find_all(keys)
 
     def _find_all(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
@@ -183,7 +186,7 @@ class Keyspace:
         key may be returned several times.
         """
         keys, cursor = self._store.scan(cursor, count)
-        return [key for batch in _batches(keys, MAX_SHORT_READS) for key, _ in self.peek_many(batch)], cursor
+        return [*self._with_value(keys)], cursor
 
     def all_keys(self) -> Iterator[bytes]:
         """Yields each key that has a value once, unordered."""
@@ -191,8 +194,12 @@ class Keyspace:
         # entry under its own key.
         counters = self._store.counter_keys.copy()
         others = (key for key in self._store.unordered_keys() if key not in counters)
-        for batch in _batches(chain(counters, others), MAX_SHORT_READS):
-            yield from (key for key, _ in self.peek_many(batch))
+        return self._with_value(chain(counters, others))
+
+    def _with_value(self, keys: Iterable[bytes]) -> Iterator[bytes]:
+        """Yields those of the keys that have a value in the store."""
+        for batch in _batches(keys, MAX_SHORT_READS):
+            yield from (key for key, _ in self._peek_batch(batch))
 
     def find_keys(self, matches: Callable[[bytes], object], limit: int) -> list[bytes]:
         """Returns up to `limit` keys that have a value and for which `matches` is true, unordered. Blocks."""
@@ -351,14 +358,14 @@ class Keyspace:
         return deleted
 
     def _check_all(self, keys: Collection[bytes], condition: Condition | None) -> None:
-        if condition and not all(condition(self._store.get(key)) for key in keys):
+        if condition and not all(condition(self.peek(key)) for key in keys):
             raise ConditionFailed
 
     def flush(self, includes: Callable[[bytes], bool]) -> None:
         """Deletes each value that a Redis or memcached client wrote and for whose key `includes` is true. Blocks."""
         for batch in _batches(filter(includes, self.all_keys()), MAX_SHORT_WRITES):
             with self._locks.lock(batch):
-                self.delete([*filter(self._store.is_flushable, batch)])
+                self.delete([*filter(self.is_flushable, batch)])
 
     def flush_cache(self) -> None:
         """Deletes all cache entries (values that LRU may evict) at once, without a tombstone for each. May block."""
@@ -372,15 +379,17 @@ class Keyspace:
 
     # Transactions
 
-    @contextmanager
-    def transaction(self, keys: Keys, sizes: Mapping[bytes, int], is_long: bool) -> Iterator[None]:
+    def transaction(self, keys: Keys, sizes: Mapping[bytes, int], is_long: bool) -> AbstractContextManager[None]:
         """Makes the keyspace operations in the `with` block atomic. They must use only `keys`; None allows all keys.
 
         `sizes` maps each key that may be written to an upper bound of its size in bytes. Raises StoreFull, before
         anything has changed, if the store lacks that capacity. The block may do slow work only if `is_long`, and must
         then run on a worker thread.
         """
-        isolation: AbstractContextManager[None] = self._locks.reserve(keys) if is_long else self._locks.lock(keys)
+        return self._admitted(self._locks.reserve(keys) if is_long else self._locks.lock(keys), sizes)
+
+    @contextmanager
+    def _admitted(self, isolation: AbstractContextManager[None], sizes: Mapping[bytes, int]) -> Iterator[None]:
         with isolation:
             if sizes and self._store.draining:
                 raise StoreDraining

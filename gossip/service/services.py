@@ -28,6 +28,9 @@ class Services:
     cluster: str
     """The cluster's name."""
     store: Store
+    keyspace: Keyspace
+    """The map as clients see it. Front ends use `store` only for statistics, limits and the log of changes."""
+    atomic: AtomicCommands
     broker: Broker
     peers: Membership
     bootstrap: Bootstrap
@@ -56,9 +59,6 @@ class Services:
         self.started = self.monotonic()
         self.started_at = self.store.clock.wall()
         """Wall-clock time of the node's start, in microseconds since the Unix epoch."""
-        self.keyspace = Keyspace(self.store, self.bootstrap)
-        """The map as clients see it. Front ends use `store` only for statistics, limits and the log of changes."""
-        self.atomic = AtomicCommands(self.keyspace, self.peers)
 
     def new_write_record(self) -> WriteRecord:
         """Returns a new record that tracks one client's writes, so that the client can wait for peers to ack them."""

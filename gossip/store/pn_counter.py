@@ -144,6 +144,11 @@ class CounterShard(NamedTuple):
         return stamp - self.revision, node_id
 
 
+def integer_of(value: bytes) -> int | None:
+    """Returns the integer in a value that increments can add to; None if the value is not one."""
+    return int(value) if _INTEGER.fullmatch(value) else None
+
+
 def shard_key_of(tag: bytes, node_id: int, name: bytes) -> bytes:
     """Returns the internal key of a node's shard of the counter or rate limit `name`, whose type tag is `tag`."""
     return b"\0%b%016x:%b" % (tag, node_id, name)
@@ -407,7 +412,7 @@ class CounterShards:
         combine = COMBINE[tag]
         base, shards = self.live_shards(key, plain, now)
         start = _live_base(plain, base, now)
-        if base.tag not in (b"", tag) or (start and not _INTEGER.fullmatch(start.value or b"")):
+        if base.tag not in (b"", tag) or (start and integer_of(start.value or b"") is None):
             return None
         counting = [*shards.values(), _as_shard(start, base)] if start else [*shards.values()]
         is_cached = start is not None and flags_of(start.attributes) is not None
@@ -531,7 +536,7 @@ def _as_shard(plain: Entry, base: Base) -> CounterShard:
 
     `base` identifies the write of that value. A value that is not an integer counts as 0.
     """
-    amount = int(plain.value or b"") if _INTEGER.fullmatch(plain.value or b"") else 0
+    amount = integer_of(plain.value or b"") or 0
     attributes = plain.attributes
     expiry, no_evict = expiry_of(attributes), has_no_evict(attributes)
     return CounterShard(

@@ -33,6 +33,7 @@ from gossip.store.entry import (
     expiry_of,
     flags_of,
     is_flushable,
+    last_use,
     replace_expiry,
 )
 from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, OutOfRange, StoreDraining
@@ -382,12 +383,14 @@ class Store:
             if unseen:
                 self._check_writable({key: (None, b"") for key in deleted if table.find(key) is None})
             for key in deleted:
-                old, attributes = table.find(key), _PERMANENT_TOMBSTONE
-                if key not in self.tombstones.seeded_keys:
-                    attributes = encode_deleted(old, self.expiry.last_expiry(key, old))
-                table.write(key, value=None, attributes=attributes)
+                table.write(key, value=None, attributes=self._tombstone_attributes(key, table.find(key)))
         table.after_change()
         return len(deleted)
+
+    def _tombstone_attributes(self, key: bytes, old: Entry | None) -> bytes:
+        if key in self.tombstones.seeded_keys:
+            return _PERMANENT_TOMBSTONE
+        return encode_deleted(old, self.expiry.last_expiry(key, old))
 
     def flush_cache(self) -> None:
         """Removes all cache entries, on this node and on all other nodes. Raises StoreDraining.
@@ -425,6 +428,47 @@ class Store:
         if self.draining:
             raise StoreDraining
         self.capacity.check(items)
+
+    # Writes of atomic commands, whose timestamp is issued before they run
+
+    def issue_timestamp(self) -> int:
+        """Returns a new timestamp, which is above that of every entry in the store."""
+        with self.lock:
+            return self.clock.issue()
+
+    def written_at(self, key: bytes) -> int:
+        """Returns the timestamp of the key's last write or delete, not counting increments; 0 if there is none."""
+        stored = self._table.find(key)
+        if key not in self.counter_keys:
+            return stored.stamp if stored else 0
+        # A counter's shards may have arrived before the write to which they add.
+        base, _ = self._counters.shards.live_shards(key, stored, self.clock.wall())
+        return base.stamp
+
+    def write_at(self, stamp: int, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
+        """Writes items, given as key -> (value, attributes), with the timestamp `stamp`. The value None deletes.
+
+        Skips each key that was written or flushed later than `stamp`. The caller has checked the capacity. Raises
+        StoreDraining.
+        """
+        table = self._table
+        with self.lock:
+            if self.draining:
+                raise StoreDraining
+            table.catch_up(items)
+            for key, (value, attributes) in items.items():
+                old = table.find(key)
+                if old and old.stamp >= stamp:
+                    continue
+                if value is None:
+                    entry: Entry | None = Entry(stamp, self.node_id, None, self._tombstone_attributes(key, old))
+                else:
+                    entry = Entry(stamp, self.node_id, value, self.expiry.inherit(key, old, attributes))
+                    if used := last_use(entry):
+                        entry = self.cache.admit(key, entry, used, old)
+                if entry:
+                    table.set_and_replicate(key, entry)
+        table.after_change()
 
     # Internal entries of other packages
 
@@ -468,15 +512,17 @@ class Store:
         """Returns the keys last written on this node, the latest first. A key may be listed several times."""
         return [*reversed(self._table.recent.copy())]
 
-    def observe_time(self, latest: int) -> None:
-        """Advances the clock past a peer's latest timestamp, unless that timestamp is too far in the future.
+    def observe_time(self, latest: int) -> bool:
+        """Advances the clock past a peer's latest timestamp. Returns False instead if that is too far in the future.
 
         So a node that restarts with a slower clock writes above its own earlier timestamps from its first contact on.
         `latest` is in microseconds since the Unix epoch.
         """
         with self.lock:
-            if latest <= self._table.max_time:
-                self.clock.observe(latest)
+            if latest > self._table.max_time:
+                return False
+            self.clock.observe(latest)
+            return True
 
     # Maintenance
 

@@ -272,7 +272,7 @@ class Bootstrap:
                 # yet. So this node waits longer.
                 may_be_blocked = len(candidates) > len(self._exhausted) + 1
                 timeout = STALL_TIMEOUT_SECONDS if may_be_blocked else UNREACHABLE_TIMEOUT_SECONDS
-                reason = "nobody answers at some of the known addresses, but a node there may have the map"
+                reason = "some of the known addresses do not answer, but a node there may have the map"
             elif self._has_met_peer:
                 timeout, reason = STALL_TIMEOUT_SECONDS, "this node is still copying the map from its peers"
                 if not self._next_progress_bytes:

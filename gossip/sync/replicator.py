@@ -1,24 +1,28 @@
 """The replicator: one thread that sends every write of this node to its peers, on one persistent connection each.
 
 Writes that wait for acks go through `GroupCommit`. Other writes, publications and relayed pushes go through `Pusher`.
-Both send on `Links`. Other threads only queue work and wake this thread, so a stuck replicator blocks no client.
+Both send on `Links`, as do the requests of atomic commands. Other threads only queue work and wake this thread, so a
+stuck replicator blocks no client.
 """
 
 import logging
 import random
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 
+from gossip.address import Address
 from gossip.pubsub.bridge import Bridge
 from gossip.store.store import Store
 from gossip.sync.acks import PendingWrite
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.broadcast import Broadcaster
-from gossip.sync.group_commit import GroupCommit
+from gossip.sync.group_commit import ACK_SECONDS, GroupCommit
 from gossip.sync.links import Links
 from gossip.sync.peer_client import PeerClient
 from gossip.sync.pusher import Pusher
+from gossip.sync.wire.link import OnAck
 from gossip.sync.wire.messages import Message
 
 MAX_LEAVE_MESSAGES = 100
@@ -47,6 +51,8 @@ class Replicator:
         self._group_commit = GroupCommit(store.outbox, anti_entropy, client.peers, links, fanout)
         broadcaster = Broadcaster(anti_entropy, client.peers, fanout, random.Random())
         self._pusher = Pusher(store, bridge, broadcaster, client.peers, links, self._group_commit, client.metrics)
+        self._direct: deque[tuple[list[Message], dict[Address, OnAck]]] = deque()
+        """Messages that other threads have passed to `send`, with a callback for each peer that is to get them."""
         self._drain_is_requested = self._is_stopping = False
         self._stepped = threading.Condition()
         """Notified after each iteration of the replicator's loop during shutdown, so that `drain` sees the progress."""
@@ -68,6 +74,14 @@ class Replicator:
         """Sends a write to the peers, and finishes it once enough of them have acked. Returns at once."""
         if self._group_commit.submit(write):
             self._links.wake()
+
+    def send(self, messages: list[Message], peers: dict[Address, OnAck]) -> None:
+        """Sends encoded pushes to these peers, and returns at once.
+
+        A peer's callback gets its ack of each message, or None on failure. It runs on the replicator thread.
+        """
+        self._direct.append((messages, peers))
+        self._links.wake()
 
     def relay(self, message: Message) -> None:
         """Passes a peer's push on to the next hops of its broadcast tree, if it asks for that. Returns at once."""
@@ -123,6 +137,10 @@ class Replicator:
 
     def _step(self) -> float:
         """Queues the messages that are due for peers. Returns when the next ones are due, in monotonic seconds."""
+        while self._direct:
+            messages, peers = self._direct.popleft()
+            for address, on_ack in peers.items():
+                self._links.send(address, messages, ACK_SECONDS, on_ack)
         now = time.monotonic()
         if not self._drain_is_requested:
             return min(self._group_commit.step(now), self._pusher.step(now))

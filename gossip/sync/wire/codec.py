@@ -54,7 +54,7 @@ _SECTION = struct.Struct(">BI")
 # requests a full sync with it, and compares Merkle trees instead if the answer lacks the tag.
 _TAG_CHILD_HASHES, _TAG_KEY_DIGESTS, _TAG_WANTS, _TAG_ENTRIES, _TAG_RELAY_TO = 1, 2, 3, 4, 5
 _TAG_SYNC_WINDOW, _TAG_GC_WATERMARK, _TAG_EVICTION_WATERMARK, _TAG_NEWCOMERS, _TAG_NAME = 7, 8, 9, 10, 11
-_TAG_HOST = 12
+_TAG_HOST, _TAG_ATOMIC = 12, 13
 
 # Values of the `kind` field in the record of an entry.
 _VALUE, _TOMBSTONE = 0, 1
@@ -151,6 +151,8 @@ def encode(message: Message) -> bytes:
         len(cluster),
     )
     sections: dict[int, list[bytes]] = {}
+    if message.atomic:
+        sections[_TAG_ATOMIC] = [message.atomic]
     if message.child_hashes:
         sections[_TAG_CHILD_HASHES] = [
             _CHILD_HASHES.pack(subtree, *hashes) for subtree, hashes in message.child_hashes.items()
@@ -175,7 +177,19 @@ def encode(message: Message) -> bytes:
         sections[_TAG_NEWCOMERS] = [_NEWCOMER.pack(node_id, _pack_ip(host)) for node_id, host in message.newcomers]
     if message.relay_to:
         sections[_TAG_RELAY_TO] = [_RANGE.pack(*message.relay_to)]
-    encoded = [header, cluster]
+    return _append_sections(header + cluster, sections)
+
+
+def with_vote(ack: bytes, vote: bytes, entries: list[tuple[bytes, Entry]]) -> bytes:
+    """Returns an encoded ack with the encoded vote on an atomic command, and the entries that go with the vote."""
+    sections = {_TAG_ATOMIC: [vote]}
+    if entries:
+        sections[_TAG_ENTRIES] = _encode_entries(entries)
+    return _append_sections(ack, sections)
+
+
+def _append_sections(start: bytes, sections: dict[int, list[bytes]]) -> bytes:
+    encoded = [start]
     for tag, chunks in sections.items():
         encoded.append(_SECTION.pack(tag, sum(map(len, chunks))))
         encoded += chunks
@@ -240,12 +254,24 @@ def split_push(data: bytes) -> tuple[bytes, bytes]:
     The remaining bytes are the sender's metadata and the range of peers to relay the push to. If the message's first
     section is not an entries section, returns `(b"", data)`.
     """
+    return _split_first_section(data, _TAG_ENTRIES)
+
+
+def split_atomic(data: bytes) -> tuple[bytes, bytes]:
+    """Splits an encoded push, without decoding it, into the request of an atomic command and the push without it.
+
+    If the message's first section is no such request, returns `(b"", data)`.
+    """
+    return _split_first_section(data, _TAG_ATOMIC)
+
+
+def _split_first_section(data: bytes, wanted_tag: int) -> tuple[bytes, bytes]:
     try:
         start = _first_section_offset(data)
         tag, length = _SECTION.unpack_from(data, start)
     except (IndexError, struct.error):
         return b"", data
-    if tag != _TAG_ENTRIES:
+    if tag != wanted_tag:
         return b"", data
     content = start + _SECTION.size
     end = content + length
@@ -336,6 +362,8 @@ def _decode(data: bytes) -> Message:
             release, _, name = data[start:end].decode().partition("\n")
         elif tag == _TAG_HOST:
             host = _unpack_ip(*_HOST.unpack(data[start:end]))
+        elif tag == _TAG_ATOMIC:
+            message.atomic = data[start:end]
         elif tag == _TAG_RELAY_TO:
             message.relay_to = BroadcastRange(*_RANGE.unpack(data[start:end]))
         elif tag == _TAG_ENTRIES:

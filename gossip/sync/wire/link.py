@@ -49,6 +49,10 @@ class Push:
         """The values that identify the signed request, which the ack's signature must cover; None if it is unsigned."""
 
 
+def _is_plain(message: Message) -> bool:
+    return message.relay_to == NO_RELAY and not message.atomic
+
+
 def _coalesce(pushes: list[Push]) -> Push:
     """Returns one push with the entries of several, in their order. Its ack counts for each of them."""
 
@@ -141,11 +145,11 @@ class Link:
     def _take_next(self) -> Push:
         """Removes and returns the oldest unsent push, joined with the pushes behind it up to the message size limit.
 
-        Pushes that the peer must relay to other peers are not joined.
+        Pushes that the peer must relay to other peers, or vote on, are not joined.
         """
         pushes = [self.unsent.popleft()]
         size = len(pushes[0].message.encoded)
-        while self.unsent and pushes[0].message.relay_to == self.unsent[0].message.relay_to == NO_RELAY:
+        while self.unsent and _is_plain(pushes[0].message) and _is_plain(self.unsent[0].message):
             if size + len(self.unsent[0].message.encoded) > MESSAGE_BUDGET:
                 break
             pushes.append(self.unsent.popleft())

@@ -273,6 +273,8 @@ class Message:
     """In a push: the peers to which the receiver relays the entries."""
     newcomers: list[Newcomer] = field(default_factory=list)
     """In an answer to a joining node: the other nodes that joined recently, which DNS may not list yet."""
+    atomic: bytes = b""
+    """In a push: a request of an atomic command. In its ack: the vote on it. `gossip.atomic.messages` encodes both."""
     encoded: bytes = field(default=b"", compare=False, repr=False)
     """The cached wire encoding, for a message that is sent more than once; otherwise empty."""
     compressed: bytes | None = field(default=None, compare=False, repr=False)

@@ -157,7 +157,7 @@ def test_line_that_may_be_a_comment_but_counts_is_warned_about(
         read(str(path))
     assert [(record.message, record.file, record.line) for record in caplog.records] == [
         (
-            "a line that begins with # counts; delete it if it is a comment, because anybody can guess it",
+            "a line that begins with # counts; delete it if it is a comment, because it is easy to guess",
             str(path),
             line,
         )

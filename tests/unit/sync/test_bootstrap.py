@@ -29,7 +29,7 @@ WAITS_FOR_AN_ANSWER = "this node needs a copy of the map, but its peers have not
 WAITS_FOR_THE_MAP = "this node is still copying the map from its peers"
 JOINS = "this node has copied the map, and is joining its peers"
 ASKS = "this node is asking its peers for the map"
-WAITS_FOR_SILENT_PEERS = "nobody answers at some of the known addresses, but a node there may have the map"
+WAITS_FOR_SILENT_PEERS = "some of the known addresses do not answer, but a node there may have the map"
 WAITS_FOR_OTHER_ADDRESSES = (
     "this node is looking for peers, because none runs at the known addresses, which may be outdated"
 )

@@ -1,0 +1,314 @@
+"""The coordinator's side of an atomic command, as a generator that yields the I/O that it needs.
+
+1. *Reserve*: take a timestamp, the *ballot*, and ask the peers to reserve the keys. Merge the entries that they return.
+2. *Run* the command on a draft of the map, and store its writes with the ballot as their timestamp.
+3. *Commit*: send the writes to the peers, and release the keys in the same message.
+
+There is no leader, and nodes may disagree about the membership. Invariants:
+
+- One winner: a command fails if a participant reports that it lost the reservation before the commit. So two successful
+  commands that share a participant ran one after the other there, and the second has seen the writes of the first.
+- Shared participant: a command asks every healthy peer, and its coordinator takes part, too. So two commands share a
+  participant unless neither coordinator reaches the other. Commands that need a majority share one even then.
+- Ballot above all: the ballot is above each entry that the command overwrites, and above each participant's floor. So
+  the late write of a failed command never replaces the write of a command that ran after it.
+- No deadlock: a command that waits for one participant keeps no reservation at participants with higher node IDs.
+"""
+
+import random
+from collections.abc import Callable, Collection, Generator, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from typing import Generic, NamedTuple, TypeVar
+
+from gossip.address import Address
+from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoMajority, Unconfirmed
+from gossip.atomic.messages import Request, Step, Vote
+from gossip.atomic.participant import Entries, Participant, checksums, entry_keys
+from gossip.atomic.reservations import LEASE_SECONDS, Reservations
+from gossip.store.draft import Draft
+from gossip.store.store import Store
+from gossip.sync.acks import Acks
+from gossip.sync.membership import Membership
+
+T = TypeVar("T")
+
+MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.001, 0.02
+"""Bounds of the longest random delay before a command asks again for keys that are reserved. It doubles each time."""
+
+RETRY_SECONDS = 0.05
+"""Seconds between two attempts to reach a majority."""
+
+COMMIT_SECONDS = 3.0
+"""Seconds that a commit waits for acks at most. A peer that hangs is usually reported as failed after one second."""
+
+
+class Reply(NamedTuple):
+    """A participant's answer to a request."""
+
+    node_id: int
+    vote: Vote
+    entries: Entries
+    has_stored: bool = True
+    """Whether the participant has accepted all entries that came with the request."""
+
+
+Replies = dict[Address | None, Reply | None]
+"""The reply of each participant by its address, which is None for this node. A failed request has the reply None."""
+
+
+class Ask(NamedTuple):
+    """Sends a request to peers, and waits. The result has the replies and failures that came before the deadline."""
+
+    request: Request
+    entry_keys: Sequence[bytes]
+    """The keys whose stored entries travel with the request."""
+    awaited: Collection[Address]
+    others: Collection[Address]
+    """Peers that get the request, too, but whose replies are neither awaited nor returned."""
+    deadline: float
+
+
+class Sleep(NamedTuple):
+    """Waits for this many seconds."""
+
+    seconds: float
+
+
+class WaitUntilFree(NamedTuple):
+    """Waits until no lease on the keys runs at this node, at most until the deadline (monotonic seconds)."""
+
+    keys: Sequence[bytes]
+    deadline: float
+
+
+Steps = Generator[Ask | Sleep | WaitUntilFree, Replies, T]
+"""A part of the protocol that returns a T. It is sent the result of each action that it yields, or an empty dict."""
+
+
+class MoreKeysNeeded(Exception):
+    """The command has used keys that it had not reserved, and must run again with them. Nothing was written."""
+
+    def __init__(self, keys: Collection[bytes]) -> None:
+        super().__init__()
+        self.keys = keys
+
+
+@dataclass(frozen=True, kw_only=True)
+class LocalNode:
+    """The parts of the node on which a coordinator runs."""
+
+    store: Store
+    peers: Membership
+    reservations: Reservations
+    participant: Participant
+    isolate: Callable[[Collection[bytes]], AbstractContextManager[object]]
+    """Keeps this node's other clients from using the given keys during a short `with` block."""
+    now: Callable[[], float]
+    rng: random.Random
+
+
+class Coordinator(Generic[T]):
+    """Runs one atomic command. A node must run at most one command per key at a time."""
+
+    def __init__(
+        self,
+        node: LocalNode,
+        keys: Sequence[bytes],
+        command: Callable[[Draft], T],
+        needs_majority: bool,
+        deadline: float,
+    ) -> None:
+        """`deadline` is the time by which the keys must be reserved, in seconds on the monotonic clock."""
+        self._node = node
+        self._keys = keys
+        self._command = command
+        self._needs_majority = needs_majority
+        self._deadline = deadline
+        self._command_id = node.rng.getrandbits(64)
+        self._ballot = 0
+        self._lease_end = 0.0
+        """A time before which no participant lets another command take the keys, in monotonic seconds."""
+        self._asked: set[Address | None] = set()
+        """The participants that may hold a reservation for this command. None stands for this node."""
+        self._differing: set[bytes] = set()
+        """Keys whose entries differed between participants. They are sent to all, so that what was read lasts."""
+        self._cluster_size = 1
+        """Number of nodes that counted for a majority when the keys were reserved."""
+        self._backoff = MIN_BACKOFF_SECONDS
+
+    def run(self) -> Steps[tuple[T, Acks]]:
+        """Returns the command's result, and the peers' acks of its writes.
+
+        Raises WriteRefused, MoreKeysNeeded, or the command's own exception. Of these, only Unconfirmed follows a write.
+        """
+        try:
+            grants, result, written = yield from self._reserve_and_run()
+        except Exception:
+            yield from self._release(self._asked)
+            raise
+        if written:
+            return result, (yield from self._commit(grants, written))
+        yield from self._release(self._asked)
+        return result, Acks(len(grants) - 1, is_enough=True)
+
+    def _reserve_and_run(self) -> Steps[tuple[set[int], T, list[bytes]]]:
+        """Returns the node IDs that have reserved the keys, the command's result, and the keys that it has written."""
+        while True:
+            grants = yield from self._reserve()
+            with self._node.isolate(self._keys):
+                draft = Draft(self._node.store, self._keys, self._ballot)
+            try:
+                result = self._command(draft)
+            finally:
+                # This also replaces the command's own error, which an outdated unreserved key may have caused.
+                if draft.other_keys:
+                    raise MoreKeysNeeded(draft.other_keys)
+            if not draft.has_writes:
+                return grants, result, []
+            if not draft.is_outdated and self._node.now() < self._lease_end:
+                with self._node.isolate(self._keys):
+                    return grants, result, draft.apply()
+
+    # Reserving
+
+    def _reserve(self) -> Steps[set[int]]:
+        """Reserves the keys, and merges the participants' entries for them. Returns the participants' node IDs."""
+        node = self._node
+        failure: type[AtomicFailed] = KeysBusy
+        is_contested = has_retried = False
+        while node.now() < self._deadline:
+            # Each command reserves at this node, too, so waiting for another command needs no messages.
+            if not self._asked and node.reservations.seconds_until_free(self._keys) > 0:
+                yield WaitUntilFree(self._keys, self._deadline)
+                is_contested = True
+            voters = self._voters()
+            # All waiting nodes wake up together. If each asked every peer, they would block each other again.
+            asks_one = is_contested and not self._asked and len(voters) > 1
+            replies = yield from self._ask_to_reserve([min(voters, key=self._node_id_of)] if asks_one else voters)
+            answers = [reply for reply in replies.values() if reply]
+            if busy := [reply.node_id for reply in answers if not reply.vote.is_yes]:
+                yield from self._back_off(replies, lowest_busy=min(busy))
+                failure, is_contested = KeysBusy, True
+                continue
+            if asks_one or len(replies) < len(voters) or not self._merge(answers):
+                continue
+            grants, self._cluster_size = {reply.node_id for reply in answers}, 1 + node.peers.size()
+            if self._is_majority(grants):
+                return grants
+            if self._needs_majority:
+                failure = NoMajority
+                yield from self._release(self._asked)
+                yield Sleep(RETRY_SECONDS)
+            elif has_retried or not self._has_new_failure(replies):
+                return grants
+            # Without a majority, one timeout is too little to go on without a peer: this process may have been paused.
+            has_retried = True
+        raise failure
+
+    def _voters(self) -> list[Address | None]:
+        """Returns the participants to ask. Peers whose latest request has failed are asked only for a majority."""
+        peers = self._node.peers
+        voters = self._healthy_peers()
+        if not self._is_majority([None, *voters]):
+            voters = peers.known() if self._needs_majority else [*peers.awaited().values()]
+        return [None, *voters]
+
+    def _healthy_peers(self) -> list[Address]:
+        peers = self._node.peers
+        return [address for address in peers.awaited().values() if not peers[address].failures]
+
+    def _is_majority(self, nodes: Collection[object]) -> bool:
+        return 2 * len(nodes) > 1 + self._node.peers.size()
+
+    def _has_new_failure(self, replies: Replies) -> bool:
+        """Whether a request has failed at a peer that may still run, and that had answered until then."""
+        failed = [self._node.peers[address] for address, reply in replies.items() if address and not reply]
+        return any(peer.is_awaited and peer.failures <= 1 for peer in failed)
+
+    def _node_id_of(self, address: Address | None) -> int:
+        """Returns a participant's node ID; for a peer whose ID is unknown, a number above all IDs."""
+        return (self._node.peers[address].node_id or 2**64) if address else self._node.store.node_id
+
+    def _ask_to_reserve(self, voters: Sequence[Address | None]) -> Steps[Replies]:
+        """Asks the voters to reserve the keys with a new ballot. Returns their replies."""
+        node, store = self._node, self._node.store
+        self._ballot, self._lease_end = store.issue_timestamp(), node.now() + LEASE_SECONDS
+        request = Request(Step.RESERVE, self._command_id, self._ballot, self._keys, checksums(store, self._keys))
+        self._asked.update(voters)
+        replies: Replies = {}
+        if None in voters:
+            replies[None] = Reply(store.node_id, node.participant.vote(store.node_id, request), entries=[])
+        if peers := [address for address in voters if address]:
+            replies |= yield Ask(request, entry_keys(store, self._differing), peers, (), self._deadline)
+        return replies
+
+    def _back_off(self, replies: Replies, lowest_busy: int) -> Steps[None]:
+        """Releases the keys at all participants but those with a node ID below `lowest_busy`, and waits briefly."""
+        kept = {address for address, reply in replies.items() if reply and reply.node_id < lowest_busy}
+        refused = {address for address, reply in replies.items() if reply and not reply.vote.is_yes}
+        self._asked -= refused
+        yield from self._release(self._asked - kept)
+        yield Sleep(self._node.rng.uniform(0, self._backoff))
+        self._backoff = min(2 * self._backoff, MAX_BACKOFF_SECONDS)
+
+    def _merge(self, answers: Collection[Reply]) -> bool:
+        """Merges the entries of the participants. Returns False if the command must reserve again, because entries are
+        missing or the ballot is too low. Raises EntriesRefused."""
+        store, is_complete = self._node.store, True
+        for _, vote, entries, _ in answers:
+            self._differing.update(self._keys[index] for index in vote.differing)
+            if entries and store.merge(entries).refused:
+                raise EntriesRefused
+            # A floor beyond the allowed clock skew is ignored, because this node refuses writes with such a timestamp.
+            if (vote.floor and store.observe_time(vote.floor)) or vote.is_truncated:
+                is_complete = False
+        return is_complete
+
+    # Releasing
+
+    def _release(self, participants: Collection[Address | None]) -> Steps[None]:
+        """Releases the keys at these participants, and doesn't wait for their replies."""
+        request, peers = self._release_request(), [address for address in participants if address]
+        if None in participants:
+            self._node.participant.vote(self._node.store.node_id, request)
+        self._asked = self._asked.difference(participants)
+        if peers:
+            yield Ask(request, entry_keys(self._node.store, self._differing), (), peers, self._deadline)
+
+    def _release_request(self) -> Request:
+        return Request(Step.RELEASE, self._command_id, self._ballot, self._keys, checksums=[0] * len(self._keys))
+
+    def _commit(self, grants: set[int], written: Collection[bytes]) -> Steps[Acks]:
+        """Sends the written keys' entries to all peers, and releases the keys. Raises Unconfirmed.
+
+        `grants` has the node IDs of the participants that had reserved the keys when the command ran.
+        """
+        node, request = self._node, self._release_request()
+        keys, deadline = entry_keys(node.store, self._differing.union(written)), node.now() + COMMIT_SECONDS
+        node.store.flush_counters()
+        node.store.outbox.discard(keys)  # the entries travel with the commit, and need no push of their own
+        own = Reply(node.store.node_id, node.participant.vote(node.store.node_id, request), entries=[])
+        replies: Replies = {None: own}
+        awaited = {*self._healthy_peers()}
+        awaited.update(address for address in self._asked if address and self._node_id_of(address) in grants)
+        others = {address for address in (*self._asked, *node.peers.push_targets()) if address} - awaited
+        while (awaited or others) and node.now() < deadline:
+            replies |= yield Ask(request, keys, awaited, others, deadline)
+            # A node that has joined meanwhile may have copied the map before this write.
+            awaited, others = {*self._healthy_peers()} - replies.keys(), set()
+
+        answers = [reply for reply in replies.values() if reply]
+        if any(reply.node_id in grants and not reply.vote.is_yes for reply in answers):
+            raise Unconfirmed
+        stored = {reply.node_id for reply in answers if reply.has_stored}
+        confirmed = stored & grants
+        # A participant that has not answered may have given the keys to another command, but not within the lease.
+        is_exclusive = confirmed == grants or node.now() < self._lease_end
+        # Nodes that have joined since the reservation could not vote, so they don't raise the majority.
+        is_majority = 2 * len(confirmed) > min(self._cluster_size, 1 + node.peers.size())
+        if not (is_majority or (is_exclusive and not self._needs_majority)):
+            raise Unconfirmed
+        peers = stored - {own.node_id}
+        has_all = node.peers.awaited().keys() <= peers and (bool(peers) or node.peers.is_alone())
+        return Acks(len(peers), is_enough=self._needs_majority or has_all)

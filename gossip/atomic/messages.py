@@ -1,0 +1,98 @@
+"""The requests and votes of atomic commands, and their encoding. `docs/protocol.md` specifies it.
+
+They travel in the atomic section of a push and of its ack, next to any entries.
+"""
+
+import struct
+from collections.abc import Sequence
+from enum import IntEnum
+from typing import NamedTuple
+
+from gossip.sync.wire.codec import MalformedMessage
+
+MAX_KEYS, MAX_KEYS_BYTES = 10_000, 256 * 1024
+"""The most keys that one command can reserve, and the most bytes that these keys may have together."""
+
+_REQUEST = struct.Struct(">BQQH")  # step, command ID, ballot, number of keys
+_KEY = struct.Struct(">QH")  # checksum, length of the key
+_VOTE = struct.Struct(">??Q")  # is yes, is truncated, floor
+_INDEX = struct.Struct(">H")
+
+
+class Step(IntEnum):
+    """The action that a request asks of a participant."""
+
+    RESERVE = 1
+    RELEASE = 2
+    """Ends the reservation. The request that commits a command is a release that carries the command's writes."""
+
+
+class Request(NamedTuple):
+    """A coordinator's request to reserve or release keys."""
+
+    step: Step
+    command_id: int
+    """Tells the commands of one coordinator apart. It stays the same when a command retries with a new ballot."""
+    ballot: int
+    """The timestamp that the command's writes get, in microseconds since the Unix epoch."""
+    keys: Sequence[bytes]
+    checksums: Sequence[int]
+    """For each key, a checksum of the coordinator's entries; 0 in a release."""
+
+
+class Vote(NamedTuple):
+    """A participant's answer to a request."""
+
+    is_yes: bool
+    """For a reserve: whether the keys are now reserved. For a release: whether they still were."""
+    floor: int = 0
+    """If not 0, the request's ballot is too low: the coordinator must reserve again with a ballot above this."""
+    differing: Sequence[int] = ()
+    """Indexes of the request's keys whose checksum differs at the participant. The ack carries their entries."""
+    is_truncated: bool = False
+    """Whether the entries of some differing keys did not fit into the ack."""
+
+
+YES, NO = Vote(is_yes=True), Vote(is_yes=False)
+
+
+def encode_request(request: Request) -> bytes:
+    """Returns the content of the atomic section for a request."""
+    head = _REQUEST.pack(request.step, request.command_id, request.ballot, len(request.keys))
+    records = map(_KEY.pack, request.checksums, map(len, request.keys))
+    return b"".join((head, *records, *request.keys))
+
+
+def decode_request(data: bytes) -> Request:
+    """Returns the request in an atomic section. Raises MalformedMessage."""
+    try:
+        step, command_id, ballot, count = _REQUEST.unpack_from(data)
+        end = _REQUEST.size + count * _KEY.size
+        keys, checksums = [], []
+        for checksum, length in _KEY.iter_unpack(data[_REQUEST.size : end]):
+            keys.append(data[end : end + length])
+            checksums.append(checksum)
+            end += length
+        request = Request(Step(step), command_id, ballot, keys, checksums)
+    except (struct.error, ValueError) as error:
+        raise MalformedMessage(f"the request of an atomic command is malformed: {error}") from None
+    if end != len(data) or count > MAX_KEYS or not all(keys):
+        raise MalformedMessage("the request of an atomic command has invalid or too many keys")
+    return request
+
+
+def encode_vote(vote: Vote) -> bytes:
+    """Returns the content of the atomic section for a vote."""
+    return _VOTE.pack(vote.is_yes, vote.is_truncated, vote.floor) + b"".join(map(_INDEX.pack, vote.differing))
+
+
+def decode_vote(data: bytes, key_count: int) -> Vote:
+    """Returns the vote in an atomic section, which answers a request with `key_count` keys. Raises MalformedMessage."""
+    try:
+        is_yes, is_truncated, floor = _VOTE.unpack_from(data)
+        differing = [index for (index,) in _INDEX.iter_unpack(data[_VOTE.size :])]
+    except struct.error as error:
+        raise MalformedMessage(f"the vote on an atomic command is malformed: {error}") from None
+    if differing and max(differing) >= key_count:
+        raise MalformedMessage("the vote on an atomic command names a key that the request lacks")
+    return Vote(is_yes, floor, differing, is_truncated)

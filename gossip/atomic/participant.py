@@ -1,0 +1,73 @@
+"""The participant's side of an atomic command: reserves keys, and tells the coordinator about entries that it lacks.
+
+Invariants:
+
+- Entries before release: the writes in a request are merged before its keys are released, so the next holder sees them.
+- Seen or later: after a reserve, this node's timestamps are above the ballot. So a plain write here is either reported
+  to the command, or wins over the command's write.
+"""
+
+from collections import deque
+from collections.abc import Iterable, Sequence
+from zlib import crc32
+
+from gossip.atomic.messages import NO, YES, Request, Step, Vote, decode_request, encode_vote
+from gossip.atomic.reservations import Holder, Reservations
+from gossip.store.entry import Entry
+from gossip.store.store import Store
+from gossip.sync.anti_entropy import AntiEntropy
+
+Entries = list[tuple[bytes, Entry]]
+
+_MIXER = 0x9E37_79B9_7F4A_7C15
+"""An odd multiplier that spreads a timestamp over 64 bits."""
+
+
+class Participant:
+    """Votes on the requests of coordinators. Never blocks. Thread-safe."""
+
+    def __init__(self, store: Store, reservations: Reservations, anti_entropy: AntiEntropy) -> None:
+        self._store = store
+        self._reservations = reservations
+        self._anti_entropy = anti_entropy
+
+    def answer(self, node_id: int, encoded: bytes) -> tuple[bytes, Entries]:
+        """Returns the encoded vote on a peer's request, and the entries to send with it. Raises MalformedMessage.
+
+        The caller must first merge the entries that came with the request.
+        """
+        request = decode_request(encoded)
+        vote, entries = self.vote(node_id, request), []
+        if vote.is_yes and request.step is Step.RESERVE:
+            own = checksums(self._store, request.keys)
+            if differing := [index for index, checksum in enumerate(own) if checksum != request.checksums[index]]:
+                queue = deque(entry_keys(self._store, (request.keys[index] for index in differing)))
+                entries = self._anti_entropy.push_message(queue).entries
+                vote = vote._replace(differing=differing, is_truncated=bool(queue))
+        return encode_vote(vote), entries
+
+    def vote(self, node_id: int, request: Request) -> Vote:
+        """Reserves or releases the keys of a request from the coordinator `node_id`, without comparing entries."""
+        holder = Holder(node_id, request.command_id, request.ballot)
+        if request.step is Step.RELEASE:
+            return YES if self._reservations.release(request.keys, holder) else NO
+        if not self._reservations.reserve(request.keys, holder):
+            return NO
+        self._store.observe_time(request.ballot)
+        floor = self._reservations.floor
+        return YES if floor < request.ballot else Vote(is_yes=True, floor=floor)
+
+
+def entry_keys(store: Store, keys: Iterable[bytes]) -> list[bytes]:
+    """Returns the keys of all entries that make up the values of these keys: each key, and its counter shards."""
+    return [stored for key in keys for stored in store.entry_keys(key)]
+
+
+def checksums(store: Store, keys: Sequence[bytes]) -> list[int]:
+    """Returns a 64-bit checksum of each key's entries. It leaves values out, because a timestamp identifies them."""
+    store.flush_counters()
+    return [sum(_checksum(entry) for _, entry in store.get_all_stored(store.entry_keys(key))) % 2**64 for key in keys]
+
+
+def _checksum(entry: Entry) -> int:
+    return (entry.stamp + crc32(entry.attributes)) * _MIXER ^ entry.origin

@@ -1,0 +1,112 @@
+"""The reservation table: which atomic command holds each key at this node.
+
+Invariants:
+
+- Exclusive: a key is reserved for one command at a time. A command gets all of its keys or none.
+- Lease: another command may take a key over after `LEASE_SECONDS`, so a dead or paused coordinator blocks no key for
+  longer. The first command then fails at its release. No timer ever makes a command succeed.
+- Floor: the write of a command that has lost its reservation may still arrive. So `floor` is at least its ballot, and
+  later commands must use a higher ballot, which makes their writes win.
+"""
+
+import threading
+from collections.abc import Callable, Collection
+from typing import NamedTuple
+
+from gossip.atomic.messages import MAX_KEYS
+
+LEASE_SECONDS = 2.0
+"""Seconds after which another command may take over a reservation."""
+
+MAX_RESERVED_KEYS = 10 * MAX_KEYS
+"""The most keys that are reserved at a time, which take about 10 MB. Further commands wait."""
+
+
+class Holder(NamedTuple):
+    """One attempt of an atomic command."""
+
+    node_id: int
+    """The ID of the command's coordinator."""
+    command_id: int
+    ballot: int
+
+
+class _Reservation(NamedTuple):
+    holder: Holder
+    expires_at: float
+    """When the lease ends, in seconds on the monotonic clock."""
+
+
+class Reservations:
+    """The keys that atomic commands have reserved at this node. Thread-safe."""
+
+    def __init__(self, now: Callable[[], float]) -> None:
+        self._now = now
+        self._lock = threading.Lock()
+        self._released = threading.Condition(self._lock)
+        self._by_key: dict[int, _Reservation] = {}
+        """The reservations by the hash of their key, so that long keys take no more memory than short ones."""
+        self._next_sweep = 0.0
+        self.floor = 0
+        """The highest ballot of a command that has lost its reservation here without releasing it."""
+
+    def reserve(self, keys: Collection[bytes], holder: Holder) -> bool:
+        """Reserves all keys for `holder`, or renews its lease. Returns False if another command holds one of them."""
+        hashes = [*map(hash, keys)]
+        with self._lock:
+            now = self._now()
+            if now >= self._next_sweep:
+                self._sweep(now)
+            existing = [held for held in map(self._by_key.get, hashes) if held]
+            if len(self._by_key) + len(hashes) - len(existing) > MAX_RESERVED_KEYS:
+                return False
+            if any(held.expires_at > now and not _supersedes(holder, held.holder) for held in existing):
+                return False
+            for held in existing:
+                if not _is_same_command(held.holder, holder):
+                    self.floor = max(self.floor, held.holder.ballot)
+            self._by_key.update(dict.fromkeys(hashes, _Reservation(holder, now + LEASE_SECONDS)))
+            return True
+
+    def release(self, keys: Collection[bytes], holder: Holder) -> bool:
+        """Ends a command's reservations up to the ballot of `holder`. Returns whether `holder` still held all keys."""
+        is_intact = True
+        with self._lock:
+            for hashed in map(hash, keys):
+                held = self._by_key.get(hashed)
+                is_intact = is_intact and held is not None and held.holder == holder
+                if held and _is_same_command(held.holder, holder) and held.holder.ballot <= holder.ballot:
+                    del self._by_key[hashed]
+            self._released.notify_all()
+        return is_intact
+
+    def seconds_until_free(self, keys: Collection[bytes]) -> float:
+        """Returns the seconds until the last lease on these keys ends; 0 or less if no lease is running."""
+        expiries = [held.expires_at for held in map(self._by_key.get, map(hash, keys)) if held]
+        return max(expiries) - self._now() if expiries else 0.0
+
+    def wait_until_free(self, keys: Collection[bytes], deadline: float) -> None:
+        """Blocks until no lease on these keys is running, or until `deadline`, in seconds on the monotonic clock."""
+        with self._lock:
+            while (seconds := min(self.seconds_until_free(keys), deadline - self._now())) > 0:
+                self._released.wait(seconds)
+
+    def _sweep(self, now: float) -> None:
+        """Forgets the reservations that were never released, a whole lease after their own has ended."""
+        self._next_sweep = now + LEASE_SECONDS
+        for hashed, held in [*self._by_key.items()]:
+            if held.expires_at + LEASE_SECONDS <= now:
+                self.floor = max(self.floor, held.holder.ballot)
+                del self._by_key[hashed]
+
+
+def _is_same_command(first: Holder, second: Holder) -> bool:
+    return first.node_id == second.node_id and first.command_id == second.command_id
+
+
+def _supersedes(new: Holder, old: Holder) -> bool:
+    """Whether `new` may replace the running lease of `old`.
+
+    A coordinator runs one command per key at a time, so its later ballot shows that the earlier attempt is over.
+    """
+    return new.node_id == old.node_id and new.ballot >= old.ballot

@@ -1,0 +1,319 @@
+"""Atomic commands under faults: no double winner, no lost update, no repeated number."""
+
+import logging
+from collections import Counter
+from functools import partial
+
+import pytest
+
+from gossip.atomic.coordinator import Coordinator
+from gossip.atomic.errors import NoMajority
+from gossip.atomic.reservations import Reservations
+from gossip.store.draft import Draft
+from gossip.store.entry import NO_EVICT
+from gossip.store.store import Store
+from tests.support.simulator.atomic import World
+
+LISTS = [b"list-a", b"list-b"]
+
+
+@pytest.fixture(autouse=True)
+def no_logs():
+    logging.disable()
+    yield
+    logging.disable(logging.NOTSET)
+
+
+def append(keys, token, draft):
+    for key in keys:
+        old = draft.get(key)
+        draft.write(key, (old.value if old else b"") + token + b" ", NO_EVICT, None)
+
+
+def set_if_absent(key, draft):
+    return draft.get(key) is None and bool(draft.write(key, b"taken", NO_EVICT, None))
+
+
+def increment(draft):
+    return draft.add(b"counter", 1, NO_EVICT, None, None)
+
+
+class Clients:
+    """A client at each node. They append tokens to shared lists, draw numbers, and race for each job."""
+
+    def __init__(self, world, wait):
+        self.world, self.wait = world, wait
+        self.appends, self.numbers, self.races = [], [], []
+        self.is_running = True
+        self._submit()
+
+    def _submit(self):
+        world, rng = self.world, self.world.rng
+        for node in world.nodes.values():
+            if not node.is_idle or rng.random() < 0.3:
+                continue
+            kind = rng.random()
+            if kind < 0.5:
+                keys, token = rng.sample(LISTS, rng.choice((1, 2))), b"%d" % len(self.appends)
+                self.appends.append((keys, token, node.submit(keys, partial(append, keys, token), self.wait)))
+            elif kind < 0.7:
+                self.numbers.append(node.submit([b"counter"], increment, self.wait))
+            else:
+                job = b"job-%d" % world.now
+                self.races.append((job, node.submit([job], partial(set_if_absent, job), self.wait)))
+        if self.is_running:
+            world.later(rng.uniform(0.02, 0.3), self._submit)
+
+    def next_commands(self):
+        """Runs the world until some commands are under way, so that a fault hits them at a random step."""
+        self.is_running = False
+        self._submit()
+        self.is_running = True
+        self.world.run(self.world.rng.uniform(0, 0.012))
+
+    def finish(self):
+        """Ends all faults. Returns a description of each broken promise."""
+        self.is_running = False
+        self.world.heal()
+        store = self.world.pick().store
+        tokens = {key: entry.value.split() if (entry := store.get(key)) else [] for key in LISTS}
+        winners = Counter(job for job, outcome in self.races if outcome.is_acked and outcome.result)
+        numbers = Counter(outcome.result for outcome in self.numbers if outcome.is_acked)
+        return [
+            *(f"{job} has {count} winners" for job, count in winners.items() if count > 1),
+            *(f"the number {number} was drawn {count} times" for number, count in numbers.items() if count > 1),
+            *(
+                f"{key} has the acked token {token} {tokens[key].count(token)} times"
+                for keys, token, outcome in self.appends
+                for key in keys
+                if outcome.is_acked and tokens[key].count(token) != 1
+            ),
+        ]
+
+    @property
+    def outcomes(self):
+        return [outcome for *_, outcome in (*self.appends, *self.races)] + self.numbers
+
+
+def bad_network(world, clients):
+    world.loss, world.lateness, world.duplication = 0.02, 0.02, 0.02
+    world.run(40)
+
+
+def partitions(world, clients):
+    for _ in range(6):
+        clients.next_commands()
+        world.partition(world.rng.sample([*world.nodes.values()], world.rng.randint(1, len(world.nodes) // 2)))
+        world.run(world.rng.uniform(0.5, 9))
+        world.cut = set()
+        world.run(world.rng.uniform(0, 2))
+
+
+def partial_partitions(world, clients):
+    """Two nodes can't reach each other, in one direction or in both, but all others reach both."""
+    for _ in range(5):
+        clients.next_commands()
+        first, second = world.rng.sample([*world.nodes], 2)
+        world.cut = {(first, second), world.rng.choice([(first, second), (second, first)])}
+        world.run(world.rng.uniform(0.5, 8))
+        world.cut = set()
+        world.run(4)
+
+
+def pauses(world, clients, stops_clock=False):
+    for _ in range(8):
+        clients.next_commands()
+        seconds = world.rng.uniform(0.5, 7)
+        world.pick().pause(seconds, stops_clock)
+        world.run(seconds + 2)
+
+
+def rollout(world, clients, stop=World.leave):
+    """Replaces each node twice, while each node's DNS lags by a different time."""
+    for _ in range(2 * len(world.nodes)):
+        old = next(iter(world.nodes.values()))
+        for change in (world.join, partial(stop, world, old)):
+            clients.next_commands()
+            change()
+            for node in world.nodes.values():
+                world.later(world.rng.uniform(0, 10), partial(world.update_dns, [node]))
+            world.run(world.rng.uniform(0.3, 3))
+
+
+def split_after_scaling_up(world, clients):
+    """The first nodes are cut off from the new ones, which their DNS doesn't list yet."""
+    first = [*world.nodes.values()]
+    for _ in range(len(first) + 1):
+        world.join()
+    world.run(2)
+    world.partition(first)
+    world.run(20)
+
+
+suspended_machines = partial(pauses, stops_clock=True)
+crashes = partial(rollout, stop=World.crash)
+
+FAULTS = {
+    "all": {"partial partitions": partial_partitions, "pauses": pauses, "rollout": rollout, "crashes": crashes},
+    "majority": {
+        "bad network": bad_network,
+        "partitions": partitions,
+        "partial partitions": partial_partitions,
+        "suspended machines": suspended_machines,
+        "rollout": rollout,
+        "crashes": crashes,
+        "split after scaling up": split_after_scaling_up,
+    },
+}
+
+
+def simulate(seed, wait, faults, nodes=3):
+    world = World(seed, nodes, skew_seconds=5)
+    clients = Clients(world, wait)
+    world.run(1.5)
+    faults(world, clients)
+    return clients, clients.finish()
+
+
+@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize(("wait", "faults"), [(wait, name) for wait in FAULTS for name in FAULTS[wait]])
+def test_faults_cause_no_double_winner_and_lose_no_update(seed, wait, faults, nodes):
+    clients, broken = simulate(seed, wait, FAULTS[wait][faults], nodes)
+    assert broken == []
+    assert sum(outcome.is_acked for outcome in clients.outcomes) > 50
+
+
+@pytest.mark.parametrize("wait", ["all", "majority"])
+@pytest.mark.parametrize("nodes", [1, 2, 3, 8])
+def test_no_command_fails_without_faults(seed, wait, nodes):
+    clients, broken = simulate(seed, wait, lambda world, clients: world.run(5), nodes)
+    assert broken == []
+    assert {outcome.is_acked for outcome in clients.outcomes} == {True}
+
+
+def race_in_partition(wait):
+    """Returns the outcomes of a race for one key at a node that is cut off, and at another."""
+    world = World(seed=1)
+    lone, other, _ = world.nodes.values()
+    world.run(3)
+    world.partition([lone])
+    outcomes = [node.submit([b"job"], partial(set_if_absent, b"job"), wait) for node in (lone, other)]
+    world.run(6)
+    return outcomes
+
+
+def test_each_side_of_a_partition_has_a_winner_with_all():
+    assert [outcome.result for outcome in race_in_partition("all")] == [True, True]
+
+
+def test_minority_refuses_with_majority():
+    lone, other = race_in_partition("majority")
+    assert (type(lone.error), other.result) == (NoMajority, True)
+
+
+def test_last_node_goes_on_at_once_with_all():
+    world = World(seed=1)
+    last, *others = world.nodes.values()
+    world.run(3)
+    for node in others:
+        world.crash(node)
+    outcome = last.submit([b"job"], partial(set_if_absent, b"job"), "all")
+    world.run(0.1)
+    assert outcome.result is True
+
+
+def tokens_lost_to_a_late_write(seed):
+    """Returns how many acked appends a failed command has replaced, whose node was cut off at a random step."""
+    lost = 0
+    for round_ in range(30):
+        world = World(100 * seed + round_, skew_seconds=20)
+        first, second, _ = world.nodes.values()
+        world.cut = {(first.address, second.address), (second.address, first.address)}
+        world.run(4)
+        first.submit([b"list"], partial(append, [b"list"], b"first"), "majority")
+        world.run(world.rng.uniform(0, 0.01))
+        world.partition([first])
+        outcome = second.submit([b"list"], partial(append, [b"list"], b"second"), "majority")
+        world.run(5)
+        world.heal()
+        lost += outcome.is_acked and b"second" not in first.store.get(b"list").value
+    return lost
+
+
+def test_late_write_of_a_failed_command_replaces_no_later_write(seed):
+    assert tokens_lost_to_a_late_write(seed) == 0
+
+
+def undone_deletes(seed):
+    """Returns how often a plain delete was undone by a concurrent command that rewrites the key if it exists."""
+
+    def rewrite(key, draft):
+        return draft.get(key) and draft.write(key, b"new", NO_EVICT, None)
+
+    world = World(seed, skew_seconds=5)
+    keys = [b"session-%d" % number for number in range(100)]
+    for key in keys:
+        written, _ = world.pick().store.write(key, b"old", NO_EVICT)
+        for node in world.nodes.values():
+            node.store.merge([(key, written)])
+        world.run(0.05)
+        world.pick().submit([key], partial(rewrite, key), "all")
+        world.later(world.rng.uniform(0, 0.006), partial(world.pick().store.delete, [key]))
+        world.run(0.05)
+    world.heal()
+    return sum(world.pick().store.get(key) is not None for key in keys)
+
+
+def test_concurrent_plain_delete_is_never_undone(seed):
+    assert undone_deletes(seed) == 0
+
+
+def test_plain_increments_beside_atomic_ones_all_count(seed):
+    world = World(seed, skew_seconds=5)
+    for _ in range(100):
+        world.pick().submit([b"counter"], increment, "all")
+        world.later(world.rng.uniform(0, 0.01), partial(world.pick().store.add, b"counter", 1, NO_EVICT))
+        world.run(0.02)
+    world.heal()
+    assert world.pick().store.get(b"counter").value == b"200"
+
+
+# The simulation must be able to fail.
+
+
+def always(value):
+    return lambda *_: value
+
+
+def then_return(method, value):
+    def planted(*args):
+        method(*args)
+        return value
+
+    return planted
+
+
+PLANTED_BUGS = {
+    "reserves keys that are taken": (Reservations, "reserve", then_return(Reservations.reserve, True)),
+    "misses a lost reservation": (Reservations, "release", then_return(Reservations.release, True)),
+    "ignores the entries of peers": (Coordinator, "_merge", always(True)),
+    "accepts a minority": (Coordinator, "_is_majority", always(True)),
+    "writes below what it has read": (Draft, "is_outdated", False),
+}
+
+
+@pytest.mark.parametrize("bug", PLANTED_BUGS)
+def test_simulation_catches_a_planted_bug(bug, monkeypatch):
+    monkeypatch.setattr(*PLANTED_BUGS[bug])
+    runs = ((seed, faults) for seed in range(10) for faults in (bad_network, partitions, suspended_machines))
+    assert any(simulate(seed, "majority", faults)[1] for seed, faults in runs)
+
+
+def test_simulation_catches_participants_without_a_floor(monkeypatch):
+    monkeypatch.setattr(Reservations, "floor", property(always(0), always(None)), raising=False)
+    assert tokens_lost_to_a_late_write(seed=0) > 0
+
+
+def test_simulation_catches_participants_that_ignore_the_ballot(monkeypatch):
+    monkeypatch.setattr(Store, "observe_time", always(False))
+    assert undone_deletes(seed=0) > 0

@@ -1,0 +1,289 @@
+"""A deterministic simulation of atomic commands: the real protocol code and wire format, on a simulated network.
+
+One thread runs a queue of timed events, and one seed decides everything. The network is worse than TCP: it may lose,
+delay, duplicate and reorder messages. Nodes may pause, crash, join and leave, and their clocks and views differ.
+"""
+
+import heapq
+import itertools
+import random
+from collections import deque
+from contextlib import nullcontext
+from dataclasses import dataclass
+from functools import partial
+from types import SimpleNamespace
+
+from gossip.address import Address
+from gossip.atomic.coordinator import Ask, Coordinator, LocalNode, Sleep
+from gossip.atomic.errors import AtomicFailed
+from gossip.atomic.participant import Participant
+from gossip.atomic.reservations import Reservations
+from gossip.atomic.runner import messages_for, reply_from
+from gossip.clock import MICROS, HybridClock
+from gossip.logs import FaultReporter
+from gossip.metrics import Metrics
+from gossip.service.atomic import RESERVE_SECONDS
+from gossip.store.errors import StoreDraining
+from gossip.store.store import Store
+from gossip.sync.group_commit import ACK_SECONDS
+from gossip.sync.membership import Membership
+from gossip.sync.peer_client import PeerClient
+from gossip.sync.receiver import Receiver
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import PeerDead, PeerFault
+from tests.support.fakes import NOON, make_anti_entropy
+
+PORT = 46747
+
+
+@dataclass
+class Outcome:
+    """What a client saw of its command."""
+
+    result: object = None
+    error: Exception | None = None
+    is_done: bool = False
+
+    @property
+    def is_acked(self):
+        return self.is_done and not self.error
+
+
+class World:
+    """The nodes, the network between them, and the time."""
+
+    def __init__(self, seed, nodes=3, skew_seconds=0.0):
+        self.rng = random.Random(seed)
+        self.now = 1000.0
+        self.skew_seconds = skew_seconds
+        self.nodes = {}
+        """The running nodes by address."""
+        self.loss = self.lateness = self.duplication = 0.0
+        """The probabilities that a message is lost, arrives seconds late, or arrives twice."""
+        self.cut = set()
+        """The (source, destination) addresses between which all messages are lost."""
+        self._events, self._numbers, self._hosts = [], itertools.count(), itertools.count(1)
+        for _ in range(nodes):
+            self.start_node()
+        self.update_dns()
+
+    def later(self, seconds, action):
+        heapq.heappush(self._events, (self.now + seconds, next(self._numbers), action))
+
+    def run(self, seconds):
+        end = self.now + seconds
+        while self._events and self._events[0][0] <= end:
+            self.now, _, action = heapq.heappop(self._events)
+            action()
+        self.now = end
+
+    def pick(self):
+        return self.rng.choice([*self.nodes.values()])
+
+    def start_node(self):
+        node = Node(self, Address(f"10.0.0.{next(self._hosts)}", PORT))
+        self.nodes[node.address] = node
+        return node
+
+    def update_dns(self, nodes=None):
+        """Makes DNS list the running nodes, as seen by these nodes, or by all."""
+        for node in nodes or self.nodes.values():
+            node.listed = tuple(self.nodes)
+
+    def join(self):
+        """Starts a node as the bootstrap does: it copies the map, announces itself, and syncs once more."""
+        source, node = self.pick(), self.start_node()
+        self.update_dns([node])
+        node.store.merge(source.store.items())
+        for peer in self.nodes.values():
+            if peer is not node:
+                peer.peers.heard(node.anti_entropy.ping_message(joining=True).sender, node.address.host)
+        node.store.merge(source.store.items())
+        return node
+
+    def crash(self, node):
+        del self.nodes[node.address]
+
+    def leave(self, node):
+        """Stops a node as SIGTERM does: it refuses writes, tells its peers, and hands its entries over."""
+        node.store.start_draining()
+        others = [peer for peer in self.nodes.values() if peer is not node]
+        for peer in others:
+            peer.peers.heard(node.anti_entropy.ping_message().sender, node.address.host)
+        others[0].store.merge(node.store.items())
+        self.later(0.2, partial(self.crash, node))
+
+    def partition(self, side):
+        inside = {node.address for node in side}
+        self.cut = {
+            pair for pair in itertools.permutations(self.nodes, 2) if (pair[0] in inside) != (pair[1] in inside)
+        }
+
+    def heal(self):
+        """Ends all faults, lets the running commands finish, and syncs all nodes."""
+        self.loss = self.lateness = self.duplication = 0.0
+        self.cut = set()
+        self.run(30)
+        for first, second in [*itertools.permutations(self.nodes.values(), 2)] * 2:
+            first.store.flush_counters()
+            second.store.merge(first.store.items())
+
+    def transmit(self, source, destination, arrive):
+        """Calls `arrive` once for each copy of a message that reaches the address `destination`."""
+        rng = self.rng
+        if (source, destination) in self.cut or rng.random() < self.loss:
+            return
+        for _ in range(1 + (rng.random() < self.duplication)):
+            self.later(rng.uniform(0.5, 6) if rng.random() < self.lateness else rng.uniform(0.0002, 0.004), arrive)
+
+
+class Node:
+    """One process. Commands run one at a time, which is stricter than the real queue per key."""
+
+    def __init__(self, world, address):
+        self.world, self.address = world, address
+        self.listed = ()
+        """The addresses that DNS gives this node."""
+        self._paused_until = self._frozen_seconds = 0.0
+        skew = world.rng.uniform(-world.skew_seconds, world.skew_seconds)
+        clock = HybridClock(lambda: NOON + round((world.now + skew) * MICROS), lambda: round(self.now() * MICROS))
+        self.store = Store(world.rng.getrandbits(64), clock)
+        self.peers = Membership(lambda: self.listed, {address}, world.rng, self.now, PORT)
+        self.anti_entropy = make_anti_entropy(self.store, now=self.now)
+        self.client = PeerClient(self.peers, None, FaultReporter(), Metrics(), self.now)
+        reservations = Reservations(self.now)
+        participant = Participant(self.store, reservations, self.anti_entropy)
+        bootstrap, replicator = SimpleNamespace(is_ready=True), SimpleNamespace(relay=lambda message: None)
+        self.receiver = Receiver(self.anti_entropy, self.client, bootstrap, replicator, participant.answer)
+        self._local = LocalNode(
+            store=self.store,
+            peers=self.peers,
+            reservations=reservations,
+            participant=participant,
+            isolate=lambda keys: nullcontext(),
+            now=self.now,
+            rng=world.rng,
+        )
+        self._commands = deque()
+        self._after(world.rng.random(), self._gossip)
+
+    def now(self):
+        return self.world.now - self._frozen_seconds
+
+    def pause(self, seconds, stops_clock=False):
+        """Stops the process. With `stops_clock`, its monotonic clock stops, too, as in a suspended virtual machine."""
+        self._paused_until = self.world.now + seconds
+        self._frozen_seconds += seconds if stops_clock else 0
+
+    def _do(self, action):
+        """Runs an action in this process: now, after its pause, or never if it has ended."""
+        if self.world.now < self._paused_until:
+            self._after(self._paused_until - self.world.now + self.world.rng.random() / 100, action)
+        elif self.address in self.world.nodes:
+            action()
+
+    def _after(self, seconds, action):
+        self.world.later(seconds, partial(self._do, action))
+
+    def _gossip(self):
+        """Sends the whole map to a random peer, which spreads even the writes of failed commands."""
+        if addresses := self.peers.known():
+            self.store.flush_counters()
+            message = self.anti_entropy.push_message(deque(key for key, _ in self.store.items()))
+            message.encoded = codec.encode(message)
+            self._send(self.world.rng.choice(addresses), message, lambda ack: None)
+        self._after(1.0, self._gossip)
+
+    def _send(self, address, message, on_ack):
+        """Sends a message as a link does: `on_ack` is called once, with the ack, or with None after a failure."""
+        world, is_answered = self.world, False
+
+        def finish(answer):
+            nonlocal is_answered
+            if is_answered:
+                return
+            is_answered = True
+            if isinstance(answer, PeerFault):
+                self.client.failed(address, answer)
+                on_ack(None)
+            else:
+                ack = self.client.read_ack(address, message, answer)
+                on_ack(None if ack.sender.leaving else ack)
+
+        def respond(answer):
+            world.transmit(address, self.address, partial(self._do, partial(finish, answer)))
+
+        def arrive():
+            if peer := world.nodes.get(address):
+                peer._do(lambda: respond(peer.receiver.answer(message.encoded, self.address.host)))
+            else:
+                respond(PeerDead("connection refused"))
+
+        world.transmit(self.address, address, arrive)
+        self._after(ACK_SECONDS, partial(finish, PeerFault("timed out")))
+
+    # Commands
+
+    def submit(self, keys, command, wait):
+        """Starts a client's atomic command, which gets a draft. Returns the outcome, which is filled in later."""
+        outcome = Outcome()
+        self._commands.append((keys, command, wait, outcome))
+        if len(self._commands) == 1:
+            self._after(0, self._start_next)
+        return outcome
+
+    @property
+    def is_idle(self):
+        return not self._commands
+
+    def _start_next(self):
+        keys, command, wait, outcome = self._commands[0]
+        coordinator = Coordinator(self._local, keys, command, wait == "majority", self.now() + RESERVE_SECONDS)
+        self._resume(coordinator.run(), outcome, None)
+
+    def _resume(self, steps, outcome, replies):
+        try:
+            action = steps.send(replies)
+        except StopIteration as stop:
+            outcome.result, _ = stop.value
+        except (AtomicFailed, StoreDraining) as error:
+            outcome.error = error
+        else:
+            self._perform(action, partial(self._resume, steps, outcome))
+            return
+        outcome.is_done = True
+        self._commands.popleft()
+        if self._commands:
+            self._after(0, self._start_next)
+
+    def _perform(self, action, resume):
+        if isinstance(action, Ask):
+            # The delay lets a pause fall between a command's decision and its commit.
+            self._after(self.world.rng.uniform(0, 0.002), partial(self._ask, action, resume))
+        elif isinstance(action, Sleep):
+            self._after(action.seconds, partial(resume, {}))
+        elif self._local.reservations.seconds_until_free(action.keys) > 0 and self.now() < action.deadline:
+            self._after(0.005, partial(self._perform, action, resume))
+        else:
+            resume({})
+
+    def _ask(self, ask, resume):
+        (message,) = messages_for(ask, self.anti_entropy)
+        replies, is_over = {}, False
+
+        def finish():
+            nonlocal is_over
+            if not is_over:
+                is_over = True
+                resume(dict(replies))
+
+        def on_ack(address, ack):
+            replies[address] = reply_from(ask, [ack])
+            if len(replies) == len(ask.awaited):
+                finish()
+
+        for address in sorted(ask.others):
+            self._send(address, message, lambda ack: None)
+        for address in sorted(ask.awaited):
+            self._send(address, message, partial(on_ack, address))
+        self._after(max(0.0, ask.deadline - self.now()) if ask.awaited else 0, finish)
