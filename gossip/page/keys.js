@@ -143,7 +143,7 @@ function showDetails(details) {
   if (entry.value === undefined) value.append(hexDump(bytesOf(entry)));
   else showText(value, entry.value, MAX_DETAILS, true);
   const size = entry.value === undefined ? bytesOf(entry).length : new TextEncoder().encode(entry.value).length;
-  const facts = [['Key', name], [`Value, ${bytes(size)}`, value], ['Written', time(entry.stamp)], ['Written by', entry.origin],
-    ['Expires', entry.expiry ? time(entry.expiry) : 'never'], ['Type', entry.contentType || 'none']];
+  const facts = [['Key', name], [entry.type ? 'Value, as JSON' : `Value, ${bytes(size)}`, value], ['Written', time(entry.stamp)], ['Written by', podNameOf(entry.origin)],
+    ['Expires', entry.expiry ? time(entry.expiry) : 'never'], ['Type', entry.type || entry.contentType || 'string']];
   whole.replaceChildren(html('dl', {}, ...facts.map(([term, text]) => html('div', {}, html('dt', {}, term), html('dd', {}, text)))));
 }

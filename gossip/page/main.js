@@ -29,12 +29,14 @@ function showNode(stats, peers) {
   document.title = `${name}: ${message} · Gossipcar`;
   document.body.classList.remove('disconnected');
   byId('token-form').hidden = true;
+  rememberPodNames([{ origin: stats.get('origin'), podName: name }, ...peers]);
   showPicture(peers);
   showPeerList(peers);
   recordTraffic(stats, now);
   showTraffic(now);
   showFacts(stats);
   showNotice('not-ready', 'Not ready', stats.get('notReadyBecause'));
+  showNotice('older-peers', 'Mixed releases', olderPeersWarning(peers));
   showNotice('open-port', 'Warning', stats.get('peerPortWarning'));
 }
 

@@ -14,10 +14,29 @@ const STATES = {
 /** Converts a `/peers` report to one numbered list, sorted by address, of the peers and the addresses that don't answer. */
 function peersOf(report) {
   const heard = report.peers.map((peer) => ({ ...peer, podName: peer.name, name: peer.address || peer.origin, state: stateOf(peer) }));
-  const silent = report.notHeard.map((address) => ({ name: address, state: 'silent' }));
+  const silent = report.notHeard.map((address) => ({ name: address, address, state: 'silent' }));
   const order = new Intl.Collator('en', { numeric: true });
   const all = [...heard, ...silent].sort((a, b) => order.compare(a.name, b.name));
   return all.map((peer, index) => ({ ...peer, number: index + 1 }));
+}
+
+/** The pod name of each node ID that this page has seen. It keeps the pods that have gone, because their writes stay. */
+const podNames = new Map();
+
+function rememberPodNames(nodes) {
+  for (const { origin, podName } of nodes) {
+    if (podName) podNames.set(origin, podName);
+  }
+}
+
+const podNameOf = (origin) => podNames.get(origin) || `node ${origin}`;
+
+/** Returns the warning about running peers of older releases; empty if there are none. */
+function olderPeersWarning(peers) {
+  const older = peers.filter((peer) => peer.older && !peer.leaving).length;
+  if (!older) return '';
+  return `${pluralize(older, 'peer runs', 'peers run')} an older release. Nodes before 0.6 take no part in reserving keys, ` +
+    'so a conditional write such as SET NX may have two winners';
 }
 
 function stateOf(peer) {
@@ -63,24 +82,29 @@ function showPeerList(peers) {
 }
 
 function makePeerRow(peer) {
-  const row = html('tr', {},
-    html('th', { scope: 'row' }, html('div', {}, html('span', { class: 'tag' }), addressOf(peer)), html('div', { class: 'quiet' })),
+  const title = html('div', {}, html('span', { class: 'tag' }), html('bdi', { class: 'pod' }));
+  const details = html('div', { class: 'quiet' }, addressOf(peer), html('bdi', { class: 'release' }));
+  const row = html('tr', {}, html('th', { scope: 'row' }, title, details),
     html('td'), html('td', { class: 'number' }), html('td', { class: 'number' }), html('td', { class: 'number wide' }));
   row.addEventListener('pointerenter', () => highlight(peer.name, true));
   row.addEventListener('pointerleave', () => highlight(peer.name, false));
   return row;
 }
 
-/** Returns an element with a peer's address, which may wrap only before the port. */
-function addressOf({ name }) {
-  const end = name.includes(':') ? name.lastIndexOf(':') : name.length;
-  return html('span', { class: 'address' }, name.slice(0, end), html('wbr'), name.slice(end));
+/** Returns an element with a peer's address, which may wrap only before the port. It is empty if the address is unknown. */
+function addressOf({ address }) {
+  if (!address) return html('span', { class: 'address' });
+  const end = address.includes(':') ? address.lastIndexOf(':') : address.length;
+  return html('span', { class: 'address' }, address.slice(0, end), html('wbr'), address.slice(end));
 }
 
 function updatePeerRow(row, peer) {
   set(row, { class: peer.state });
   const [name, ...cells] = row.children;
   setText(name.querySelector('.tag'), String(peer.number));
-  showText(name.lastChild, [peer.podName, peer.version].filter(Boolean).join(', '));
+  showText(name.querySelector('.pod'), peer.podName || 'unnamed');
+  const release = name.querySelector('.release');
+  showText(release, peer.older ? `older release ${peer.version}` : peer.version || '');
+  release.classList.toggle('older', Boolean(peer.older));
   [syncStatus(peer), roundTrip(peer), lastSeen(peer), clockOffset(peer)].forEach((text, index) => setText(cells[index], text));
 }

@@ -75,7 +75,7 @@ function updateMark(mark, peer) {
   mark.style.transform = `translate(${peer.x.toFixed(1)}px, ${peer.y.toFixed(1)}px)`;
   set(path, { d: SHAPES[STATES[peer.state].shape](peer.size) });
   setText(number, peer.size === 12 && peer.state !== 'silent' ? String(peer.number) : '');
-  setText(title, `${peer.name}: in sync: ${syncStatus(peer)}; round trip: ${roundTrip(peer)}; last seen: ${lastSeen(peer)} ago`);
+  setText(title, `${peer.podName || peer.name}: in sync: ${syncStatus(peer)}; round trip: ${roundTrip(peer)}; last seen: ${lastSeen(peer)} ago`);
 }
 
 /** For each marker shape, a function from the radius to its SVG path. The shapes are scaled to look equally large. */

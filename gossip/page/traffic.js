@@ -1,18 +1,20 @@
 'use strict';
-// Sparklines of the traffic in the last two minutes, as rates computed from counters, and the list of node statistics.
+// Sparklines of the traffic in the last two minutes, as rates computed from counters.
 
 const SHOWN_SECONDS = 120;
 const WIDTH = 240, HEIGHT = 56;
 
 /** For each sparkline: its title, and the counters in `/stats` whose sum it plots as a rate. */
 const LINES = {
-  requests: { title: 'Requests', counters: ['nGoodHttpReqs', 'nBadHttpReqs', 'nMemcachedReqs', 'nRedisReqs'], unit: 'requests' },
-  in: { title: 'Entries from peers', counters: ['nEntriesIn'], unit: 'entries' },
-  out: { title: 'Entries to peers', counters: ['nEntriesOut'], unit: 'entries' },
+  redis: { title: 'Redis', counters: ['nRedisReqs'] },
+  http: { title: 'HTTP', counters: ['nGoodHttpReqs', 'nBadHttpReqs'] },
+  memcached: { title: 'memcached', counters: ['nMemcachedReqs'] },
+  in: { title: 'Entries from peers', counters: ['nEntriesIn'] },
+  out: { title: 'Entries to peers', counters: ['nEntriesOut'] },
 };
 
 /** For each sparkline, its samples as [time in seconds, rate per second]. The rate is null if it is unknown. */
-const samples = { requests: [], in: [], out: [] };
+const samples = Object.fromEntries(Object.keys(LINES).map((line) => [line, []]));
 let lastCounters = null;
 
 /** Adds a sample to each sparkline: the rate of its counters since the previous call. `now` is the page's clock, in seconds. */
@@ -21,7 +23,7 @@ function recordTraffic(stats, now) {
   for (const [line, { counters }] of Object.entries(LINES)) {
     current[line] = counters.reduce((sum, name) => sum + Number(stats.get(name)), 0);
   }
-  current.requests -= current.own;
+  current.http -= current.own;
   const before = lastCounters;
   lastCounters = current;
   const isContinuous = before && before.origin === current.origin && now - before.now < 3 * REFRESH_SECONDS;
@@ -72,35 +74,4 @@ const lineThrough = (segment) => 'M' + segment.map(([x, y]) => `${x.toFixed(1)} 
 
 function areaUnder(segment) {
   return `${lineThrough(segment)}L${segment[segment.length - 1][0].toFixed(1)} ${HEIGHT}L${segment[0][0].toFixed(1)} ${HEIGHT}z`;
-}
-
-/** Formats the statistic `refusedCommands` as its total count, followed by the names of the three most frequent commands. */
-function formatRefusals(refused) {
-  const commands = [...refused.matchAll(/\w+ ([^,]+):(\d+)/g)];
-  const total = commands.reduce((sum, [, , times]) => sum + Number(times), 0);
-  const names = commands.slice(0, 3).map(([, name]) => name).join(', ');
-  return `${count(total)} (${names}${commands.length > 3 ? ', …' : ''})`;
-}
-
-function showFacts(stats) {
-  const number = (name) => Number(stats.get(name));
-  const last = stats.get('lastExchangeSecsAgo');
-  const lag = (name) => (number('nEntriesIn') ? formatDuration(number(name)) : '–');
-  const hits = number('nCacheHits'), reads = hits + number('nCacheMisses');
-  const refused = stats.get('refusedCommands'), unacked = number('nUnackedWrites');
-  const facts = [
-    ['Entries', count(number('entries'))],
-    ['Keys and values', bytes(number('bytes'))],
-    ...(reads ? [['Cache hits', `${Math.round((100 * hits) / reads)} %`]] : []),
-    ['Replication lag, p50', lag('travelSecsP50')],
-    ['Replication lag, p99', lag('travelSecsP99')],
-    ['Last sync', last === 'never' ? 'never' : `${formatDuration(Number(last))} ago`],
-    ['Problems with peers', count(number('nPeerFaults'))],
-    ...(refused ? [['Refused commands', formatRefusals(refused)]] : []),
-    ...(unacked ? [['Writes with too few acks', count(unacked)]] : []),
-    ['Fingerprint', stats.get('fingerprint')],
-    ['ID', stats.get('origin')],
-  ];
-  syncChildren(byId('facts'), facts, ([name]) => name, ([name]) => html('div', {}, html('dt', {}, name), html('dd')),
-    (element, [, value]) => setText(element.lastChild, value));
 }

@@ -11,6 +11,8 @@ const dayAndClock = new Intl.DateTimeFormat('en-GB', { dateStyle: 'medium', time
 
 const count = (number) => plainNumber.format(number);
 
+const percent = (fraction) => `${plainNumber.format(Math.round(fraction * 1000) / 10)} %`;
+
 function pluralize(number, one, more = one + 's') {
   return `${count(number)} ${number === 1 ? one : more}`;
 }

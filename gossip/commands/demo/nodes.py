@@ -4,8 +4,6 @@ The demo kills its nodes when it exits. If the demo itself is killed, `leash.py`
 """
 
 import os
-import random
-import socket
 import subprocess
 import sys
 import tempfile
@@ -14,6 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from gossip.client import Client, GossipcarError
+from gossip.client.ports import free_ports
 
 STARTING, UP, KILLED, ENDED = "starting", "up", "killed", "ended"
 """States of a demo node. KILLED means killed by the demo; ENDED means that the process exited."""
@@ -22,9 +21,6 @@ GREETING = "greeting"
 """The key that the demo invites the user to write, and whose value it shows for each node."""
 
 _LOOPBACK = "127.0.0.1"
-_PORTS = range(20_000, 30_000)
-"""Ports for the demo's nodes. They are below the ephemeral range, so that no outgoing connection takes the port of a
-killed node before the node restarts."""
 
 _TIMEOUT_SECONDS = 1.0
 """Timeout, in seconds, of the demo's requests to a node. A node that takes longer is shown as "silent"."""
@@ -132,18 +128,3 @@ def running_nodes(count: int) -> Iterator[list[DemoNode]]:
     finally:
         for node in nodes:
             node.kill()
-
-
-def free_ports(count: int) -> list[int]:
-    """Returns `count` random loopback ports that are free at this moment."""
-    found: list[int] = []
-    for port in random.sample(_PORTS, len(_PORTS)):
-        with socket.socket() as probe:
-            try:
-                probe.bind((_LOOPBACK, port))
-            except OSError:
-                continue
-        found.append(port)
-        if len(found) == count:
-            break
-    return found

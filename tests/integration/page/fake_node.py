@@ -26,6 +26,7 @@ def peer(number: int, **changes: Any) -> dict[str, Any]:
         "agreesSinceSecs": 60.0 * number, "lastExchangeSecsAgo": float(number % 40),
         "roundTripMs": 0.8 + (number * 37 % 23), "clockOffsetMs": number - 20.0,
         "fingerprint": "0" * 16, "latestStamp": 1_800_000_000_000_000, "leaving": False,
+        "name": f"pod-{number}", "version": "1.2.3", "older": False,
     }  # fmt: skip
     return status | changes
 
@@ -47,7 +48,8 @@ class FakeNode:
             "nEntriesIn": 5, "nEntriesOut": 0, "nNewsOut": 0, "nNewsDropped": 0, "travelSecsP50": "0.004",
             "travelSecsP99": "0.032", "nMemcachedReqs": 0, "nRedisReqs": 0,
             "nCacheHits": 0, "nCacheMisses": 0, "nEvictions": 0, "nUnackedWrites": 0, "refusedCommands": "",
-            "version": "1.2.3", "cluster": "cars",
+            "fill": "0.1254", "subscriptions": 3, "nMessagesPublished": 1500, "nAtomicCommands": 0,
+            "failedAtomicCommands": "", "version": "1.2.3", "cluster": "cars",
         }  # fmt: skip
         self.url = ""
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from gossip.store.collection import Fields, ValueType, collection_attributes
 from tests.integration.page.browser import Browser
 from tests.integration.page.fake_node import FakeNode, peer
 
@@ -27,9 +28,15 @@ def fill(node: FakeNode, peers: int) -> None:
         node.peers[1] |= {"agrees": False, "agreesSinceSecs": 1.3}
     if peers == 50:
         node.peers[7] |= {"agrees": False, "agreesSinceSecs": 0.8}
+        node.peers[9] |= {"older": True, "version": "<0.5", "name": ""}
+        node.peers[10] |= {"name": "a-deployment-with-a-long-name-7d9f6c5b8d-x2x9k"}
         node.peers[30] |= {"leaving": True}
         node.peers[44] |= {"roundTripMs": None, "address": None, "clockOffsetMs": None}
         node.silent_addresses = ["10.0.0.77:46747", "[fd00:1234:5678:9abc::1]:46747"]
+
+
+def facts(browser: Browser) -> dict[str, str]:
+    return dict(zip(browser.texts(".facts dt"), browser.texts(".facts dd"), strict=True))
 
 
 def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: FakeNode) -> None:
@@ -38,28 +45,54 @@ def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: Fak
     assert "--peers=host:46747" in browser.text("#alone")
     assert browser.element("#picture").get_attribute("aria-label") == "This node, with no peers"
     assert browser.text("#identity") == "cars, version 1.2.3, running for 1 d 2 h"
-    assert browser.texts("#facts dt")[0] == "Entries"
-    assert browser.texts("#facts dd") == [
-        "12",
-        "4.6 KiB",
-        "4 ms",
-        "32 ms",
-        "400 ms ago",
-        "0",
-        "00c0ffee00c0ffee",
-        "000000000000abcd",
-    ]
+    assert facts(browser) == {
+        "Latency, p50": "≤ 4 ms",
+        "Latency, p99": "≤ 32 ms",
+        "Last sync": "400 ms ago",
+        "Writes with too few acks": "0",
+        "Problems with peers": "0",
+        "Keys": "12",
+        "Size": "4.6 KiB",
+        "Fill level": "12.5 %",
+        "LRU evictions": "0",
+        "Hit rate": "\N{EN DASH}",
+        "Atomic": "0",
+        "Atomic, failed": "0",
+        "Refused": "0",
+        "Subscriptions": "3",
+        "Messages published": "1,500",
+    }
+    assert browser.texts(".problem") == []
 
 
-def test_refused_commands_and_unacked_writes_are_shown(browser: Browser, node: FakeNode) -> None:
+def test_failed_commands_and_unacked_writes_are_marked(browser: Browser, node: FakeNode) -> None:
     node.stats |= {
         "nUnackedWrites": 4,
-        "refusedCommands": "redis hset:5,redis eval:2,redis watch:1,memcached unknown:1",
+        "refusedCommands": "redis lpush:5,redis zadd:2,redis xadd:1,memcached unknown:1",
+        "failedAtomicCommands": "busy:2,no_majority:1",
+        "nCacheHits": 3,
+        "nCacheMisses": 1,
+        "travelSecsP99": "inf",
     }
     browser.open(node.url)
     browser.wait_for_text("#verdict", "No peers yet")
-    facts = dict(zip(browser.texts("#facts dt"), browser.texts("#facts dd"), strict=True))
-    assert (facts["Refused commands"], facts["Writes with too few acks"]) == ("9 (hset, eval, watch, …)", "4")
+    assert browser.texts(".problem dd") == ["4", "3 (busy, no_majority)", "9 (lpush, zadd, xadd, …)"]
+    assert (facts(browser)["Hit rate"], facts(browser)["Latency, p99"]) == ("75 %", "> 5 min")
+
+
+def test_peer_of_an_older_release_is_marked(browser: Browser, node: FakeNode) -> None:
+    node.peers = [peer(1), peer(2, version="0.5.0", older=True)]
+    browser.open(node.url)
+    browser.wait_for_text("#older-peers", "Mixed releases: 1 peer runs an older release.")
+    assert browser.texts("#peer-rows .release") == ["1.2.3", "older release 0.5.0"]
+
+
+def test_hash_is_shown_as_json_with_the_pod_that_wrote_it(browser: Browser, node: FakeNode) -> None:
+    node.store.write(b"cart", Fields.of({b"apples": b"3"}).encoded, collection_attributes(ValueType.HASH, expiry=0))
+    browser.open(node.url)
+    browser.wait(lambda: browser.texts("#key-rows .value") == ['{"apples": "3"}'], "the hash")
+    browser.element("#key-rows summary").click()
+    browser.wait(lambda: browser.texts(".whole dd")[3:] == ["fake-0", "never", "hash"], "the details")
 
 
 def test_open_peer_port_and_missing_readiness_are_shown(browser: Browser, node: FakeNode) -> None:
@@ -74,7 +107,7 @@ def test_peer_out_of_sync_is_marked_until_it_agrees(browser: Browser, node: Fake
     browser.open(node.url)
     browser.wait_for_text("#verdict", "2 of 3 peers in sync")
     rows = [row.text for row in browser.driver.find_elements("css selector", "#peer-rows tr")]
-    assert " ".join(rows[1].split()) == "2 10.0.0.2:46747 no, for 1.3 s 5.8 ms 2 s \N{MINUS SIGN}18 ms"
+    assert " ".join(rows[1].split()) == "2 pod-2 10.0.0.2:46747 1.2.3 no, for 1.3 s 5.8 ms 2 s \N{MINUS SIGN}18 ms"
     assert browser.texts("#marks .other text") == ["2"]
     assert browser.texts("#legend span") == ["in sync", "different"]
     assert not browser.element("#alone").is_displayed()
@@ -166,14 +199,15 @@ def test_traffic_excludes_the_pages_own_requests(browser: Browser, node: FakeNod
 
     browser.open(node.url)
     browser.wait_for_text("#verdict", "No peers yet")
-    browser.wait(lambda: rates() == ["0"] * 3, "the rates")
-    node.stats |= {"nGoodHttpReqs": 1000, "nEntriesIn": 400}
+    browser.wait(lambda: rates() == ["0"] * 5, "the rates")
+    node.stats |= {"nGoodHttpReqs": 1000, "nRedisReqs": 2000, "nEntriesIn": 400}
     browser.wait(lambda: rates()[0] != "0", "the requests")
-    requests, entries_in, entries_out = map(float, rates())
+    redis, requests, memcached, entries_in, entries_out = map(float, rates())
     assert 100 < requests < 520, "1,000 requests in an interval of at least 2 s"
     assert 0.39 < entries_in / requests < 0.42
-    assert entries_out == 0
-    assert "at most" in browser.run("return document.querySelector('.requests svg').getAttribute('aria-label')")
+    assert 1.95 < redis / requests < 2.1
+    assert memcached == entries_out == 0
+    assert "at most" in browser.run("return document.querySelector('.http svg').getAttribute('aria-label')")
 
 
 def test_page_asks_for_the_token_and_uses_it(browser: Browser, node: FakeNode) -> None:

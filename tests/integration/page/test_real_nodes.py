@@ -40,8 +40,8 @@ def test_page_shows_three_peers_in_sync(browser: Browser, nodes: list[RunningNod
     assert browser.text("#picture #share") == "3"
     assert browser.element("#picture").get_attribute("aria-label") == "3 peers around this node: 3 in sync"
     assert sorted(browser.texts("#peer-rows .address")) == sorted(f"127.0.0.1:{n.peer_port}" for n in nodes[1:])
-    names = sorted(f"pod-{number}, {__version__}" for number in (1, 2, 3))
-    browser.wait(lambda: sorted(browser.texts("#peer-rows .quiet")) == names, "the names of the peers")
+    browser.wait(lambda: sorted(browser.texts("#peer-rows .pod")) == ["pod-1", "pod-2", "pod-3"], "the peers' names")
+    assert browser.texts("#peer-rows .release") == [__version__] * 3
     assert len(browser.texts("#marks .same")) == 3
     assert browser.console() == []
     assert browser.requests_elsewhere(nodes[0].url) == []
@@ -134,7 +134,7 @@ def test_hundred_thousand_keys_are_paged_and_searched(browser: Browser) -> None:
             put(node, {f"user/{number:05}": f"value {number}" for number in range(first, first + 1000)})
         browser.open(node.url)
         browser.wait_for_text("#found", "first 50 keys")
-        browser.wait(lambda: "100,000" in browser.texts("#facts dd"), "the number of entries")
+        browser.wait(lambda: "100,000" in browser.texts(".facts dd"), "the number of entries")
         browser.element("#more").click()
         browser.wait_for_text("#found", "first 100 keys")
         assert browser.texts("#key-rows .key") == [f"user/{number:05}" for number in range(100)]

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.authority import Authority
 from tests.support.commands import COMMAND, DoctorReport, doctor, doctor_process
 from tests.support.fakes import TinyServer, answering

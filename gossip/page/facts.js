@@ -1,0 +1,62 @@
+'use strict';
+// The lists of statistics from `/stats`: replication, the store, commands and pub/sub.
+
+/** Upper bound, in seconds, of the last finite bucket of the node's histogram of replication latency. */
+const MAX_LATENCY_SECONDS = 300;
+
+/** For the ID of each list, a function from the statistics to its rows, as [label, text, whether it shows a problem]. */
+const FACTS = {
+  'replication-facts': (stats) => [
+    ['Latency, p50', formatLatency(stats.get('travelSecsP50'))],
+    ['Latency, p99', formatLatency(stats.get('travelSecsP99'))],
+    ['Last sync', formatLastSync(stats.get('lastExchangeSecsAgo'))],
+    problemRow('Writes with too few acks', Number(stats.get('nUnackedWrites'))),
+    problemRow('Problems with peers', Number(stats.get('nPeerFaults'))),
+  ],
+  'store-facts': (stats) => [
+    ['Keys', count(Number(stats.get('entries')))],
+    ['Size', bytes(Number(stats.get('bytes')))],
+    ['Fill level', percent(Number(stats.get('fill')))],
+    ['LRU evictions', count(Number(stats.get('nEvictions')))],
+  ],
+  'command-facts': (stats) => [
+    ['Hit rate', formatHitRate(Number(stats.get('nCacheHits')), Number(stats.get('nCacheMisses')))],
+    ['Atomic', count(Number(stats.get('nAtomicCommands')))],
+    failureRow('Atomic, failed', stats.get('failedAtomicCommands')),
+    failureRow('Refused', stats.get('refusedCommands')),
+  ],
+  'pubsub-facts': (stats) => [
+    ['Subscriptions', count(Number(stats.get('subscriptions')))],
+    ['Messages published', count(Number(stats.get('nMessagesPublished')))],
+  ],
+};
+
+function showFacts(stats) {
+  for (const [id, rowsOf] of Object.entries(FACTS)) {
+    syncChildren(byId(id), rowsOf(stats), ([label]) => label, ([label]) => html('div', {}, html('dt', {}, label), html('dd')),
+      (row, [, text, isProblem]) => {
+        setText(row.lastChild, text);
+        set(row, { class: isProblem ? 'problem' : null });
+      });
+  }
+}
+
+const problemRow = (label, times) => [label, count(times), times > 0];
+
+/** Returns the row for a list such as `redis lpush:5,redis zadd:2`: the total, and the first three names. */
+function failureRow(label, list) {
+  const items = [...list.matchAll(/([^ ,]+):(\d+)/g)];
+  const total = items.reduce((sum, [, , times]) => sum + Number(times), 0);
+  const names = items.slice(0, 3).map(([, name]) => name).join(', ');
+  return [label, total ? `${count(total)} (${names}${items.length > 3 ? ', …' : ''})` : '0', total > 0];
+}
+
+/** Formats a percentile of the replication latency: its bucket's upper bound, or `0` before the first entry. */
+function formatLatency(seconds) {
+  if (seconds === 'inf') return `> ${formatDuration(MAX_LATENCY_SECONDS)}`;
+  return seconds === '0' ? '–' : `≤ ${formatDuration(Number(seconds))}`;
+}
+
+const formatLastSync = (seconds) => (seconds === 'never' ? 'never' : `${formatDuration(Number(seconds))} ago`);
+
+const formatHitRate = (hits, misses) => (hits + misses ? percent(hits / (hits + misses)) : '–');
