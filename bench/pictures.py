@@ -87,10 +87,10 @@ def update() -> Picture:
     """Returns the timeline of a rolling update of two pods."""
     picture = Picture(760, 250, "A rolling update: a new pod copies the map before an old one stops")
     pods = (
-        ("old pod 1", ((110, 330, "has the map", "a"), (330, 415, "hands over", "b"))),
-        ("old pod 2", ((110, 595, "has the map", "a"), (595, 680, "hands over", "b"))),
-        ("new pod 1", ((150, 230, "copies", "b"), (230, 740, "has the map", "a"))),
-        ("new pod 2", ((415, 495, "copies", "b"), (495, 740, "has the map", "a"))),
+        ("old pod 1", ((110, 330, "has the map", "a"), (330, 415, "handoff", "b"))),
+        ("old pod 2", ((110, 595, "has the map", "a"), (595, 680, "handoff", "b"))),
+        ("new pod 1", ((150, 230, "bootstrap", "b"), (230, 740, "has the map", "a"))),
+        ("new pod 2", ((415, 495, "bootstrap", "b"), (495, 740, "has the map", "a"))),
     )
     for row, (name, periods) in enumerate(pods):
         y = 30 + 45 * row
@@ -117,9 +117,9 @@ def partition() -> Picture:
         picture.box(200, top, end - 200, 110)
         picture.text((200 + end) / 2, top + 59, "network partition", "middle small")
         remembers = end if kind == "c" else 530
-        first = [(100, 280, "has the key", "a"), (280, remembers, "deleted, and remembers this", "c")]
+        first = [(100, 280, "has the key", "a"), (280, remembers, "deleted: has a tombstone", "c")]
         if kind == "a":
-            first.append((remembers, end, "forgotten", "b"))
+            first.append((remembers, end, "GC", "b"))
         after = [(end, 745, outcome, kind)] if kind == "c" else []
         for y, name, periods in (
             (top + 8, "one side", [*first, (end, 745, outcome, kind)]),
@@ -172,7 +172,7 @@ def memory() -> Picture:
 
 def processor() -> Picture:
     """Returns the bar chart of each pod's CPU by write throughput, from the table in `docs/sizing.md`."""
-    picture = Picture(760, 280, "Processor time of each pod by writes per second")
+    picture = Picture(760, 280, "CPU of each pod by writes per second")
     for percent in (0, 5, 10, 15):
         y = 220 - 12 * percent
         picture.line((70, y), (740, y), kind="grid")
