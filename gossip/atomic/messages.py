@@ -86,8 +86,13 @@ def encode_vote(vote: Vote) -> bytes:
     return _VOTE.pack(vote.is_yes, vote.is_truncated, vote.floor) + b"".join(map(_INDEX.pack, vote.differing))
 
 
+_ENCODED_YES = encode_vote(YES)
+
+
 def decode_vote(data: bytes, key_count: int) -> Vote:
     """Returns the vote in an atomic section, which answers a request with `key_count` keys. Raises MalformedMessage."""
+    if data == _ENCODED_YES:
+        return YES
     try:
         is_yes, is_truncated, floor = _VOTE.unpack_from(data)
         differing = [index for (index,) in _INDEX.iter_unpack(data[_VOTE.size :])]

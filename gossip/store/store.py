@@ -448,8 +448,8 @@ class Store:
     def write_at(self, stamp: int, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
         """Writes items, given as key -> (value, attributes), with the timestamp `stamp`. The value None deletes.
 
-        Skips each key that was written or flushed later than `stamp`. The caller has checked the capacity. Raises
-        StoreDraining.
+        Skips each key that was written or flushed later than `stamp`. The caller has checked the capacity, and
+        replicates the entries. Raises StoreDraining.
         """
         table = self._table
         with self.lock:
@@ -467,7 +467,8 @@ class Store:
                     if used := last_use(entry):
                         entry = self.cache.admit(key, entry, used, old)
                 if entry:
-                    table.set_and_replicate(key, entry)
+                    table.set(key, entry)
+                    table.recent.append(key)
         table.after_change()
 
     # Internal entries of other packages

@@ -290,7 +290,8 @@ def is_cheap_to_answer(data: bytes) -> bool:
 
     Returns False if the lengths of the sections don't add up.
     """
-    _, metadata = split_push(data)
+    _, push = split_atomic(data)
+    _, metadata = split_push(push)
     return _has_no_anti_entropy_sections(metadata)
 
 
