@@ -2,6 +2,7 @@
 
 import ipaddress
 import re
+from collections.abc import Sequence
 from typing import NamedTuple
 
 ALL_INTERFACES = "::"
@@ -53,3 +54,8 @@ def is_ip(host: str) -> bool:
     except ValueError:
         return False
     return True
+
+
+def is_reachable(hosts: Sequence[str]) -> bool:
+    """Returns whether other machines can reach a port that listens on `hosts`: whether any host is not loopback."""
+    return not all(ipaddress.ip_address(host).is_loopback for host in hosts)

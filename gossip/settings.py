@@ -13,10 +13,11 @@ import re
 import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
+from importlib.util import find_spec
 from itertools import combinations
 from typing import Any, NamedTuple
 
-from gossip.address import ALL_INTERFACES, Address, is_ip, parse_address
+from gossip.address import ALL_INTERFACES, Address, is_ip, is_reachable, parse_address
 from gossip.units import to_bytes, to_integer, to_seconds
 
 DEFAULT_PEER_PORT = 46747
@@ -32,6 +33,8 @@ MIN_ROUNDS_PER_TOMBSTONE = 10
 
 WITHOUT_KEYS = "without-keys"
 """The value of ACCESS_LOG that logs each request without the keys that it names."""
+
+SCRIPTS_NEED_LUPA = "scripts need the package lupa; install Gossipcar with its extra: pip install '.[lua]'"
 
 _MIB, _GIB = 2**20, 2**30
 
@@ -208,11 +211,10 @@ _SECRET_MODE = _mode_type("mode", "required", "permissive")
 _ADMISSION = _mode_type("admission", "any", "discovered")
 _BOOTSTRAP_POLICY = _mode_type("policy", "best-effort", "strict")
 
-_ACCESS_LOG = _choice_type("on or off", "on, off or without-keys", {
-    "on": True, "true": True, "yes": True, "enabled": True, "1": True,
-    "off": False, "false": False, "no": False, "disabled": False, "0": False,
-    WITHOUT_KEYS: WITHOUT_KEYS,
-})  # fmt: skip
+_ON, _OFF = ("on", "true", "yes", "enabled", "1"), ("off", "false", "no", "disabled", "0")
+_SWITCH = dict.fromkeys(_ON, True) | dict.fromkeys(_OFF, False)
+_ACCESS_LOG = _choice_type("on or off", "on, off or without-keys", {**_SWITCH, WITHOUT_KEYS: WITHOUT_KEYS})
+_SCRIPTS = _choice_type("on or off", "on, off or auto", {**_SWITCH, "auto": "auto"})
 
 # The declarations of all settings, and the functions that load and validate them.
 
@@ -278,6 +280,8 @@ class Settings:
         "Port for clients of Redis, usually 6379, at the addresses of CLIENT_HOST")
     redis_wait: str = _setting("all", _PEER_COUNT,
         "How many peers must have a write of a Redis client before the node confirms it, as wait= over HTTP")
+    redis_scripts: bool | str = _setting("auto", _SCRIPTS,
+        "Whether Redis clients may run Lua scripts; auto: only if CLIENT_HOST is localhost or clients need a token")
     client_hosts: tuple[str, ...] = _setting("", _HOST_NAMES,
         "Host names by which clients may reach the node, besides localhost and IP addresses; * allows any")
     client_origins: tuple[str, ...] = _setting("", _ORIGINS,
@@ -374,6 +378,18 @@ class Settings:
     def checks_admission(self) -> bool:
         """Whether the peer port accepts unsigned requests only from the nodes that peer discovery lists."""
         return self.peer_admission == "discovered" and not self.authenticates_peers
+
+    @property
+    def scripts_refusal(self) -> str:
+        """Why the Redis port refuses Lua scripts, and how to allow them; empty if it runs them."""
+        if not self.redis_scripts:
+            return "scripts are turned off; set REDIS_SCRIPTS=on to run them"
+        if self.redis_scripts == "auto" and is_reachable(self.client_host) and not self.client_token_file:
+            return (
+                "scripts are off, because this port is open beyond localhost without a token; set CLIENT_TOKEN_FILE, "
+                "or REDIS_SCRIPTS=on"
+            )
+        return "" if find_spec("lupa") else SCRIPTS_NEED_LUPA
 
     @property
     def opens_health_port(self) -> bool:

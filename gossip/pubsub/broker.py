@@ -167,6 +167,12 @@ class Broker:
                 if self._waiting_publishers:
                     self._waiting_publishers[0].notify()
 
+    def count_receivers(self, channel: bytes) -> int:
+        """Returns the number of local subscriptions that would get a publication to the channel now."""
+        with self._lock:
+            patterns = self._patterns.matching(channel) if self._by_pattern else ()
+            return len(self._by_channel.get(channel, ())) + sum(len(self._by_pattern[each]) for each in patterns)
+
     def must_wait(self, channel: bytes, data: bytes) -> bool:
         """Returns whether `publish` would block now, because the outgoing buffer has no capacity for the message.
 

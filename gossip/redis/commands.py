@@ -9,7 +9,7 @@ from functools import partial
 from gossip.redis.key_commands import KEY_COMMANDS
 from gossip.redis.replies import Reply
 from gossip.redis.session import Session
-from gossip.redis.spec import ALL_ARGS, ANY_NUMBER, CommandSpec, InTransaction, always
+from gossip.redis.spec import ALL_ARGS, ANY_NUMBER, Args, Atomicity, CommandSpec, InTransaction, always
 
 
 def _subscription(run: Callable[..., Reply], min_args: int) -> CommandSpec:
@@ -22,6 +22,12 @@ def _control(max_args: int = 0) -> CommandSpec:
     return CommandSpec(run=None, min_args=0, max_args=max_args, in_transaction=InTransaction.RUNS)
 
 
+def _script(writes: bool) -> CommandSpec:
+    """Returns the command table's entry for EVAL or one of its variants, which `scripts/call.py` handles."""
+    spec = CommandSpec(None, 2, ANY_NUMBER, needs_bootstrap=always, is_blocking=True)
+    return spec._replace(atomicity=lambda _: Atomicity.ALWAYS, writes=writes)
+
+
 # The two numbers after a handler are the least and the most arguments that the command takes.
 _SPECS: dict[bytes, CommandSpec] = {
     **KEY_COMMANDS,
@@ -31,6 +37,11 @@ _SPECS: dict[bytes, CommandSpec] = {
     b"UNSUBSCRIBE": _subscription(Session.unsubscribe, 0),
     b"PUNSUBSCRIBE": _subscription(partial(Session.unsubscribe, is_pattern=True), 0),
     b"PUBSUB": CommandSpec(Session.pubsub, 1, ANY_NUMBER, needs_bootstrap=always, is_blocking=True),
+    b"EVAL": _script(writes=True),
+    b"EVALSHA": _script(writes=True),
+    b"EVAL_RO": _script(writes=False),
+    b"EVALSHA_RO": _script(writes=False),
+    b"SCRIPT": CommandSpec(Session.script, 1, ANY_NUMBER, is_blocking=True),
     b"MULTI": _control(),
     b"EXEC": _control(),
     b"DISCARD": _control(),
@@ -53,4 +64,15 @@ _SPECS: dict[bytes, CommandSpec] = {
 COMMANDS = {name: spec._replace(label=name.decode().lower()) for name, spec in _SPECS.items()}
 """The spec of each supported command, by the command's name in upper case."""
 
-SELECT = COMMANDS[b"SELECT"]
+SELECT, SCRIPT = COMMANDS[b"SELECT"], COMMANDS[b"SCRIPT"]
+
+RUNS_SCRIPT = frozenset(("eval", "evalsha", "eval_ro", "evalsha_ro"))
+"""The labels of the commands that run a script."""
+
+
+def keys_of(command: CommandSpec, args: Args) -> Args:
+    """Returns the keys among a command's arguments. For a script, these are the keys that the client has declared."""
+    if command.label not in RUNS_SCRIPT:
+        return args[command.keys]
+    count = args[1]
+    return args[2 : 2 + int(count)] if count.isdigit() and len(count) < 20 else ()

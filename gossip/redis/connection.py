@@ -19,12 +19,14 @@ from gossip.net.errors import ClientGone
 from gossip.net.server import Server
 from gossip.redis import strings
 from gossip.redis.arguments import parse_integer
-from gossip.redis.commands import COMMANDS
+from gossip.redis.commands import COMMANDS, RUNS_SCRIPT, keys_of
 from gossip.redis.database import Database
 from gossip.redis.executor import Executor
 from gossip.redis.multi import TransactionRunner
 from gossip.redis.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
 from gossip.redis.replies import OK, CommandError, OverLimit, Reply, Unsupported, encode_messages
+from gossip.redis.scripts.call import run_script
+from gossip.redis.scripts.engine import ScriptEngine
 from gossip.redis.session import Session
 from gossip.redis.spec import Args, CommandSpec, InTransaction
 from gossip.redis.subscriber import Subscriber
@@ -56,14 +58,20 @@ class RedisConnection(CommandConnection[Request, Reply]):
     backlog_error = f"-BACKLOG {BACKLOG}\r\n".encode()
 
     def __init__(
-        self, port: Port, client_ids: Iterator[int], client: socket.socket, address: Any, server: Host
+        self,
+        port: Port,
+        client_ids: Iterator[int],
+        scripts: ScriptEngine,
+        client: socket.socket,
+        address: Any,
+        server: Host,
     ) -> None:
         login = Login(port.tokens)
         parser = RedisParser(port.services.keyspace.max_value_bytes, server.limits.large_bytes, login.is_valid)
         super().__init__(port, parser, login, client, address, server)
         self._subscriber = Subscriber(port.services.broker, self._account, self._wake)
         database = Database(self._keyspace, port.services.metrics)
-        self._session = Session(port, next(client_ids), database, login, self._subscriber)
+        self._session = Session(port, next(client_ids), database, login, self._subscriber, scripts)
         self._executor = Executor(port, self._session, self._keyspace, self._account, self._wait_for_bootstrap)
         self._transactions = TransactionRunner(port, self._session, self._keyspace, self._executor)
 
@@ -75,6 +83,8 @@ class RedisConnection(CommandConnection[Request, Reply]):
             return self._transactions.queue(command, args)
         if command.run is not None:
             return self._executor.run(command, args)
+        if command.label in RUNS_SCRIPT:
+            return run_script(self._port, self._session, self._executor, command, args)
         if command.label in _TRANSACTION_COMMANDS:
             return _TRANSACTION_COMMANDS[command.label](self._transactions, *args)
         return _CONNECTION_COMMANDS[command.label](self, *args)
@@ -118,6 +128,9 @@ class RedisConnection(CommandConnection[Request, Reply]):
                 "connection"
             )
         self._call.keys = args[command.keys]
+        if command.label in RUNS_SCRIPT:
+            self._call.keys = keys_of(command, args)
+            self._session.scripts.check_enabled()
         return command, args
 
     def _unknown(self, name: bytes) -> CommandError:
@@ -257,5 +270,5 @@ def open_redis_port(
     """Listens on REDIS_PORT, and returns the servers, not yet started; none if REDIS_PORT is not set."""
     port = Port("redis", services, memory, credentials.tokens, settings.redis_wait, bool(settings.access_log))
     requests = services.metrics.redis_commands
-    connection_class = partial(RedisConnection, port, itertools.count(1))
+    connection_class = partial(RedisConnection, port, itertools.count(1), ScriptEngine(settings.scripts_refusal))
     return open_command_port(settings, "REDIS_PORT", settings.redis_port, requests, connection_class, client_servers)

@@ -18,6 +18,7 @@ from gossip.redis.session import Session
 from gossip.redis.spec import Args, Atomicity, CommandSpec
 from gossip.service.keyspace import Keyspace
 from gossip.store.errors import WriteRefused
+from gossip.sync.acks import Acks
 
 T = TypeVar("T")
 
@@ -59,6 +60,8 @@ class Executor:
         may_be_locked = command.is_on_database and self._keyspace.long_transactions
         if needs_bootstrap or may_be_locked or command.is_blocking or len(args) > command.max_nonblocking_args:
             return Deferred(partial(self._run_blocking, command, args))
+        if command.is_slow(self._session.database, args):
+            return Deferred(partial(self._run_blocking, command, args))
         if command.writes and (atomicity := command.atomicity(args)) is not Atomicity.NEVER:
             return self._run_conditional(command, args, atomicity, is_long=False)
         return self.call(command, args)
@@ -76,6 +79,7 @@ class Executor:
         if (atomicity := command.atomicity(args)) is Atomicity.NEVER:
             return finished(self.call(command, args))
         is_long = command.is_blocking or len(args) > command.max_nonblocking_args
+        is_long = is_long or command.is_slow(self._session.database, args)
         return finished(self._run_conditional(command, args, atomicity, is_long))
 
     def _run_conditional(
@@ -85,9 +89,8 @@ class Executor:
         database, handler = self._session.database, command.run
         assert handler
         keys = {*map(database.key, args[command.keys])}
-        if self.needs_reservation(atomicity, keys, is_long or command.may_defer):
-            on_draft = lambda draft: finished(handler(database.on(draft), *args))  # noqa: E731
-            return Deferred(partial(self.run_atomically, keys, on_draft, is_long))
+        if self.needs_reservation(atomicity, keys, is_long):
+            return Deferred(partial(self.run_atomically, keys, lambda draft: handler(database.on(draft), *args)))
         if atomicity is Atomicity.IF_WAITING:
             return handler(database, *args)
         with self._keyspace.transaction(keys, sizes={}, is_long=False):
@@ -106,15 +109,19 @@ class Executor:
             return is_long or not self._atomic.is_alone
         return atomicity is Atomicity.IF_WAITING and self._atomic.decides(self._port.wait) and self._atomic.fits(keys)
 
-    def run_atomically(self, keys: Collection[bytes], command: Callable[[Keyspace], T], is_long: bool) -> T:
+    def run_atomically(self, keys: Collection[bytes], command: Callable[[Keyspace], T]) -> T:
         """Returns the result of `command`, which gets a draft of the map while `keys` are reserved at all nodes.
 
         Blocks. `command` may be called several times, so it must change nothing but the draft. Raises WriteRefused.
         """
         try:
-            return self._atomic.run(keys, command, wait=self._port.wait)
+            return self._atomic.run(keys, command, wait=self._port.wait, on_acks=self._on_acks)
         except AtomicFailed as failure:
             raise _error_for_failure(failure) from None
+
+    def _on_acks(self, acks: Acks) -> None:
+        if not acks.is_enough:
+            self._port.report_missing_acks(1, acks.peers)
 
     # Results
 

@@ -15,9 +15,12 @@ from functools import partial
 from gossip.command_port.connection import Deferred
 from gossip.command_port.output import coalesce
 from gossip.command_port.port import Port
-from gossip.redis.commands import SELECT
+from gossip.redis.commands import RUNS_SCRIPT, SCRIPT, SELECT
+from gossip.redis.database import Database
 from gossip.redis.executor import Executor, finished
 from gossip.redis.replies import OK, CommandError, EncodedReply, Reply, SimpleString, Unsupported, error_for, size_of
+from gossip.redis.scripts.call import ScriptCall
+from gossip.redis.scripts.limits import Budget, ScriptStopped
 from gossip.redis.session import Session
 from gossip.redis.spec import Args, CommandSpec, InTransaction
 from gossip.redis.transaction import Plan, Transaction
@@ -35,12 +38,12 @@ class TransactionRunner:
     """The open transaction of one connection, and the handlers of MULTI, EXEC, DISCARD and WATCH."""
 
     def __init__(self, port: Port, session: Session, keyspace: Keyspace, executor: Executor) -> None:
+        self._port = port
         self._session = session
         self._watched = session.watched
         self._keyspace = keyspace
         self._executor = executor
         self._bootstrap = port.services.bootstrap
-        self._max_reply_bytes = port.memory.max_reply_bytes
         self.open: Transaction | None = None
         """The commands queued since MULTI; None outside a transaction."""
 
@@ -144,40 +147,56 @@ class TransactionRunner:
             raise CommandError(
                 f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True
             ) from None
+        if plan.is_slow and not is_long:
+            return Deferred(lambda: finished(self._run(transaction, is_long=True)))
         if self._executor.needs_reservation(plan.atomicity, plan.keys, is_long):
-            return Deferred(partial(self._run_atomically, transaction, plan, is_long))
+            return Deferred(partial(self._run_atomically, transaction, plan))
         with self._keyspace.transaction(None if plan.uses_all_keys else plan.keys, plan.sizes, is_long):
             if self._watched.have_changed(self._keyspace):
                 return self._conflict()
             steps = (partial(self._executor.call, command, args) for command, args in transaction.commands)
             return self._finish(transaction, steps)
 
-    def _run_atomically(self, transaction: Transaction, plan: Plan, is_long: bool) -> Reply:
+    def _run_atomically(self, transaction: Transaction, plan: Plan) -> Reply:
         def run_on(draft: Keyspace) -> list[_Step] | None:
             return None if self._watched.have_changed(draft) else [*self._run_on_draft(transaction, draft)]
 
-        steps = self._executor.run_atomically(plan.keys, run_on, is_long)
+        steps = self._executor.run_atomically(plan.keys, run_on)
         return self._conflict() if steps is None else self._finish(transaction, steps)
 
     def _run_on_draft(self, transaction: Transaction, draft: Keyspace) -> Iterator[_Step]:
         """Runs the transaction's commands on keys, and yields for each command the step that follows the commit."""
-        database, reply_bytes = self._session.database.on(draft), 0
+        database, budget, reply_bytes = self._session.database.on(draft), Budget(), 0
         for command, args in transaction.commands:
             if command is SELECT:
                 with suppress(CommandError):  # an invalid SELECT keeps the database
                     database = database.select(args[0])
-            if not command.is_on_database:
+            if command.label in RUNS_SCRIPT:
+                yield self._run_script(command, args, database, budget)
+                continue
+            # SCRIPT LOAD can't wait for the commit, because an EVALSHA may follow it.
+            if not command.is_on_database and command is not SCRIPT:
                 yield partial(self._executor.call, command, args)
                 continue
             assert command.run
             try:
-                reply = finished(command.run(database, *args))
+                reply = finished(command.run(database if command.is_on_database else self._session, *args))
             except WriteRefused as error:
                 reply = error_for(error)
-            if reply_bytes + (size := size_of(reply)) > self._max_reply_bytes:
+            if reply_bytes + (size := size_of(reply)) > self._port.memory.max_reply_bytes:
                 reply, size = self._executor.reply_too_large(), 0
             reply_bytes += size
             yield partial(_reply_or_raise, reply)
+
+    def _run_script(self, command: CommandSpec, args: Args, database: Database, budget: Budget) -> _Step:
+        call = ScriptCall(self._port, self._session, self._executor, database, budget)
+        try:
+            call.run(command, args)
+        except ScriptStopped:
+            raise  # the draft has a part of the script's writes, so the whole transaction fails
+        except CommandError as error:
+            return partial(_reply_or_raise, error_for(error))
+        return call.finish
 
     def _finish(self, transaction: Transaction, steps: Iterable[_Step]) -> Reply:
         """Takes one step for each of the transaction's commands, and returns the array of their replies."""

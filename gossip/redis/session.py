@@ -11,6 +11,7 @@ from gossip.redis.arguments import check_pattern
 from gossip.redis.database import Database
 from gossip.redis.info import VERSION, render_info
 from gossip.redis.replies import OK, CommandError, MultiReply, OverLimit, Reply, SimpleString, Unsupported
+from gossip.redis.scripts.engine import ScriptEngine
 from gossip.redis.subscriber import Subscriber
 from gossip.redis.watch import WatchedKeys
 
@@ -29,7 +30,15 @@ class Session:
     CommandError.
     """
 
-    def __init__(self, port: Port, client_id: int, database: Database, login: Login, subscriber: Subscriber) -> None:
+    def __init__(
+        self,
+        port: Port,
+        client_id: int,
+        database: Database,
+        login: Login,
+        subscriber: Subscriber,
+        scripts: ScriptEngine,
+    ) -> None:
         self._port = port
         self._services = port.services
         self._broker = port.services.broker
@@ -39,6 +48,7 @@ class Session:
         self._name = b""
         port.services.metrics.redis_connections.add()
         self.database = database
+        self.scripts = scripts
         self.is_resp3 = False
         self.watched = WatchedKeys()
 
@@ -89,6 +99,10 @@ class Session:
         """SELECT: switches the connection to another numbered database."""
         self.database = self.database.select(number)
         return OK
+
+    def script(self, action: bytes, *args: bytes) -> Reply:
+        """SCRIPT: loads, looks up or removes scripts in this node's script cache."""
+        return self.scripts.command(action, *args)
 
     # Pub/sub
 

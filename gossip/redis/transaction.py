@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from gossip.redis.commands import SELECT
+from gossip.redis.commands import SELECT, keys_of
 from gossip.redis.database import Database
 from gossip.redis.parser import ARG_OVERHEAD_BYTES
 from gossip.redis.replies import CommandError, OverLimit
@@ -33,6 +33,8 @@ class Plan(NamedTuple):
     sizes: dict[bytes, int]
     """The most bytes that the transaction may write under each key."""
     atomicity: Atomicity
+    is_slow: bool
+    """Whether the stored values make a command too slow for the event loop, as a large hash does for HGETALL."""
 
 
 class Transaction:
@@ -60,7 +62,7 @@ class Transaction:
         self.size += size
         self.needs_bootstrap = self.needs_bootstrap or command.needs_bootstrap(args)
         self._has_blocking_command = self._has_blocking_command or command.is_blocking or command.may_defer
-        self._key_operations += max(1, len(args[command.keys]))
+        self._key_operations += max(1, len(keys_of(command, args)))
 
     def abort(self) -> None:
         """Drops the queued commands, and makes EXEC fail."""
@@ -82,7 +84,7 @@ class Transaction:
         written: set[bytes] = set()
         sizes: dict[bytes, int] = {}
         atomicities = {Atomicity.ALWAYS} if watched else set()
-        uses_all_keys = False
+        uses_all_keys = is_slow = False
         for command, args in self.commands:
             if command is SELECT:
                 try:
@@ -90,8 +92,9 @@ class Transaction:
                 except CommandError:
                     continue  # an invalid SELECT keeps the database, and gets its error reply during EXEC
             uses_all_keys = uses_all_keys or command.uses_all_keys
+            is_slow = is_slow or command.is_slow(database, args)
             atomicities.add(command.atomicity(args))
-            keys = [*map(database.key, args[command.keys])]
+            keys = [*map(database.key, keys_of(command, args))]
             values = [*command.sizes(args, partial(_planned_bytes, database, sizes))]
             # INCR reads its key, because it stores a value that depends on the old one. SET, DEL and EXPIRE do not.
             reads = not command.writes or (bool(values) and command.needs_bootstrap(args))
@@ -106,7 +109,7 @@ class Transaction:
                 check_key(key)
                 sizes[key] = max(sizes.get(key, 0), size + _ATTRIBUTES_BYTES)
         strongest = next((each for each in _STRONGEST_FIRST if each in atomicities), Atomicity.NEVER)
-        return Plan({*watched, *read, *written}, uses_all_keys, sizes, strongest)
+        return Plan({*watched, *read, *written}, uses_all_keys, sizes, strongest, is_slow)
 
 
 def _planned_bytes(database: Database, sizes: Mapping[bytes, int], name: bytes) -> int:

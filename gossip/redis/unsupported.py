@@ -26,9 +26,7 @@ _KINDS = {
         "SETBIT GETBIT BITCOUNT BITPOS BITOP BITFIELD BITFIELD_RO PFADD PFCOUNT PFMERGE GEOADD GEODIST GEOHASH GEOPOS "
         "GEOSEARCH GEOSEARCHSTORE GEORADIUS GEORADIUSBYMEMBER"
     ),
-    "scripts; configure the library to work without Lua, or use a Redis server": (
-        "EVAL EVALSHA EVAL_RO EVALSHA_RO SCRIPT FCALL FCALL_RO FUNCTION"
-    ),
+    "functions; use EVAL": "FCALL FCALL_RO FUNCTION",
     "commands that move keys between databases or servers; read and write the values instead": (
         "MOVE SWAPDB DUMP RESTORE MIGRATE"
     ),

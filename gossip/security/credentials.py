@@ -7,7 +7,6 @@ Without credentials, a node trusts every peer and client that reaches its ports.
   is a member. Host names are not verified, because peers connect to each other by IP address.
 """
 
-import ipaddress
 import logging
 import os
 import re
@@ -20,6 +19,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Generic, NamedTuple, NoReturn, TypeVar
 
+from gossip.address import is_reachable
 from gossip.security.secret_files import UnusableFile, read_secrets, read_tokens
 from gossip.security.signing import Signer
 from gossip.settings import SettingError, Settings
@@ -246,7 +246,7 @@ def _no_tokens() -> tuple[bytes, ...]:
 def open_peer_port_warning(settings: Settings) -> str:
     """Returns a warning that says who can use the peer port without a secret or certificate; empty if the port requires
     one, or listens only on loopback."""
-    if settings.authenticates_peers or not _is_reachable(settings.peer_host):
+    if settings.authenticates_peers or not is_reachable(settings.peer_host):
         return ""
     advice = "set PEER_SECRET_FILE on all nodes"
     if settings.peer_secret_file:
@@ -260,13 +260,8 @@ def warn_about_open_ports(settings: Settings) -> None:
     """Logs a warning for each port that other machines can reach and that requires no credentials."""
     if warning := open_peer_port_warning(settings):
         log.warning(warning)
-    if _is_reachable(settings.client_host) and not settings.client_token_file:
+    if is_reachable(settings.client_host) and not settings.client_token_file:
         log.warning("anyone who can connect to the client port can read and write the map; set CLIENT_TOKEN_FILE")
-
-
-def _is_reachable(hosts: Sequence[str]) -> bool:
-    """Returns whether other machines can reach a port that listens on `hosts`: whether any host is not loopback."""
-    return not all(ipaddress.ip_address(host).is_loopback for host in hosts)
 
 
 def _load_lines(

@@ -5,6 +5,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 
 from gossip.redis.connection import RedisConnection
+from gossip.redis.scripts.engine import ScriptEngine
 from tests.support.resp import Client, connected
 from tests.unit.command_port import CommandPort
 
@@ -13,7 +14,7 @@ class Redis(CommandPort):
     protocol = "redis"
 
     def _connections(self, port):
-        return partial(RedisConnection, port, itertools.count(1)), self.metrics.redis_commands
+        return partial(RedisConnection, port, itertools.count(1), ScriptEngine()), self.metrics.redis_commands
 
     def client(self) -> AbstractContextManager[Client]:
         return connected(self.server.port)

@@ -10,16 +10,16 @@ from tests.unit.redis.serving import serving
 
 def test_refused_commands_are_logged_and_counted_by_name(caplog: pytest.LogCaptureFixture) -> None:
     with serving() as redis, redis.client() as client:
-        for args in (("EVAL", "return 1", 0), ("lpush", "l", "v"), ("LPUSH",), ("CLIENT", "TRACKING", "ON")):
+        for args in (("FCALL", "f", 0), ("lpush", "l", "v"), ("LPUSH",), ("CLIENT", "TRACKING", "ON")):
             assert str(client.ask(*args)).startswith("-UNSUPPORTED Gossipcar has no ")
         assert client.ask("JSON.GET", "a") == "-ERR unknown command 'JSON.GET'"
         assert client.ask("SUBSCRIBE", "__keyevent@0__:expired") == [b"subscribe", b"__keyevent@0__:expired", 1]
         assert redis.metrics.refused_commands.totals == {
-            ("redis", "client"): 1, ("redis", "eval"): 1, ("redis", "lpush"): 2, ("redis", "subscribe"): 1,
+            ("redis", "client"): 1, ("redis", "fcall"): 1, ("redis", "lpush"): 2, ("redis", "subscribe"): 1,
             ("redis", "unknown"): 1,
         }  # fmt: skip
     assert logged(caplog)[0].startswith(
-        'level=warning logger=serving msg="command refused" protocol=redis command=eval error="UNSUPPORTED Gossipcar'
+        'level=warning logger=serving msg="command refused" protocol=redis command=fcall error="UNSUPPORTED Gossipcar'
     )
 
 
