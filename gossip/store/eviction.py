@@ -167,6 +167,7 @@ class LruEvictor:
             if self._promotion_cursor or self._has_turned_over(fill):
                 with table.lock:
                     self._continue_promotion_pass(fill)
+                fill = self._capacity.fill()  # an entry's first promotion makes it a few bytes longer
             while fill >= 1 and self._must_evict():
                 with table.lock:
                     if not self._expiry.expire_early():

@@ -423,3 +423,11 @@ def test_counter_counts_at_a_peer_in_whatever_order_its_entries_arrive(is_revers
     store.add(b"hits", 1)
     assert peer.merge(sorted(store.items(), reverse=is_reversed)).applied == 2
     assert [entry.value for entry in (peer.get(b"hits"),) if entry] == [b"6"]
+
+
+def test_store_keeps_its_limit_when_promotions_make_entries_longer() -> None:
+    store = make_store(limits=StoreLimits(store_bytes=500))
+    for number in range(200):
+        store.write(b"%03d" % number, b"v", FLAGS)
+        assert store.total_bytes <= 500
+        store.touch(b"%03d" % (number - 4))
