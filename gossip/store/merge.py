@@ -19,7 +19,6 @@ from gossip.store.counter_buffer import CounterBuffer
 from gossip.store.entry import (
     INTERNAL,
     REVISED_SEED_TIME,
-    SEED_TIME,
     Entry,
     absent_since,
     expiry_and_last_use,
@@ -95,6 +94,7 @@ class Merger:
         self._evictor = evictor
         self._tombstones = expiry.tombstones
         self._restart_guard = RestartGuard(table, counters.shards, expiry, evictor)
+        self._started = table.clock.wall()
         self.replication_lag = ReplicationLag()
 
     def merge(self, items: Iterable[tuple[bytes, Entry]]) -> MergeResult:
@@ -166,8 +166,9 @@ class Merger:
         table.set(key, winner)
         result.applied += 1
         # Only a new write shows the replication lag. An update of the last-use time for LRU or of the TTL keeps the old
-        # timestamp, and an initial value (`SEED_TIME`) has no real one.
-        if stamp == latest and stamp != (old.stamp if old else SEED_TIME) and not _is_ttl_change(key, winner, old):
+        # timestamp. Initial values, and the entries that the bootstrap copies, are older than this node.
+        is_new_write = stamp == latest >= self._started and not (old and stamp == old.stamp)
+        if is_new_write and not _is_ttl_change(key, winner, old):
             self.replication_lag.add(now - stamp)
 
     def _resolve(self, key: bytes, entry: Entry, old: Entry | None, now: int, result: MergeResult) -> Entry | None:

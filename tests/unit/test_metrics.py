@@ -81,7 +81,10 @@ def test_unusual_methods_share_one_label(method: str, label: str) -> None:
 
 
 def test_replication_lag_counts_new_entries_of_peers() -> None:
-    store = make_store(wall=FakeWallClock(NOON))
+    wall = FakeWallClock(NOON - MICROS)
+    store = make_store(wall=wall)
+    wall.now = NOON
+    store.merge([(b"from before the start", Entry(NOON - 2 * MICROS, 9, b"1"))])
     store.merge([(b"a", Entry(NOON - 3_000, 9, b"1")), (b"from a clock ahead", Entry(NOON + MICROS, 9, b"1"))])
     store.merge([(b"a", Entry(NOON - 3_000, 9, b"1"))])
     store.put(b"own", b"1")
