@@ -33,6 +33,8 @@ _TLS_HANDSHAKE = 0x16
 """The first byte that a TLS client sends."""
 _MAX_SPLIT_LINES = 2000
 """The most lines that `_split_commands` splits off the input at a time."""
+_MAX_SPLIT_BYTES = 16 * 1024
+"""The most bytes that `_split_args` splits at a time."""
 _LINE_COUNTS = {b"*%d" % count: 2 * count + 1 for count in range(1, _MAX_SPLIT_LINES // 2)}
 """The number of lines in a RESP command, by its array header such as `*3`: the header, and two for each string."""
 
@@ -138,8 +140,17 @@ class RedisParser(Parser[Request]):
     def _read_array(self, count: int) -> Generator[NeedsMemory | None, None, Request]:
         limit = self._max_command_bytes if self._is_authenticated() else _MAX_UNAUTHENTICATED_BYTES
         args: list[bytes] = []
-        refusal, has_reserved = "", False
-        for number in range(1, count + 1):
+        refusal, has_reserved, may_split = "", False, True
+        number = 0
+        while number < count:
+            if has_reserved and may_split and not refusal:
+                split = self._split_args(count - number, limit - self.command_bytes)
+                may_split = split is not None  # a failed try takes long, and the next one would probably fail, too
+                if split:
+                    args += split
+                    number += len(split)
+                    continue
+            number += 1
             size = _length((yield from self._read_short_line()), b"$", _MAX_SKIPPED_BYTES)
             needed = self.command_bytes + size + ARG_OVERHEAD_BYTES
             if not refusal and (size > self._max_value_bytes or needed > limit):
@@ -153,12 +164,31 @@ class RedisParser(Parser[Request]):
                     # A command reserves memory only once, for an estimate of its whole size: two commands that
                     # each hold a reservation and wait for more could deadlock.
                     has_reserved = True
-                    yield NeedsMemory(max(needed, min(needed * count // number, limit // 2)))
+                    estimate = needed * (count - 1) // max(1, number - 1)  # the command's name is no typical argument
+                    yield NeedsMemory(max(needed, min(estimate, limit // 2)))
                 args.append((yield from self._read(size)))
-                self.command_bytes = needed
             if (yield from self._read(2)) != b"\r\n":
                 raise ProtocolError("Protocol error: a key or value is longer than its length says")
+            self.command_bytes = 0 if refusal else needed
         return OversizedCommand(b"".join(args), refusal) if refusal else args
+
+    def _split_args(self, max_count: int, max_bytes: int) -> list[bytes] | None:
+        """Splits the input at CRLF, which is fast, and consumes and returns the next arguments of a long command.
+
+        Returns up to `max_count` arguments that have arrived completely. Returns None, and consumes nothing, if one of
+        them has CRLF or a malformed header, or if they would take more than `max_bytes` of memory.
+        """
+        unread = self._buffer[self._position : self._position + min(_MAX_SPLIT_BYTES, self._max_value_bytes)]
+        lines = unread.split(b"\r\n", 2 * max_count)[:-1]
+        args = lines[1::2]
+        headers = lines[: 2 * len(args) : 2]
+        size = sum(map(len, args))
+        memory = size + len(args) * ARG_OVERHEAD_BYTES
+        if memory > max_bytes or headers != [*map(bulk_header, map(len, args))]:
+            return None
+        self._position += sum(map(len, headers)) + size + 2 * len(args) * len(b"\r\n")
+        self.command_bytes += memory
+        return args
 
     def _read_short_line(self) -> Reading[bytes]:
         line = yield from self._read_line(_MAX_LINE_BYTES)
