@@ -24,6 +24,7 @@ from tests.support.hostile.attack import (
     send,
 )
 from tests.support.hostile.ports import MIB, REDIS
+from tests.support.margins import assert_below
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.resp import Client, connected, encode
 from tests.support.timeouts import ENDLESS
@@ -146,7 +147,7 @@ def test_clients_without_the_token_reserve_no_memory(tmp_path: Path) -> None:
         client = stack.enter_context(connected(node.redis_port))
         assert client.ask("AUTH", token.read_text()) == "+OK"
         assert [client.ask("SET", "page", b"v" * 100_000) for _ in range(20)] == ["+OK"] * 20
-        assert memory_mib(node, "VmHWM") - before < MAX_MIB
+        assert_below(memory_mib(node, "VmHWM") - before, MAX_MIB, "MiB of growth of the peak memory")
 
 
 # CPU
@@ -167,7 +168,7 @@ def test_subscriber_with_many_channels_leaves_quickly(node: RunningNode, attack:
             subscription.close()
             wait_until(lambda: client.ask("PUBSUB", "CHANNELS") == [], TIMEOUT_SECONDS, "no channels", pause=0.2)
 
-        assert work_for(node, leave) < MAX_CPU_SECONDS
+        assert_below(work_for(node, leave), MAX_CPU_SECONDS, "CPU seconds")
 
 
 def test_numsub_of_many_channels_is_answered_or_refused_quickly(nodes: list[RunningNode], attack: Attack) -> None:
@@ -178,7 +179,7 @@ def test_numsub_of_many_channels_is_answered_or_refused_quickly(nodes: list[Runn
         assert publisher.ask("PUBLISH", "events", "meanwhile") == 0
         reply = client.read()
         assert reply[1::2] == [0] * 100_000 if isinstance(reply, list) else "too many channels" in reply
-        assert node_cpu_seconds(nodes[0]) - before < 2 * MAX_CPU_SECONDS
+        assert_below(node_cpu_seconds(nodes[0]) - before, 2 * MAX_CPU_SECONDS, "CPU seconds")
 
 
 def test_unsubscribing_costs_about_as_much_as_subscribing(node: RunningNode, attack: Attack) -> None:
@@ -191,4 +192,4 @@ def test_unsubscribing_costs_about_as_much_as_subscribing(node: RunningNode, att
 
     with attack, connected(node.redis_port) as client:
         subscribing = work_for(node, lambda: one_by_one("subscribe"))
-        assert work_for(node, lambda: one_by_one("unsubscribe")) < 4 * subscribing + 0.5
+        assert_below(work_for(node, lambda: one_by_one("unsubscribe")), 4 * subscribing + 0.5, "CPU seconds")

@@ -10,6 +10,7 @@ from gossip.commands.demo.nodes import free_ports
 from tests.support.hostile import messages
 from tests.support.hostile.attack import memory_mib, status_of
 from tests.support.hostile.ports import post
+from tests.support.margins import assert_below
 from tests.support.nodes import RunningNode, wait_until
 
 SMALL = ("--max-store-bytes=100000", "--max-value-bytes=20000", "--gossip-interval=0.1")
@@ -66,7 +67,7 @@ def test_half_a_million_tombstones_take_bounded_memory() -> None:
             assert status_of(node.peer_port, post(messages.tombstones(first, 40_000))) == 200
         metrics = requests.get(f"{node.peer_url}/metrics", timeout=10).text
         assert int(re.findall(r"^gossipcar_store_entries (\d+)$", metrics, re.MULTILINE)[0]) <= 150_000
-        assert memory_mib(node, "VmHWM") < expected + MESSAGE_MIB
+        assert_below(memory_mib(node, "VmHWM"), expected + MESSAGE_MIB, "MiB of peak memory")
         assert node.get("kept") == b"kept=1\n"
         assert write(node, "PUT", "new") == 201
         assert int(node.stats()["nPeerFaults"]) == 0

@@ -9,6 +9,7 @@ from gossip.store.entry import Entry, encode_attributes
 from tests.support.hostile import messages
 from tests.support.hostile.attack import Attack, concurrently, node_cpu_seconds, send, status_of
 from tests.support.hostile.ports import FLAGS, HTTP, MEMCACHED, MIB, PEERS, Port, post
+from tests.support.margins import assert_below
 from tests.support.nodes import RunningNode
 
 LARGE = b"l" * (MIB - 1000)
@@ -55,4 +56,4 @@ def test_cache_of_half_a_million_values_is_flushed_within_a_second() -> None:
         assert send(node.memcached_port, b"get 499999\r\n") == b"VALUE 499999 0 1\r\n1\r\nEND\r\n"
         started = node_cpu_seconds(node)
         assert send(node.memcached_port, b"flush_all\r\nget 0 499999\r\n") == b"OK\r\nEND\r\n"
-        assert node_cpu_seconds(node) - started < 1
+        assert_below(node_cpu_seconds(node) - started, 1, "CPU seconds")

@@ -9,6 +9,7 @@ from gossip.store.entry import Entry, encode_attributes
 from gossip.store.outbox import BATCH_KEYS, MAX_FULL_BATCHES, Outbox
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, make_store
+from tests.support.margins import assert_below
 from tests.unit.security.test_signing import SECOND, accepted, size
 from tests.unit.store.test_expiry import SHORT
 from tests.unit.store.test_table import ENTRY, STORED
@@ -35,7 +36,7 @@ def test_key_churn_allocates_no_large_blocks() -> None:
     finally:
         tracemalloc.stop()
     assert table.entries == STORED
-    assert most - before < 1.5 * 2**20
+    assert_below(most - before, 1.5 * 2**20, "bytes of growth of the peak memory")
 
 
 def test_dropped_tombstones_free_their_memory() -> None:
@@ -51,7 +52,7 @@ def test_dropped_tombstones_free_their_memory() -> None:
         left, most = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert left < most / 5
+    assert_below(left, most / 5, "bytes still allocated")
 
 
 def test_store_never_fills_up_with_keys_that_are_gone() -> None:

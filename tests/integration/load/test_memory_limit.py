@@ -8,6 +8,7 @@ from collections.abc import Callable
 import pytest
 import requests
 
+from tests.support.margins import assert_below
 from tests.support.nodes import ROOT, RunningNode
 from tests.support.probes import MIB, peak_memory
 
@@ -104,7 +105,7 @@ def test_full_store_fits_into_the_memory_limit(
     """Each kind fills a part of the default store, in as much less memory, because filling it takes minutes."""
     limit = 64 + (LIMIT_MIB - 64) / part
     flags = f"--max-store-bytes={STORE_BYTES // part}", "--memcached-port=0"
-    with RunningNode(*flags, environ={"MALLOC_ARENA_MAX": "2"}) as node:
+    with RunningNode(*flags) as node:
         write = write_to(node)
         count = STORE_BYTES // part // 64
         for first in range(0, count + count // 50, BATCH):
@@ -112,4 +113,4 @@ def test_full_store_fits_into_the_memory_limit(
         metrics = requests.get(f"{node.peer_url}/metrics", timeout=10).text
         (entries,) = re.findall(r"^gossipcar_store_entries (\d+)$", metrics, re.MULTILINE)
         assert int(entries) > 0.75 * count
-        assert peak_memory(node.process.pid) / MIB < 0.9 * limit
+        assert_below(peak_memory(node.process.pid) / MIB, 0.9 * limit, "MiB of peak memory")

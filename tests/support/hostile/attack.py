@@ -13,6 +13,7 @@ from typing import TypeVar
 import requests
 
 from tests.support.hostile.ports import HTTP, PEERS, Port
+from tests.support.margins import assert_below
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.sockets import statuses
 
@@ -121,9 +122,9 @@ class Attack:
         if self._failure:
             raise self._failure
         mib = memory_mib(self._node, "VmHWM") - self._mib_before
-        assert self._max_latency < MAX_READ_SECONDS
-        assert self._max_cpu_seconds < MAX_CPU_SECONDS, "a client waited while the node worked for others"
-        assert mib < self._max_mib
+        assert_below(self._max_latency, MAX_READ_SECONDS, "seconds that a read took")
+        assert_below(self._max_cpu_seconds, MAX_CPU_SECONDS, "CPU seconds of the node while a read waited")
+        assert_below(mib, self._max_mib, "MiB of growth of the peak memory")
         lines = self._node.log.splitlines()[self._lines_before :]
         assert len(lines) <= MAX_LOG_LINES, lines
         assert "Traceback" not in self._node.log
