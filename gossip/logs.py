@@ -151,7 +151,7 @@ class LogHandler(logging.Handler):
 
     def _describe_gap(self, count: int) -> str:
         """Returns the formatted warning line which reports that `count` log lines were dropped."""
-        message = "log lines were dropped, because nobody read them in time"
+        message = "log lines were dropped, because stderr was not read in time"
         event = {"name": log.name, "levelname": "WARNING", "msg": message, "count": count}
         return self.format(logging.makeLogRecord(event)) + "\n"
 

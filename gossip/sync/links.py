@@ -1,4 +1,4 @@
-"""The links, one persistent replication connection per peer: polls and reconnects them, and reports peers' failures.
+"""The links, one persistent connection per peer for pushes: polls and reconnects them, and reports peers' failures.
 
 Invariants:
 
@@ -26,21 +26,21 @@ from gossip.sync.wire.pool import IDLE_SECONDS
 from gossip.sync.wire.transport import Transport, response_fault
 
 MAX_LINKS = 64
-"""Maximum open replication connections, one per peer. With more peers, a write for all of them has to reconnect."""
+"""Maximum open links, one per peer. With more peers, a write for all of them has to reconnect."""
 
 MAX_IDLE_LINKS_IF_CROWDED = 16
-"""Number of idle replication connections that stay open if the cluster is too large for a connection to each peer."""
+"""Number of idle links that stay open if the cluster is too large for a link to each peer."""
 
 MAX_LEGACY_PEERS = 32
-"""Number of peers up to which idle replication connections stay open if a peer runs release 0.5 or older. Such a peer
-accepts only 64 connections, health probes included."""
+"""Number of peers up to which idle links stay open if a peer runs release 0.5 or older. Such a peer accepts only 64
+connections, health probes included."""
 
 LEGACY_SIGNED_RATE = 1_200
 """Signed pushes per second that all nodes together send to a release up to 0.5, which refuses more than 1,600."""
 
 TLS_LINK_SECONDS = 8.0
-"""Age in seconds at which a TLS connection for replication is replaced. The peer closes it after 10 s, to check the
-certificate again."""
+"""Age in seconds at which a link with TLS is reconnected. The peer closes it after 10 s, to check the certificate
+again."""
 
 MAX_QUEUED_PUSHES, MAX_QUEUED_BYTES = 4_096, 16 * 2**20
 """Limits on the number and the bytes of unacked pushes queued for one peer. Further pushes to the peer are dropped."""
@@ -57,21 +57,20 @@ class Links:
         self._client = client
         self._links: dict[Address, Link] = {}
         self._writable: dict[Link, None] = {}
-        """Open peer connections with queued pushes that were not passed to the socket yet."""
+        """Open links with queued pushes that were not passed to the socket yet."""
         self._unconnected: dict[Link, None] = {}
-        """Peer connections that wait to be opened, in the order in which they will be."""
+        """Links that wait to be opened, in the order in which they will be."""
         self._connecting: set[Link] = set()
         self._connected: dict[Link, int] = {}
-        """Open peer connections, each with the events that the selector waits for."""
+        """Open links, each with the events that the selector waits for."""
         self._connect_results: deque[tuple[Link, socket.socket | None]] = deque()
-        """Outcomes of the threads that connect to peers, as (connection, socket). The socket is None after a
-        failure."""
+        """Outcomes of the threads that connect to peers, as (link, socket). The socket is None after a failure."""
         self._failed: deque[Push] = deque()
         """Pushes to peers that have failed, until `poll` reports the failure to their `on_ack` callbacks."""
         self._legacy: set[Link] = set()
-        """Connections whose peer runs release 0.5 or older, or has not shown its release yet."""
+        """Links whose peer runs release 0.5 or older, or has not shown its release yet."""
         self._check_at = math.inf
-        """When to next check the peer connections for overdue acks and idle timeouts, in monotonic seconds."""
+        """When to next check the links for overdue acks and idle timeouts, in monotonic seconds."""
         self._selector = selectors.DefaultSelector()
         self._waker = Waker()
         self._selector.register(self._waker, selectors.EVENT_READ)
@@ -81,7 +80,7 @@ class Links:
         self._waker.wake()
 
     def open_addresses(self) -> Iterable[Address]:
-        """Returns the peers to which a push needs no new connection."""
+        """Returns the peers that have an open link."""
         return (link.address for link in self._connected)
 
     def send(self, address: Address, messages: Sequence[Message], timeout: float, on_ack: OnAck) -> None:
@@ -133,7 +132,7 @@ class Links:
             self._failed.popleft().on_ack(None)
 
     def close(self) -> None:
-        """Closes all replication connections to peers."""
+        """Closes all links."""
         for link in self._connected:
             link.detach()
         self._selector.close()
@@ -214,7 +213,7 @@ class Links:
             self._remove(link)
 
     def _check_timeouts(self, now: float) -> None:
-        """Fails peer connections whose ack is overdue, and closes long-idle ones. `now` is in monotonic seconds."""
+        """Fails links whose ack is overdue, and closes long-idle ones. `now` is in monotonic seconds."""
         self._check_at = math.inf
         for link in [*self._connected]:
             due = link.last_ack + IDLE_SECONDS if link.is_idle else link.ack_deadline
@@ -230,7 +229,7 @@ class Links:
                 self._remove(link)
 
     def _reconnect(self, link: Link) -> None:
-        """Closes the socket to a peer, and schedules a new connection if pushes are still queued for the peer."""
+        """Closes a link's socket, and schedules a new one if pushes are still queued on the link."""
         self._disconnect(link)
         if link.is_idle:
             self._remove(link)
@@ -246,7 +245,7 @@ class Links:
         link.detach()
 
     def _remove(self, link: Link) -> None:
-        """Forgets a peer connection that has no socket, and reports its queued pushes as failed."""
+        """Forgets a link that has no socket, and reports its queued pushes as failed."""
         self._failed += link.take_unsent()
         self._legacy.discard(link)
         del self._links[link.address]
@@ -285,7 +284,7 @@ class Links:
     def _dial(self, link: Link, first_push: Push | None, after_timeout: bool) -> None:
         """Opens the socket to a peer, on a thread of its own. `first_push` is the oldest queued push, if any.
 
-        With `after_timeout`, an ack has timed out, and the connection is only a probe: it shows whether the peer hangs
+        With `after_timeout`, an ack has timed out, and the socket is only a probe: it shows whether the peer hangs
         or its host is unreachable.
         """
         address, connected = link.address, None
