@@ -1,5 +1,6 @@
 """The client side of the peer protocol: sends messages, and records each outcome in membership, metrics and the log."""
 
+import logging
 import time
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
@@ -11,9 +12,19 @@ from gossip.bounded import BoundedDict
 from gossip.clock import wall_micros
 from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
-from gossip.sync.membership import Membership
+from gossip.sync.member import Member
+from gossip.sync.membership import DNS_LAG_SECONDS, Membership
 from gossip.sync.wire import codec
-from gossip.sync.wire.messages import Message, NodeMeta, PeerDead, PeerFault, PeerIsSelf, State
+from gossip.sync.wire.messages import (
+    Message,
+    NodeMeta,
+    NotAdmitted,
+    PeerDead,
+    PeerFault,
+    PeerIsSelf,
+    PeerUnreachable,
+    State,
+)
 from gossip.sync.wire.transport import Transport
 
 PUSH_TIMEOUT = 0.3
@@ -23,6 +34,8 @@ PING_THREADS = 16
 """Number of threads that ping peers concurrently, so that slow or dead peers don't delay the other pings."""
 
 _MAX_CACHED_ACKS = 10_000
+
+log = logging.getLogger("gossipcar.gossip")
 
 
 class Reply(NamedTuple):
@@ -158,8 +171,36 @@ class PeerClient:
                 return []
         return [address for address, answered in zip(addresses, answers, strict=True) if answered]
 
-    def failed(self, address: Address, fault: PeerFault) -> None:
-        """Records a peer's failure in the membership and the fault log. Ignores PeerIsSelf, which is not a failure."""
-        if not isinstance(fault, PeerIsSelf):
-            self.peers.failed(address, fault.state, fault.refusal)
-            self.faults.report(fault.kind, str(fault))
+    def failed(self, address: Address, fault: PeerFault) -> bool:
+        """Records a failed request in the membership. Returns whether it was also counted and logged as a fault.
+
+        A failure that is part of a normal start or rollout is no fault. PeerIsSelf is not even a failure.
+        """
+        if isinstance(fault, PeerIsSelf):
+            return False
+        peer = self.peers[address]
+        has_left = _has_left(peer, fault)
+        self.peers.failed(address, State.LEFT if has_left else fault.state, fault.refusal)
+        if has_left or _may_be_starting(peer, fault):
+            log.debug("peer is starting or has left", extra={"error": str(fault)})
+            return False
+        self.faults.report(fault.kind, str(fault))
+        return True
+
+
+def _has_left(peer: Member, fault: PeerFault) -> bool:
+    """Returns whether a request failed because the peer has stopped, as it had announced: the connection broke or could
+    not be made. `peer` is the membership record from before the failure."""
+    return peer.state is State.LEFT and (isinstance(fault, PeerUnreachable) or type(fault) is PeerFault)
+
+
+def _may_be_starting(peer: Member, fault: PeerFault) -> bool:
+    """Returns whether a request may have failed only because discovery is ahead of the nodes, or behind them.
+
+    Discovery lists a pod before its node listens, and for a while after it has gone. A peer also may not find this node
+    in discovery yet. So an address from which no node was ever heard gets `DNS_LAG_SECONDS` before its failures count.
+    `peer` is the membership record from before the failure.
+    """
+    was_heard = peer.node_id is not None or peer.revivals > 0
+    is_recent = peer.last_failure - peer.first_failure < DNS_LAG_SECONDS
+    return is_recent and not was_heard and isinstance(fault, (PeerUnreachable, NotAdmitted))

@@ -123,7 +123,7 @@ def test_requests_wait_while_a_stale_node_copies_the_map_again() -> None:
 def test_node_whose_peers_are_not_running_is_ready_soon() -> None:
     with running(PEERS="127.0.0.1:1") as node:
         wait_until(lambda: get_from_peer_port(node, "/readyz") == (200, "ready\n"))
-        assert set(node.faults.counts) == {"peer not reachable"}
+        assert node.faults.counts == {}, "the peer may not have started yet"
 
 
 def test_clusters_with_different_names_do_not_exchange_entries() -> None:

@@ -10,7 +10,6 @@ from typing import Any
 
 import requests
 
-from gossip.commands.demo.nodes import free_ports
 from tests.support.nodes import ROOT, RunningNode, wait_until
 
 EVENT = re.compile(r"time=\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z level=[a-z]+ logger=[a-z.]+ msg=.*")
@@ -101,11 +100,13 @@ def test_access_log_has_each_client_request_whatever_the_level() -> None:
 
 
 def test_repeated_fault_is_one_line_and_a_summary_at_the_end() -> None:
-    (port,) = free_ports(1)
-    with RunningNode(f"--peers=127.0.0.1:{port}", "--gossip-interval=0.02") as node:
+    with RunningNode() as peer, RunningNode(f"--peers=127.0.0.1:{peer.peer_port}", "--gossip-interval=0.02") as node:
+        wait_until(lambda: node.stats()["lastExchangeSecsAgo"] != "never")
         assert node.put("a", b"1") == 201
-        wait_until(lambda: int(node.stats()["nPeerFaults"]) >= 20)
-        assert len(events(node.log, "level=warning logger=faults")) == 1
+        wait_until(lambda: peer.get("a"))
+        peer.kill()
+        wait_until(lambda: int(node.stats()["nPeerFaults"]) >= 25)  # the kill may also break a few requests
+        assert len(events(node.log, 'logger=faults msg="peer not reachable"')) == 1
         stop(node)
         first, summary = events(node.log, 'logger=faults msg="peer not reachable"')
         assert events(node.log, "logger=access") == [], "off by default"

@@ -163,7 +163,7 @@ def test_peers_that_are_dead_refuse_or_leave_do_not_count():
     cluster.stores[leaving].start_draining()
     assert result_of(cluster, "2") == (2, True)
     assert result_of(cluster, "3", 0.2) == (2, False)
-    assert cluster.faults.counts["peer not reachable"] >= 1
+    assert cluster.peers[dead].is_dead_or_left
 
 
 def test_minority_gets_no_majority_while_dns_lacks_the_other_side():
