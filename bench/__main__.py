@@ -13,6 +13,7 @@ DEFAULT = "headline"
 
 SUBCOMMANDS = {
     "headline": "throughput, latency and CPU of three nodes, beside Redis with two replicas (the default)",
+    "atomic": "cost of atomic commands: beside a waiting write, on a hot key, and by the size of a hash",
     "compare": "CPU and throughput of this checkout, relative to another git revision or folder",
     "scale": "latency, CPU and new connections of a write that waits for up to 64 nodes",
     "protocols": "a lone node beside Redis and memcached, with pipelines and reads of many keys",
@@ -24,7 +25,7 @@ SUBCOMMANDS = {
     "bootstrap": "how fast an empty node copies a large map from a peer",
     "anti-entropy": "bytes, requests and CPU to reconcile two stores",
     "rollout": "write latency and lost sessions during a rolling update (needs root)",
-    "memory": "memory per entry, and the start time and resources of an idle node",
+    "memory": "memory per entry, and the resources of an idle node, also beside another git revision",
     "sessions": "memory of a node by the number of Redis sessions",
     "full-map": "memory of a node whose map is full",
     "soak": "checks that memory, file descriptors and threads stay flat for hours",

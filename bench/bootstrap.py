@@ -111,10 +111,10 @@ def measure_reads(count: int) -> None:
         start = time.monotonic()
         during: list[Run] = []
         while not during or int(node.stats()["entries"]) < count:
-            during.append(run_closed_loop(port, workload, clients=8, seconds=1))
+            during.append(run_closed_loop([port] * 8, workload, seconds=1))
         rate = count / (time.monotonic() - start)
         wait_until(lambda: is_ready(node), 300, "readiness")
-        after = [run_closed_loop(port, workload, clients=8, seconds=1) for _ in range(3)]
+        after = [run_closed_loop([port] * 8, workload, seconds=1) for _ in range(3)]
     for label, runs in ((f"while the node sends {rate:,.0f} entries/s", during), ("the same node, idle", after)):
         p99 = [percentile_99(run.latencies) * 1000 for run in runs]
         requests_per_second = median(len(run.latencies) / run.seconds for run in runs)

@@ -9,7 +9,6 @@ fail shows the error, and makes the exit status 1. With the defaults, the compar
 """
 
 import secrets
-import subprocess
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -77,19 +76,6 @@ def all_rows() -> Iterator[Row]:
             yield Row(operation, make_workload, setup, load)
 
 
-def find_code(version: str, scratch: Path) -> Path:
-    """Returns the folder with a version's code: `version` if that is a folder, else `scratch` with the git revision."""
-    if (Path(version) / "gossipcar.py").is_file():
-        return Path(version).resolve()
-    command = ["git", "-C", str(ROOT), "archive", version, "gossipcar.py", "gossip"]
-    archive = subprocess.run(command, capture_output=True, check=False)
-    if archive.returncode:
-        reason = archive.stderr.decode().strip()
-        raise SystemExit(f"{version!r} is neither a folder with gossipcar.py nor a git revision ({reason})")
-    subprocess.run(["tar", "-x", "-C", str(scratch)], input=archive.stdout, check=True)
-    return scratch
-
-
 def compare_row(row: Row, clusters: list[servers.Cluster], runs: int, seconds: float) -> bool:
     """Measures this checkout's cluster and the other version's, and prints the row. Returns whether it is valid."""
     subjects = [(cluster, row.make_workload()) for cluster in clusters]
@@ -118,7 +104,7 @@ def main(arguments: list[str]) -> None:
         parser.error(f"no row contains {options.only!r}; the rows are:\n" + "\n".join(row.name for row in all_rows()))
     valid = []
     with tempfile.TemporaryDirectory() as scratch:
-        roots = ROOT, find_code(options.other, Path(scratch))
+        roots = ROOT, servers.find_code(options.other, Path(scratch))
         secret_file = Path(scratch) / "secret"
         secret_file.write_text(secrets.token_hex(32))
         print(f"{machine()}; this checkout beside {options.other}")

@@ -23,6 +23,10 @@ ROWS = [
         ("`SETEX`, waits for all pods", workloads.redis_setex),
         (f"`SETEX` + `WAIT {REPLICAS}`", partial(workloads.redis_setex_and_wait, REPLICAS)),
     ),
+    (
+        ("`SET NX EX`, atomic across pods", workloads.redis_set_nx),
+        (f"`SET NX EX` + `WAIT {REPLICAS}`", partial(workloads.redis_set_nx_and_wait, REPLICAS)),
+    ),
     (("`GET`", workloads.redis_get), ("`GET`", workloads.redis_get)),
     (("HTTP `PUT /map/<key>?ttl=…&wait=all`", partial(workloads.http_put, wait_for_all=True)), None),
     (("HTTP `PUT /map/<key>?ttl=…`", workloads.http_put), None),

@@ -6,6 +6,7 @@ Invariants:
 """
 
 import itertools
+import math
 import select
 import socket
 import time
@@ -30,6 +31,8 @@ class Workload(NamedTuple):
     is_complete: Callable[[bytes], bool]
     """Returns whether the bytes received so far are a whole reply. Raises `BadReply` if they are a wrong reply."""
     is_write: bool = False
+    deletable_keys: int | None = None
+    """If each request deletes a preloaded key: the number of these keys, and so the most requests in one run."""
 
 
 class Run(NamedTuple):
@@ -82,11 +85,12 @@ class Connection:
                 return latency
 
 
-def run_closed_loop(port: int, workload: Workload, clients: int, seconds: float) -> Run:
-    """Runs `clients` connections to one port. Each sends its next request as soon as it has the previous reply."""
+def run_closed_loop(ports: Sequence[int], workload: Workload, seconds: float) -> Run:
+    """Runs one client for each item of `ports`. Each sends its next request as soon as it has the previous reply."""
     latencies = []
+    max_requests = workload.deletable_keys or math.inf
     with ExitStack() as stack:
-        connections = [stack.enter_context(Connection(port, workload)) for _ in range(clients)]
+        connections = [stack.enter_context(Connection(port, workload)) for port in ports]
         in_flight = {connection.socket.fileno(): connection for connection in connections}
         poller = select.poll()
         start = time.perf_counter()
@@ -102,7 +106,7 @@ def run_closed_loop(port: int, workload: Workload, clients: int, seconds: float)
                 if (latency := connection.receive()) is None:
                     continue
                 latencies.append(latency)
-                if time.perf_counter() - start < seconds:
+                if time.perf_counter() - start < seconds and len(latencies) + len(in_flight) <= max_requests:
                     connection.send()
                 else:
                     poller.unregister(descriptor)

@@ -36,7 +36,9 @@ class Load(NamedTuple):
     """How hard the load generator drives a service."""
 
     clients: int = 1
-    """Number of closed-loop clients, all connected to the service's first process."""
+    """Number of closed-loop clients at the service's first process."""
+    at_all_processes: bool = False
+    """Whether each other process has as many closed-loop clients as the first."""
     per_second: int | None = None
     """If set, replaces the closed loop by this many requests per second, spread over all processes."""
 
@@ -59,12 +61,14 @@ def cpu_seconds(pid: int) -> float:
 def measure(service: Service, workload: Workload, load: Load, seconds: float) -> Figures:
     """Returns the figures of one run. Raises `BadReply` if a request failed or a waiting write got too few acks."""
     ports = service.ports[workload.protocol]
+    if workload.deletable_keys:
+        service.preload(workload.protocol, again=True)
     unacked_before = service.unacked_writes()
     cpu_before = [cpu_seconds(pid) for pid in service.pids]
     if load.per_second:
         run = run_paced(ports, workload, load.per_second, seconds)
     else:
-        run = run_closed_loop(ports[0], workload, load.clients, seconds)
+        run = run_closed_loop((ports if load.at_all_processes else ports[:1]) * load.clients, workload, seconds)
     if workload.is_write:
         service.wait_until_replicated()
     cpu = [cpu_seconds(pid) - before for pid, before in zip(service.pids, cpu_before, strict=True)]

@@ -3,29 +3,46 @@
 The overhead of an entry is the growth of a new process's resident memory, minus keys and values. It is higher in small
 stores, because fewer entries share each of the Merkle tree's 65,536 leaves. The targets apply to a million entries:
 they are the overheads that the store assumes when it computes how many cache entries fit into memory.
+
+With another version, the benchmark only compares the memory of idle nodes. Each figure is a median of three starts.
 """
 
 import argparse
 import os
 import subprocess
+import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
+from pathlib import Path
 from statistics import median
 
 import requests
 
-from bench.common import argument_parser, child_command, print_target_head, print_target_row
+from bench.common import (
+    argument_parser,
+    child_command,
+    machine,
+    print_cells,
+    print_table_head,
+    print_target_head,
+    print_target_row,
+)
 from bench.measurement import cpu_seconds
+from bench.servers import find_code
 from gossip.clock import MICROS
+from gossip.commands.demo.nodes import free_ports
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.store import Store
 from gossip.store.table import CACHE_OVERHEAD, COUNTER_OVERHEAD, ENTRY_OVERHEAD, StoreLimits
-from tests.support.nodes import RunningNode, wait_until
+from tests.support.cluster import peers_flag
+from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.probes import MIB, resident
 
 IDLE_SECONDS = 20
+SETTLE_SECONDS = 2
+"""Wait between a node's readiness and reading its memory, so that it has had gossip rounds."""
 CONNECTIONS = 512
 BATCH = 10_000
 
@@ -108,8 +125,31 @@ def measure_idle_node() -> None:
         print_target_row(f"{CONNECTIONS} idle connections", (resident(pid) - memory) / MIB, "MiB", at_most=20)
 
 
+def idle_mebibytes(root: Path, nodes: int, flags: Sequence[str]) -> float:
+    """Starts idle nodes from the code in `root`, and returns the first one's resident memory after some seconds."""
+    ports = free_ports(nodes)
+    peers = [peers_flag(ports)] if nodes > 1 else []
+    with ExitStack() as stack:
+        first, *_ = [stack.enter_context(RunningNode(*peers, *flags, peer_port=port, root=root)) for port in ports]
+        wait_until(lambda: requests.get(f"{first.health_url}/readyz", timeout=10).ok, pause=0.2)
+        time.sleep(SETTLE_SECONDS)
+        return resident(first.process.pid) / MIB
+
+
+def compare_idle_nodes(version: str) -> None:
+    """Prints the resident memory of an idle node of this checkout, and of another git revision or folder."""
+    with tempfile.TemporaryDirectory() as scratch:
+        roots = ROOT, find_code(version, Path(scratch))
+        print_table_head(["idle node"], ["MiB", version, "difference"])
+        for nodes, cluster_name in ((1, "alone"), (3, "one of three")):
+            for flags, ports_name in (((), "HTTP only"), (("--redis-port=0",), "with the Redis port")):
+                this, other = (median(idle_mebibytes(root, nodes, flags) for _ in range(3)) for root in roots)
+                print_cells(f"{cluster_name}, {ports_name}", f"{this:.1f}", f"{other:.1f}", f"{this - other:+.1f}")
+
+
 def main(arguments: list[str]) -> None:
     parser = argument_parser("memory", __doc__)
+    parser.add_argument("other", nargs="?", help="a git revision, or a folder that contains gossipcar.py")
     parser.add_argument(
         "--max-entries", type=int, default=1_000_000, help="size of the largest store; default 1,000,000"
     )
@@ -117,6 +157,10 @@ def main(arguments: list[str]) -> None:
     options = parser.parse_args(arguments)
     if options.fill:
         fill(options.fill[0], int(options.fill[1]), int(options.fill[2]))
+        return
+    print(machine())
+    if options.other:
+        compare_idle_nodes(options.other)
         return
     print_target_head()
     measure_idle_node()

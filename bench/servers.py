@@ -35,12 +35,12 @@ class Service:
         """For each protocol, the ports of the processes that accept clients."""
         self._preloaded_protocol: str | None = None
 
-    def preload(self, protocol: str) -> None:
-        """Writes all keys of the workloads over this protocol, unless the previous preload used the same protocol.
+    def preload(self, protocol: str, again: bool = False) -> None:
+        """Writes all keys of the workloads over this protocol. Without `again`, a repeated preload does nothing.
 
         A node stores different attributes for each protocol, so reads should find entries of their own protocol.
         """
-        if protocol == self._preloaded_protocol:
+        if protocol == self._preloaded_protocol and not again:
             return
         workload, request_count = workloads.preload(protocol)
         with Connection(self.ports[protocol][0], workload) as connection:
@@ -124,6 +124,19 @@ def cluster(
         running = Cluster(nodes)
         running.wait_until_formed(writers or size)
         yield running
+
+
+def find_code(version: str, scratch: Path) -> Path:
+    """Returns the folder with a version's code: `version` if that is a folder, else `scratch` with the git revision."""
+    if (Path(version) / "gossipcar.py").is_file():
+        return Path(version).resolve()
+    command = ["git", "-C", str(ROOT), "archive", version, "gossipcar.py", "gossip"]
+    archive = subprocess.run(command, capture_output=True, check=False)
+    if archive.returncode:
+        reason = archive.stderr.decode().strip()
+        raise SystemExit(f"{version!r} is neither a folder with gossipcar.py nor a git revision ({reason})")
+    subprocess.run(["tar", "-x", "-C", str(scratch)], input=archive.stdout, check=True)
+    return scratch
 
 
 def is_listening(port: int) -> bool:

@@ -3,7 +3,7 @@
 Invariants:
 - Varied requests: keys come in random order, and no two HTTP requests have the same `traceparent` header. Repeating one
   request would measure only the node's request cache.
-- One value per key: every write of a key has the same value, so reads can check the length of each reply.
+- One value size: every write of a key has the same length, so reads can check the length of each reply.
 """
 
 import itertools
@@ -35,6 +35,7 @@ _HTTP_HEADERS = (
     b"Connection: keep-alive\r\n"
 )
 _trace_ids = itertools.count(_random.getrandbits(127))
+_serial_numbers = itertools.count()
 
 
 def fixed_reply(prefix: bytes, length: int | None = None) -> Callable[[bytes], bool]:
@@ -131,16 +132,52 @@ def redis_mget() -> Workload:
     return Workload("redis", itertools.cycle(requests), check)
 
 
+def integer_reply(reply: bytes) -> bool:
+    """The check for a Redis reply that is any integer."""
+    if not reply.startswith(b":"):
+        raise BadReply(f"expected an integer, got {reply[:200]!r}")
+    return reply.endswith(b"\r\n")
+
+
 def redis_incr() -> Workload:
     """Returns `INCR` of `BATCH` different counters, one in each request."""
-
-    def is_complete(reply: bytes) -> bool:
-        if not reply.startswith(b":"):
-            raise BadReply(f"expected an integer, got {reply[:200]!r}")
-        return reply.endswith(b"\r\n")
-
     requests = [encode("INCR", f"counter:{number}") for number in range(BATCH)]
-    return Workload("redis", itertools.cycle(requests), is_complete, is_write=True)
+    return Workload("redis", itertools.cycle(requests), integer_reply, is_write=True)
+
+
+def _set_nx_requests() -> Iterator[bytes]:
+    """Yields `SET … NX EX` without end, each for a key that no request has used before."""
+    for _, value in itertools.cycle(ITEMS):
+        yield encode("SET", b"job:%012d" % next(_serial_numbers), value, "NX", "EX", TTL_SECONDS)
+
+
+def redis_set_nx() -> Workload:
+    """Returns `SET … NX EX` of new keys. Not winning a key is a failure."""
+    return Workload("redis", _set_nx_requests(), fixed_reply(b"+OK\r\n"), is_write=True)
+
+
+def redis_set_nx_and_wait(replicas: int) -> Workload:
+    """Returns `SET … NX EX` of new keys and `WAIT` in one round trip, for a Redis server with replicas."""
+    wait = encode("WAIT", replicas, 1000)
+    requests = (request + wait for request in _set_nx_requests())
+    return Workload("redis", requests, fixed_reply(b"+OK\r\n:%d\r\n" % replicas), is_write=True)
+
+
+def redis_hset() -> Workload:
+    """Returns `HSET` of the only field of `KEY_COUNT` hashes. Each write changes the value, so it must replicate."""
+    requests = (
+        encode("HSET", b"hash:" + key, "data", b"%012d%b" % (next(_serial_numbers), value[12:]))
+        for key, value in itertools.cycle(ITEMS)
+    )
+    return Workload("redis", requests, integer_reply, is_write=True)
+
+
+def redis_release_lock() -> Workload:
+    """Returns `EVAL` of the usual script that releases a lock: it deletes a key if the key has the given value."""
+    script = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end"
+    requests = [encode("EVAL", script, 1, key, value) for key, value in ITEMS]
+    check = fixed_reply(b":1\r\n")
+    return Workload("redis", itertools.cycle(requests), check, is_write=True, deletable_keys=KEY_COUNT)
 
 
 def memcached_set() -> Workload:

@@ -13,6 +13,7 @@ from tests.support.nodes import ROOT
 TINY = ("--runs=1", "--seconds=0.02")
 GOSSIPCAR_OPERATIONS = [
     "`SETEX`, waits for all pods",
+    "`SET NX EX`, atomic across pods",
     "`GET`",
     "HTTP `PUT /map/<key>?ttl=…&wait=all`",
     "HTTP `PUT /map/<key>?ttl=…`",
@@ -41,7 +42,7 @@ def test_default_run_prints_the_headline_table():
     assert headings[3:] == ["operations/s", "median, ms", "p99, ms", "CPU per operation, µs"]
     expected = [["Gossipcar", operation] for operation in GOSSIPCAR_OPERATIONS]
     if shutil.which("redis-server"):
-        expected += [["Redis", "`SETEX` + `WAIT 2`"], ["Redis", "`GET`"]]
+        expected += [["Redis", "`SETEX` + `WAIT 2`"], ["Redis", "`SET NX EX` + `WAIT 2`"], ["Redis", "`GET`"]]
     else:
         assert "redis-server is not installed" in output
     assert sorted(row[:3] for row in rows) == sorted([*row, clients] for row in expected for clients in ("1", "8"))
@@ -60,3 +61,9 @@ def test_help_lists_each_subcommand():
 @pytest.mark.parametrize("subcommand", SUBCOMMANDS)
 def test_subcommand_has_help(subcommand):
     assert bench(subcommand, "--help").startswith(f"usage: python -m bench {subcommand} ")
+
+
+def test_atomic_commands_are_compared_with_a_waiting_write():
+    headings, rows = table(bench("atomic", "--only=uncontended", *TINY))
+    assert [row[0] for row in rows[:3]] == ["`SETEX`, waits for all pods", "`SET NX EX`", "`HSET`"]
+    assert rows[0][headings.index("CPU ratio")] == "1.00"

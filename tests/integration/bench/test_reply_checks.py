@@ -14,6 +14,9 @@ from bench.load import BadReply
         (workloads.redis_get(), b"$-1\r\n"),
         (workloads.redis_setex(), b"-ERR\r\n"),
         (workloads.redis_setex_and_wait(replicas=2), b"+OK\r\n:1\r\n"),
+        (workloads.redis_set_nx(), b"$-1\r\n"),
+        (workloads.redis_hset(), b"-ERR\r\n"),
+        (workloads.redis_release_lock(), b":0\r\n"),
         (workloads.memcached_get(), b"END\r\n"),
     ],
 )
