@@ -156,10 +156,7 @@ def write_many(services: ApiServices, request: Request) -> Response:
     del body
     if not 1 <= len(items) <= MAX_ITEMS:
         raise HttpError(413 if items else 422, f"write 1 to {MAX_ITEMS} keys in one request, not {len(items)}")
-    try:
-        created = write.keyspace.put_all(items, condition)
-    except WriteRefused as error:
-        raise write_error(store, error) from None
+    created = write.run(items, lambda keyspace: keyspace.put_all(items, condition), condition is not None)
     # Release the memory reserved for the request body: the values are stored, and the wait for acks may be long.
     request.reserve_memory(0)
     return write.respond(json_response({"created": created, "overwritten": len(items) - created}))
@@ -210,12 +207,11 @@ def _write(
     store, write = services.store, Write(services, parameters)
     if store.draining:
         raise write_error(store, StoreDraining())
-    value = request.body
+    value, condition = request.body, write_condition(request.head.headers)
     attributes = parse_attributes(store, parameters, content_type)
-    try:
-        entry, created = write.keyspace.put(key, value, attributes, write_condition(request.head.headers))
-    except WriteRefused as error:
-        raise write_error(store, error) from None
+    entry, created = write.run(
+        (key,), lambda keyspace: keyspace.put(key, value, attributes, condition), condition is not None
+    )
     if write.waits:
         # Release the memory reserved for the request body: the value is stored, and the wait for acks may be long.
         request.reserve_memory(0)
@@ -225,9 +221,6 @@ def _write(
 def _delete(
     services: ApiServices, request: Request, keys: Collection[bytes], parameters: Mapping[str, str]
 ) -> Response:
-    write = Write(services, parameters)
-    try:
-        deleted = write.keyspace.delete(keys, write_condition(request.head.headers))
-    except WriteRefused as error:
-        raise write_error(services.store, error) from None
+    write, condition = Write(services, parameters), write_condition(request.head.headers)
+    deleted = write.run(keys, lambda keyspace: keyspace.delete(keys, condition), condition is not None)
     return write.respond(Response(204)) if deleted else ABSENT

@@ -81,14 +81,14 @@ WAIT = [
     _parameter(
         "wait",
         {"type": "string", "pattern": "^([0-9]{1,5}|majority|all)$"},
-        "return when this many peers have the write",
+        "return when this many peers have the write; with `majority` or `all`, a condition has one winner among nodes",
     ),
     _parameter(
         "timeout", {"type": "number", "minimum": 0, "maximum": 30, "default": 1}, "time limit for `wait`, in seconds"
     ),
 ]
 IF_MATCH, IF_NONE_MATCH = (
-    _parameter(header, STRING, "`*` or ETags, compared with the value on this node", place="header")
+    _parameter(header, STRING, "`*` or ETags; see `wait` for which nodes decide", place="header")
     for header in ("If-Match", "If-None-Match")
 )
 IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE = (
@@ -121,7 +121,8 @@ ERRORS = {
     421: "`Host` is not localhost, an IP address or one of `CLIENT_HOSTS`.",
     422: "A key, a parameter, a header or the JSON is missing or wrong.",
     429: "The rate limit is reached.",
-    503: "The node is starting or stopping, or it has too many connections, watchers, messages or large requests.",
+    503: "The node is starting, stopping or overloaded, or it can't reserve the keys of a conditional write.",
+    504: "Too few peers have acked a conditional write in time. It may or may not last.",
     507: "The map is full. You can still overwrite values with shorter ones.",
 }
 _COMMON_ERRORS = (401, 403, 421, 503)
@@ -407,7 +408,7 @@ def _write(
 
     responses = {status: response(meaning, has_waited=False) for status, meaning in done.items()}
     responses[202] = response("done, but too few peers confirmed it in time", has_waited=True)
-    return _operation(id, summary, [*parameters, *WAIT, *CONDITIONS], responses, 412, 422, *errors)
+    return _operation(id, summary, [*parameters, *WAIT, *CONDITIONS], responses, 412, 422, 504, *errors)
 
 
 def _response(description: str, content: Mapping[str, Spec], headers: Spec | None = None) -> Spec:

@@ -85,6 +85,8 @@ class Route(NamedTuple):
     """
     has_etags: bool = False
     """Whether the handler evaluates conditional headers. On other routes, a request with If-Match gets 412."""
+    is_conditional: bool = False
+    """Whether the handler's write depends on the old value even without a conditional header."""
     decodes: bool = False
     """Whether the handler decompresses request bodies. On other routes, a compressed body gets 415."""
 
@@ -108,7 +110,9 @@ CLIENT_ROUTES = (
     Route("DELETE", "/map/", delete_value, has_etags=True),
     Route("POST", "/add", add_to_counter, reads_map=True, has_etags=True),
     Route("POST", "/renew", renew_value, reads_map=True, has_etags=True),
-    Route("POST", "/take", take_value, blocks_now=takes_large_value, reads_map=True, has_etags=True),
+    Route(
+        "POST", "/take", take_value, blocks_now=takes_large_value, reads_map=True, has_etags=True, is_conditional=True
+    ),
     Route("POST", "/limit", limit_rate),
     Route("GET", "/keys", list_keys, blocks=True, reads_map=True),
     Route("DELETE", "/keys", delete_prefix, blocks=True, reads_map=True),
@@ -186,7 +190,11 @@ class Router:
             return _after_bootstrap(self._services, endpoint)
         if _applies(route.blocks, head):
             return endpoint._replace(blocks=True)
-        return endpoint._replace(waits=True) if has_parameter(head.query, "wait") else endpoint
+        if not has_parameter(head.query, "wait"):
+            return endpoint
+        # A conditional write that waits may run as an atomic command, which blocks (`Write.run`).
+        is_conditional = route.is_conditional or has_condition(head.headers)
+        return endpoint._replace(waits=True, blocks=is_conditional)
 
     def _find_methods(self, path: bytes) -> dict[str, tuple[Route, Endpoint]] | None:
         """Returns the route and the endpoint for each method that a path supports; None if the path is unknown."""

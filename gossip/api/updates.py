@@ -10,14 +10,15 @@ from gossip.api.conditions import write_condition
 from gossip.api.encoding import JSON, etag, value_response
 from gossip.api.parameters import has_parameter, parse_query, parse_seconds
 from gossip.api.services import ApiServices
-from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes, write_error
+from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes
 from gossip.http.parser import RequestHead
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response, text_response
 from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.service.keyspace import Keyspace
 from gossip.store.entry import Entry
-from gossip.store.errors import WriteRefused
 from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
+from gossip.store.store import Condition
 
 _AMOUNT = re.compile(r"-?[0-9]{1,18}")
 
@@ -53,10 +54,10 @@ def add(services: ApiServices, request: Request, parameter: str) -> Response:
     amount = parameters.get(parameter, "1")
     if not _AMOUNT.fullmatch(amount):
         raise HttpError(422, f"{parameter} must be a whole number of up to 18 digits, for example {parameter}=5")
-    try:
-        total = write.keyspace.add(keys[0], int(amount), parse_attributes(store, parameters), condition)
-    except WriteRefused as error:
-        raise write_error(store, error) from None
+    attributes = parse_attributes(store, parameters)
+    total = write.run(
+        keys, lambda keyspace: keyspace.add(keys[0], int(amount), attributes, condition), condition is not None
+    )
 
     def with_latest_total(response: Response) -> Response:
         # Peers may have added to the counter during the wait for acks.
@@ -80,10 +81,7 @@ def renew(services: ApiServices, request: Request, parameter: str) -> Response:
     if len(keys) != 1:
         raise HttpError(422, f"name one key to renew: POST {_path(request)}?k=<key>&{parameter}=30")
     expiry = expiry_after(store, parse_seconds(parameters.get(parameter, "")), parameter)
-    try:
-        entry = write.keyspace.set_expiry(keys[0], expiry, condition)
-    except WriteRefused as error:
-        raise write_error(store, error) from None
+    entry = write.run(keys, lambda keyspace: keyspace.set_expiry(keys[0], expiry, condition), condition is not None)
     return write.respond(Response(204, headers=(("ETag", etag(entry)),))) if entry else ABSENT
 
 
@@ -102,28 +100,28 @@ def _response_bytes(entry: Entry | None) -> int:
 
 
 def take_value(services: ApiServices, request: Request) -> Response:
-    """Deletes one key and returns its value, or 404 if it has none. Only one client of this node can get the value."""
+    """Deletes one key and returns its value, or 404 if it has none. Of concurrent requests, one gets the value."""
     _refuse_body(request)
-    store = services.store
     keys, parameters = parse_query(request.head.query)
     write, condition = Write(services, parameters), write_condition(request.head.headers)
     if len(keys) != 1:
         raise HttpError(422, "name one key to take: POST /take?k=<key>")
     request.read_within_budget(lambda: write.keyspace.peek(keys[0]), _response_bytes)
-    taken: list[Entry | None] = []
+    entry = write.run(keys, lambda keyspace: _take(keyspace, keys[0], condition), is_conditional=True)
+    return write.respond(value_response(entry)) if entry else ABSENT
 
-    def take(entry: Entry | None) -> bool:
-        # The store calls `take` and deletes the key under one lock, so of concurrent POST /take requests, only one gets
-        # the value.
-        taken.append(entry)
+
+def _take(keyspace: Keyspace, key: bytes, condition: Condition | None) -> Entry | None:
+    """Deletes a key if `condition` holds, and returns the deleted entry; None if the key had no value."""
+    seen: list[Entry | None] = []
+
+    def note_and_check(entry: Entry | None) -> bool:
+        # The store checks the condition and deletes the key under one lock, so no other client gets this entry.
+        seen.append(entry)
         return condition is None or condition(entry)
 
-    try:
-        write.keyspace.delete(keys, take)
-    except WriteRefused as error:
-        raise write_error(store, error) from None
-    (entry,) = taken
-    return write.respond(value_response(entry)) if entry else ABSENT
+    keyspace.delete((key,), note_and_check)
+    return seen[-1]
 
 
 def _refuse_body(request: Request) -> None:

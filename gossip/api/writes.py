@@ -1,24 +1,35 @@
-"""The parts that all HTTP writes share: size limits, the TTL, the wait for acks, and the errors of the store."""
+"""The parts that all HTTP writes share: size limits, the TTL, the wait for acks, and the errors of the store.
+
+- One winner: with `wait=all` or `wait=majority`, a write that depends on the old value runs as an atomic command.
+- No false win: an atomic command whose outcome is unknown gets 504, not 202, because clients take each 2xx for success.
+"""
 
 import math
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
+from typing import NamedTuple, TypeVar
 
 from gossip.api.conditions import condition_failed
 from gossip.api.parameters import parse_seconds
 from gossip.api.services import ApiServices
+from gossip.atomic.errors import AtomicFailed, Unconfirmed
 from gossip.clock import MICROS
 from gossip.http.request import BodyLimit
 from gossip.http.response import HttpError, Response, text_response
 from gossip.metrics import Metrics
+from gossip.service.keyspace import Keyspace
 from gossip.service.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS, WriteRecord
 from gossip.settings import PEER_COUNT
 from gossip.store.entry import MAX_TTL_SECONDS, encode_attributes
 from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, StoreFull, WriteRefused
 from gossip.store.store import Store
-from gossip.sync.acks import PendingWrite
+from gossip.sync.acks import Acks, PendingWrite
+
+T = TypeVar("T")
 
 ABSENT = text_response(404, "none of the keys asked for is in the map")
+
+_RETRY_SOON = (("Retry-After", "1"),)
 
 
 def value_limit(services: ApiServices) -> BodyLimit:
@@ -46,9 +57,11 @@ def write_error(store: Store, error: WriteRefused) -> HttpError:
         return HttpError(409, "you can't renew a counter; add 0 to it with a ttl instead: POST /add?k=<key>&n=0&ttl=30")
     if isinstance(error, ConditionFailed):
         return condition_failed()
-    return HttpError(
-        503, "this node is stopping and accepts no more writes; try again at another node", (("Retry-After", "1"),)
-    )
+    if isinstance(error, Unconfirmed):
+        return HttpError(504, str(error))
+    if isinstance(error, AtomicFailed):
+        return HttpError(503, str(error), _RETRY_SOON)
+    return HttpError(503, "this node is stopping and accepts no more writes; try again at another node", _RETRY_SOON)
 
 
 def parse_attributes(store: Store, parameters: Mapping[str, str], content_type: bytes = b"") -> bytes:
@@ -71,40 +84,70 @@ def expiry_after(store: Store, ttl: float | None, parameter: str = "ttl") -> int
     return store.clock.wall() + math.ceil(ttl * MICROS)
 
 
+class _Wait(NamedTuple):
+    """The URL parameters `wait` and `timeout` of a write."""
+
+    wanted: str
+    """How many peers must ack the write: a number, `majority` or `all`."""
+    seconds: float
+
+
+def _parse_wait(parameters: Mapping[str, str]) -> _Wait:
+    seconds = parse_seconds(parameters.get("timeout", str(WAIT_SECONDS)))
+    if not PEER_COUNT.fullmatch(parameters["wait"]):
+        raise HttpError(422, "wait must be a number of peers, majority or all, for example wait=2")
+    if seconds is None or seconds > MAX_WAIT_SECONDS:
+        raise HttpError(422, f"timeout must be a number of seconds, up to {MAX_WAIT_SECONDS:g}, for example timeout=1")
+    return _Wait(parameters["wait"], seconds)
+
+
 class Write:
     """An HTTP request that writes: the keyspace to write to, and the wait for acks that `wait=` asks for."""
 
     def __init__(self, services: ApiServices, parameters: Mapping[str, str]) -> None:
         """Parses the URL parameters `wait` (how many peers must ack) and `timeout` (seconds). Raises HttpError 422."""
+        self._services = services
         self.keyspace = services.keyspace
-        self._wait: _AckWait | None = None
-        if "wait" not in parameters:
-            return
-        seconds = parse_seconds(parameters.get("timeout", str(WAIT_SECONDS)))
-        if not PEER_COUNT.fullmatch(parameters["wait"]):
-            raise HttpError(422, "wait must be a number of peers, majority or all, for example wait=2")
-        if seconds is None or seconds > MAX_WAIT_SECONDS:
-            raise HttpError(
-                422, f"timeout must be a number of seconds, up to {MAX_WAIT_SECONDS:g}, for example timeout=1"
-            )
-        record = services.new_write_record()
-        self.keyspace = services.keyspace.recording(record)
-        self._wait = _AckWait(record, parameters["wait"], seconds, services.metrics)
+        self._pending: _AckWait | None = None
+        self._atomic_acks: Acks | None = None
+        """The acks of a write that has run as an atomic command, which waits for them itself."""
+        if "wait" in parameters:
+            record = services.new_write_record()
+            self.keyspace = services.keyspace.recording(record)
+            self._pending = _AckWait(record, _parse_wait(parameters), services.metrics)
 
     @property
     def waits(self) -> bool:
         """Whether the response waits for the acks of peers."""
-        return self._wait is not None
+        return self._pending is not None
+
+    def run(self, keys: Collection[bytes], command: Callable[[Keyspace], T], is_conditional: bool) -> T:
+        """Returns the result of `command`, which writes `keys`. Raises HttpError if the write is refused.
+
+        A conditional write may reserve its keys at all nodes, and must then be on a worker thread (`routes.py`).
+        """
+        atomic, wait = self._services.atomic, self._pending and self._pending.wait
+        try:
+            if is_conditional and wait and atomic.decides(wait.wanted) and atomic.fits(keys):
+                return atomic.run(keys, command, wait=wait.wanted, seconds=wait.seconds, on_acks=self._note_acks)
+            return command(self.keyspace)
+        except WriteRefused as error:
+            raise write_error(self._services.store, error) from None
+
+    def _note_acks(self, acks: Acks) -> None:
+        self._atomic_acks = acks
 
     def respond(self, response: Response, after_wait: Callable[[Response], Response] | None = None) -> Response:
         """Returns the response to the write. With `wait=`, the connection holds it back until peers have acked.
 
         `after_wait` is called with the response after the wait for acks, and returns the response to send.
         """
-        if self._wait is None:
+        if self._pending is None:
             return response
-        self._wait.after_wait = after_wait
-        return response._replace(pending=self._wait)
+        self._pending.after_wait = after_wait
+        if self._atomic_acks is not None:
+            return self._pending.with_acks(response, self._atomic_acks)
+        return response._replace(pending=self._pending)
 
 
 class _AckWait:
@@ -112,11 +155,10 @@ class _AckWait:
 
     _write: PendingWrite
 
-    def __init__(self, record: WriteRecord, wanted: str, seconds: float, metrics: Metrics) -> None:
+    def __init__(self, record: WriteRecord, wait: _Wait, metrics: Metrics) -> None:
         self.after_wait: Callable[[Response], Response] | None = None
+        self.wait = wait
         self._record = record
-        self._wanted = wanted
-        self._seconds = seconds
         self._metrics = metrics
 
     def start(self, on_done: Callable[[], object] | None = None) -> float:
@@ -124,7 +166,7 @@ class _AckWait:
 
         `on_done` is called on the replicator thread if the wait ends before the deadline.
         """
-        self._write = self._record.start(self._wanted, time.monotonic() + self._seconds, on_done)
+        self._write = self._record.start(self.wait.wanted, time.monotonic() + self.wait.seconds, on_done)
         return self._write.deadline
 
     @property
@@ -133,8 +175,11 @@ class _AckWait:
         return self._write.is_done
 
     def complete(self, response: Response) -> Response:
+        """Blocks until the wait for acks has ended, and returns the response to send."""
+        return self.with_acks(response, self._write.wait())
+
+    def with_acks(self, response: Response, acks: Acks) -> Response:
         """Returns the response with the number of acks in a header, and with status 202 if they are too few."""
-        acks = self._write.wait()
         if not acks.is_enough:
             self._metrics.unacked_writes.add("http")
         status = response.status if acks.is_enough else 202

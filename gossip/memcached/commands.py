@@ -94,11 +94,11 @@ Handler = Callable[[Items, Command, bytes], Reply | Iterator[bytes]]
 listing returns an iterator over the reply's lines instead, without the final END."""
 
 
-def _always(_: Command) -> bool:
+def _always(*_: object) -> bool:
     return True
 
 
-def _never(_: Command) -> bool:
+def _never(*_: object) -> bool:
     return False
 
 
@@ -125,6 +125,8 @@ class CommandSpec(NamedTuple):
     """Whether the command waits for acks from all peers even with MEMCACHED_WAIT=0."""
     overwrites: Predicate = _never
     """Whether the command writes unconditionally. If its value is too large, the outdated old value is deleted."""
+    is_conditional: Callable[[Items, Command], bool] = _never
+    """Whether the command's write depends on the key's value, so that only one of several clients may succeed."""
     is_blocking: Predicate = _never
     """Whether the command may be slow, so that it runs on a worker thread instead of the event loop."""
     needs_bootstrap: bool = True
@@ -152,20 +154,14 @@ def _counted(run: Handler) -> Handler:
     return run_and_count
 
 
-def _store(run: Handler, overwrites: Predicate = _never, needs_bootstrap: bool = True) -> CommandSpec:
-    """Returns the command table's entry for a command such as `set`, whose line is followed by a value.
+def _store(run: Handler) -> CommandSpec:
+    """Returns the command table's entry for a command whose line is followed by a value. `run` is its handler."""
+    return CommandSpec(arguments.write, run, length_index=4, accepts_noreply=True)
 
-    `run` is its handler. `overwrites` tells whether the command writes unconditionally. With `needs_bootstrap`, the
-    command waits until a new node has copied the map.
-    """
-    return CommandSpec(
-        arguments.write,
-        run,
-        length_index=4,
-        accepts_noreply=True,
-        overwrites=overwrites,
-        needs_bootstrap=needs_bootstrap,
-    )
+
+def _store_if(run: Handler) -> CommandSpec:
+    """Returns the command table's entry for a conditional write such as `add`. `run` is its handler."""
+    return _store(run)._replace(is_conditional=_always)
 
 
 def _change(parse: Callable[[list[bytes]], Command], run: Handler) -> CommandSpec:
@@ -181,12 +177,12 @@ COMMANDS: dict[bytes, CommandSpec] = {
     b"gets": CommandSpec(arguments.read, read),
     b"gat": CommandSpec(arguments.read_and_touch, read, is_blocking=_has_several_keys),
     b"gats": CommandSpec(arguments.read_and_touch, read, is_blocking=_has_several_keys),
-    b"set": _store(write, overwrites=_always, needs_bootstrap=False),
-    b"add": _store(partial(write, condition=is_absent)),
-    b"replace": _store(partial(write, condition=is_present)),
-    b"append": _store(partial(extend, at_end=True)),
-    b"prepend": _store(partial(extend, at_end=False)),
-    b"cas": _store(_counted(cas)),
+    b"set": _store(write)._replace(overwrites=_always, needs_bootstrap=False),
+    b"add": _store_if(partial(write, condition=is_absent)),
+    b"replace": _store_if(partial(write, condition=is_present)),
+    b"append": _store_if(partial(extend, at_end=True)),
+    b"prepend": _store_if(partial(extend, at_end=False)),
+    b"cas": _store_if(_counted(cas)),
     b"incr": _change(arguments.add, partial(add, sign=1)),
     b"decr": _change(arguments.add, partial(add, sign=-1)),
     b"touch": _change(arguments.touch, touch),
@@ -202,10 +198,12 @@ COMMANDS: dict[bytes, CommandSpec] = {
     b"stats": CommandSpec(arguments.other, statistics.stats, is_blocking=_lists_keys, needs_bootstrap=False),
     b"lru_crawler": CommandSpec(arguments.other, statistics.metadump, is_blocking=_always),
     b"quit": CommandSpec(arguments.other, _constant_reply(), needs_bootstrap=False, closes_connection=True),
-    b"mg": CommandSpec(arguments.meta, meta.get),
-    b"ms": CommandSpec(arguments.meta, meta.change, length_index=2, overwrites=meta.overwrites),
-    b"md": CommandSpec(arguments.meta, meta.change),
-    b"ma": CommandSpec(arguments.meta, meta.change),
+    b"mg": CommandSpec(arguments.meta, meta.get, is_conditional=meta.may_win_lease),
+    b"ms": CommandSpec(
+        arguments.meta, meta.change, length_index=2, overwrites=meta.overwrites, is_conditional=meta.is_conditional_set
+    ),
+    b"md": CommandSpec(arguments.meta, meta.change, is_conditional=meta.is_conditional_delete),
+    b"ma": CommandSpec(arguments.meta, meta.change, is_conditional=meta.is_conditional_arithmetic),
     b"mn": CommandSpec(arguments.other, _constant_reply(b"MN\r\n"), needs_bootstrap=False),
 }
 """The spec of each supported command, by the command's name."""

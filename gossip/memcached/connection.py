@@ -2,7 +2,9 @@
 
 Invariants:
 
-- `noreply`: a command with `noreply` gets no reply, not even an error, and does not wait for acks.
+- `noreply`: a command with `noreply` gets no reply, not even an error. A plain write then does not wait for acks.
+- One winner: if MEMCACHED_WAIT is `all` or `majority`, a conditional write runs as an atomic command, also with
+  `noreply`. Otherwise it could overwrite the value of a client that was told STORED.
 - Streaming: a long reply is sent in portions, each of which ends between two values, as the client reads them.
 """
 
@@ -26,6 +28,7 @@ from gossip.metrics import OTHER_METHOD
 from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.server import Server
 from gossip.security.credentials import Credentials
+from gossip.service.keyspace import Keyspace
 from gossip.service.services import Services
 from gossip.service.write_record import WAIT_SECONDS
 from gossip.settings import Settings
@@ -69,11 +72,22 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
             raise CommandError(command.reply)
         assert line.spec, "a line that was validated has a known command"
         call.keys, call.wants_acks = command.keys, not (line.is_noreply or command.is_quiet)
-        needs_bootstrap = line.spec.needs_bootstrap and not self._bootstrap.serves_reads
-        if needs_bootstrap or (command.keys and self._keyspace.long_transactions) or line.spec.is_blocking(command):
+        if self._needs_thread(line.spec, command):
             return Deferred(partial(self._run_blocking, line.spec, command, value))
         reply = cast(Reply, self._run(line.spec, command, value))  # only blocking commands return iterators
         return Deferred(partial(self._stream_reply, _split_values(reply))) if _is_large(command, reply) else reply
+
+    def _needs_thread(self, spec: CommandSpec, command: Command) -> bool:
+        """Whether a command is slow, or may wait for the bootstrap, another client's transaction or peers."""
+        if spec.needs_bootstrap and not self._bootstrap.serves_reads:
+            return True
+        if command.keys and self._keyspace.long_transactions:
+            return True
+        return spec.is_blocking(command) or self._is_atomic(spec, command)
+
+    def _is_atomic(self, spec: CommandSpec, command: Command) -> bool:
+        """Whether a command must reserve its key at all nodes. May block during another client's long transaction."""
+        return spec.is_conditional(self._items, command) and self._port.services.atomic.decides(self._port.wait)
 
     def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
         if (get := match_get(packet)) and get.end() == len(packet):
@@ -104,12 +118,23 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
     def _run_blocking(self, spec: CommandSpec, command: Command, value: bytes | None) -> Reply:
         if spec.needs_bootstrap:
             self._require_bootstrap()
+        if value is not None and self._is_atomic(spec, command):
+            return self._run_atomically(spec, command, value)
         reply = self._run(spec, command, value)
         if spec.always_waits and self._port.wait == "0":
             self._replies.record.replicate("all", WAIT_SECONDS)
         if isinstance(reply, Iterator):
             return self._stream_reply((line,) for line in reply)
         return self._stream_reply(_split_values(reply)) if _is_large(command, reply) else reply
+
+    def _run_atomically(self, spec: CommandSpec, command: Command, value: bytes) -> Reply:
+        """Calls a command's handler while its key is reserved at all nodes. Blocks until they have acked the write."""
+        services = self._port.services
+
+        def run(keyspace: Keyspace) -> Reply:
+            return cast(Reply, spec.run(Items(services, keyspace, self._items.outcomes), command, value))
+
+        return services.atomic.run(command.keys, run, wait=self._port.wait)
 
     def _require_bootstrap(self) -> None:
         """Blocks until the node has bootstrapped. Raises CommandError if the wait times out."""

@@ -4,8 +4,8 @@ Invariants:
 
 - One map: a memcached value is an ordinary entry, with the client's flags as an attribute. Having flags makes it a
   cache entry, which LRU may evict.
-- Local conditions: `add`, `replace`, `cas`, `append` and `prepend` check this node's replica only, as conditional
-  writes over HTTP do.
+- Conditions: `add`, `replace`, `cas`, `append` and `prepend` check only the keyspace that they are given. To have one
+  winner among all nodes, `connection.py` runs them as atomic commands.
 - Counters: `incr` and `decr` change a PN-counter CRDT, so that increments at several nodes add up.
 - Strings only: a hash or set of a Redis client is a miss, as for Redis' MGET. `set`, `touch` and `delete` still apply.
 """
@@ -16,6 +16,7 @@ from contextlib import suppress
 from functools import partial
 from operator import eq
 
+from gossip.atomic.errors import AtomicFailed
 from gossip.clock import MICROS
 from gossip.memcached.arguments import CommandError
 from gossip.metrics import LabelledCounter
@@ -162,7 +163,10 @@ class Items:
 
     def seconds_left(self, entry: Entry) -> int:
         """Returns an entry's remaining TTL in seconds, rounded up; -1 if it has no TTL."""
-        expires_at = expiry_of(entry.attributes)
+        return self.seconds_until(expiry_of(entry.attributes))
+
+    def seconds_until(self, expires_at: int) -> int:
+        """Returns the seconds until an expiry, given in Unix microseconds, rounded up; -1 if `expires_at` is 0."""
         if not expires_at:
             return -1
         micros_left = max(0, expires_at - self._keyspace.now())
@@ -174,7 +178,7 @@ class Items:
         `exptime` is 0 for no expiry, a TTL in seconds up to 30 days, or else a Unix time. If an unconditional write is
         refused, for example by a full store, the outdated old value is deleted.
         """
-        attributes = encode_attributes(self._expires_at(exptime), flags=flags)
+        attributes = encode_attributes(self.expires_at(exptime), flags=flags)
         try:
             entry, _ = self._keyspace.put(key, value, attributes, condition)
         except WriteRefused:
@@ -239,7 +243,7 @@ class Items:
 
         `exptime` is 0 for no expiry, a TTL in seconds up to 30 days, or else a Unix time.
         """
-        expires_at = self._expires_at(exptime)
+        expires_at = self.expires_at(exptime)
         touched = self._keyspace.change_attributes(key, lambda entry: replace_expiry(entry.attributes, expires_at))
         if touched is None:
             raise CommandError(NOT_FOUND)
@@ -254,7 +258,7 @@ class Items:
         try:
             self._keyspace.change_attributes(key, lambda _: claimed, partial(eq, seen))
         except WriteRefused:
-            # The entry has changed or gone. If it has gone, nobody holds the lease, so this client wins it.
+            # The entry has changed or gone. If it has gone, no client holds the lease, so this client wins it.
             return self.find(key) is None
         return True
 
@@ -264,7 +268,7 @@ class Items:
         `exptime` is the placeholder's memcached expiration time, in seconds. Returns the new entry; None if the key has
         a value or the write is refused.
         """
-        attributes = replace_lease_flags(encode_attributes(self._expires_at(exptime), flags=0), CLAIMED)
+        attributes = replace_lease_flags(encode_attributes(self.expires_at(exptime), flags=0), CLAIMED)
         try:
             entry, _ = self._keyspace.put(key, b"", attributes, is_absent)
         except WriteRefused:
@@ -282,7 +286,7 @@ class Items:
             if old is None or not _is_string(old):
                 return None
             _check_cas(old, cas)
-            expires_at = expiry_of(old.attributes) if exptime is None else self._expires_at(exptime)
+            expires_at = expiry_of(old.attributes) if exptime is None else self.expires_at(exptime)
             return _with_value(old, old.value or b"", expires_at, STALE)
 
         self._update(key, change, NOT_FOUND)
@@ -294,7 +298,7 @@ class Items:
         which tells readers to recompute it. `flags` and `exptime` are memcached's opaque client flags and its
         expiration time in seconds.
         """
-        attributes = encode_attributes(self._expires_at(exptime), flags=flags)
+        attributes = encode_attributes(self.expires_at(exptime), flags=flags)
 
         def change(old: Entry | None) -> Item | None:
             return Item(value, replace_lease_flags(attributes, 0 if cas_id(old) == cas else STALE)) if old else None
@@ -329,7 +333,7 @@ class Items:
             raise CommandError(reply)
         return new
 
-    def _expires_at(self, exptime: int) -> int:
+    def expires_at(self, exptime: int) -> int:
         """Converts a memcached exptime to microseconds since the Unix epoch; 0 for no expiry."""
         if not exptime:
             return 0
@@ -352,4 +356,6 @@ def _with_value(old: Entry, value: bytes, expires_at: int, lease_flags: int = 0)
 
 def error_reply(error: WriteRefused) -> bytes:
     """Returns memcached's reply line, without CRLF, for an exception from the keyspace or a command handler."""
+    if isinstance(error, AtomicFailed):
+        return f"SERVER_ERROR {error}".encode()
     return error.reply if isinstance(error, CommandError) else _REFUSALS.get(type(error), _FULL)

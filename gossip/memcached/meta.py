@@ -2,8 +2,7 @@
 
 Leases prevent cache stampedes: when many clients miss one key, only one should recompute the value. `mg` gives the
 lease to the first client (flag W), and tells the others that the lease is taken (Z). They may use the old value if it
-is only stale (X). Nodes replicate the lease as flags on the entry, so clients of two nodes may both win it if they ask
-at the same moment.
+is only stale (X). Nodes replicate the lease as flags on the entry, and taking it is a conditional write like `add`.
 """
 
 from base64 import b64encode
@@ -12,7 +11,7 @@ from collections.abc import Callable, Mapping
 from gossip.memcached.arguments import Command, CommandError
 from gossip.memcached.items import CLAIMED, EXISTS, NOT_FOUND, NOT_STORED, STALE, Items, Reply, cas_id, error_reply
 from gossip.service.keyspace import is_absent, is_present
-from gossip.store.entry import Entry, flags_of, lease_flags_of
+from gossip.store.entry import Entry, expiry_of, flags_of, lease_flags_of
 from gossip.store.errors import WriteRefused
 from gossip.store.store import Condition
 
@@ -42,6 +41,40 @@ def overwrites(command: Command) -> bool:
     return command.options.get(b"M", b"S") == b"S" and b"C" not in command.options
 
 
+def is_conditional_set(_: Items, command: Command) -> bool:
+    """Whether a meta set command (`ms`) acts as `add`, `replace`, `append`, `prepend` or `cas`."""
+    return not overwrites(command)
+
+
+def is_conditional_delete(_: Items, command: Command) -> bool:
+    """Whether a meta delete command (`md`) compares a CAS ID (C), or writes the old value again as stale (I)."""
+    return b"C" in command.options or b"I" in command.options
+
+
+def is_conditional_arithmetic(items: Items, command: Command) -> bool:
+    """Whether a meta arithmetic command (`ma`) compares a CAS ID (C), or would create its key (N)."""
+    return b"C" in command.options or (b"N" in command.options and items.find(command.key) is None)
+
+
+def may_win_lease(items: Items, command: Command) -> bool:
+    """Whether a meta get command (`mg`) would take the lease, judged by the local replica. Other `mg` stay local."""
+    entry = items.find(command.key)
+    if entry is None:
+        return b"N" in command.options
+    lease_flags = lease_flags_of(entry.attributes)
+    return not lease_flags & CLAIMED and (lease_flags & STALE > 0 or _expires_soon(items, command, entry))
+
+
+def _expires_soon(items: Items, command: Command, entry: Entry) -> bool:
+    """Whether a value's TTL is below the seconds in the flag R of a meta get command, so that it needs a refresh."""
+    if b"R" not in command.options:
+        return False
+    # Flags apply in order: R sees the TTL that T sets only if T comes first.
+    has_new_expiry = next(letter for letter in command.options if letter in b"RT") == b"T"
+    expires_at = items.expires_at(command.numeric_options[b"T"]) if has_new_expiry else expiry_of(entry.attributes)
+    return 0 <= items.seconds_until(expires_at) < command.numeric_options[b"R"]
+
+
 def get(items: Items, command: Command, _: bytes) -> Reply:
     """Handles meta get (`mg`): reads a key, and depending on the flags creates it (N) or sets its TTL (T).
 
@@ -58,10 +91,7 @@ def get(items: Items, command: Command, _: bytes) -> Reply:
     numbers = _numbers(items, command, entry)
     items.count_read(key, is_hit=not is_new)
     touched = _touch(items, command, entry, numbers, is_new)
-    # Flags apply in order: R (recompute if the TTL is low) sees the TTL that T sets only if T comes first.
-    has_new_expiry = next((letter for letter in options if letter in b"RT"), b"") == b"T"
-    seconds_left = items.seconds_left(touched if has_new_expiry else entry)
-    state = b" W" if is_new else _claim(items, command, touched, seconds_left)
+    state = b" W" if is_new else _claim(items, command, touched, _expires_soon(items, command, entry))
     return _respond(command, numbers, entry.value or b"", state)
 
 
@@ -85,15 +115,14 @@ def _touch(items: Items, command: Command, entry: Entry, numbers: dict[bytes, in
     return entry
 
 
-def _claim(items: Items, command: Command, entry: Entry, seconds_left: int) -> bytes:
+def _claim(items: Items, command: Command, entry: Entry, is_old: bool) -> bytes:
     """Tries to take the lease, the sole right to recompute a value, if the value is stale or about to expire.
 
-    `seconds_left` is the value's remaining TTL; -1 for none. Returns the reply flags: W if this client has won the
-    lease, Z if another client holds it, X if the value is stale.
+    `is_old` means that the value is about to expire. Returns the reply flags: W if this client has won the lease, Z if
+    another client holds it, X if the value is stale.
     """
     lease_flags = lease_flags_of(entry.attributes)
     is_stale = lease_flags & STALE > 0
-    is_old = 0 <= seconds_left < command.numeric_options.get(b"R", 0)
     has_won = (is_stale or is_old) and not lease_flags & CLAIMED and items.claim(command.key, entry)
     is_leased_to_other = not has_won and (is_stale or is_old or lease_flags & CLAIMED > 0)
     flags = {b" Z": is_leased_to_other, b" X": is_stale, b" W": has_won}

@@ -1,0 +1,53 @@
+"""Which memcached commands run as atomic commands. The integration tests race them on real nodes."""
+
+import pytest
+
+from gossip.atomic.errors import Unconfirmed
+from tests.support.atomic_stub import AtomicStub
+from tests.unit.api.api import Api
+from tests.unit.memcached.serving import replies_to
+
+
+def reserves(command: str, wait: str = "all") -> bool:
+    """Whether a command is atomic at a node where `a` has a TTL of 60 s, `stale` is stale, and `leased` is leased."""
+    api = Api(confirmed=(2, True))
+    replies_to([b"set a 0 60 1\r\n1\r\nset stale 0 0 1\r\n1\r\nmd stale I\r\nmg leased N30\r\n"], api=api)
+    atomic = AtomicStub(api.services)
+    assert b"ERROR" not in replies_to([command.replace("|", "\r\n").encode() + b"\r\n"], api=api, wait=wait)
+    return bool(atomic.reserved)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        *(f"{name} a 0 0 1|x" for name in ("add", "replace", "append", "prepend")),
+        *("cas a 0 0 1 7|x", "add b 0 0 1 noreply|x"),
+        *(f"ms a 1 {flag}|x" for flag in ("ME", "MR", "MA", "MP q", "C7")),
+        *("md a C7", "md a I", "ma a C7", "ma b N0", "mg b N30", "mg stale v", "mg a R90", "mg a T5 R30"),
+    ],
+)
+def test_conditional_write_is_atomic(command) -> None:
+    assert reserves(command)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        *("get a", "gat 9 a", "set a 0 0 1|x", "incr a 1", "touch a 9", "delete a"),
+        *("ms a 1|x", "md a", "ma a N0", "mg b v", "mg a N30 R30", "mg a R30 T5", "mg leased N30 R90"),
+    ],
+)
+def test_read_plain_write_and_counter_stay_local(command) -> None:
+    assert not reserves(command)
+
+
+@pytest.mark.parametrize(("wait", "is_atomic"), [("0", False), ("1", False), ("majority", True)])
+def test_wait_setting_decides(wait, is_atomic) -> None:
+    assert reserves("add b 0 0 1|x", wait) == is_atomic
+
+
+def test_failure_is_a_server_error_except_with_noreply() -> None:
+    api = Api()
+    AtomicStub(api.services, Unconfirmed())
+    replies = replies_to([b"add a 0 0 1 noreply\r\nx\r\nms a 1 ME\r\nx\r\nmn\r\n"], api=api, wait="all")
+    assert replies == f"SERVER_ERROR {Unconfirmed()}\r\nMN\r\n".encode()
