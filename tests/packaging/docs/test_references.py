@@ -1,0 +1,83 @@
+"""The reference tables of docs/api.md and docs/client.md match the routes, a real node, and the Python client."""
+
+import inspect
+import re
+
+import requests
+
+import gossip.client
+from gossip.api.openapi import document
+from gossip.api.routes import CLIENT_ROUTES
+from gossip.client import Client, GossipcarError
+from tests.packaging.docs.markdown import API, DOCS
+from tests.support.cluster import cluster
+
+CLIENT = DOCS / "client.md"
+
+
+def tables(page, heading):
+    """Returns the tables between a heading and the next one, as rows of cells without the header."""
+    section = page.read_text().split(f"# {heading}\n")[1].split("\n#")[0]
+    blocks = re.findall(r"(?:^\|.*\n)+", section, re.MULTILINE)
+    return [[[cell.strip() for cell in row.split("|")[1:-1]] for row in block.splitlines()[2:]] for block in blocks]
+
+
+def names(*cells):
+    return re.findall(r"`([^`]+)`", " ".join(cells))
+
+
+def first_column(table):
+    return names(*(row[0] for row in table))
+
+
+def test_routes_with_their_parameters_and_statuses() -> None:
+    (table,) = tables(API, "Routes")
+    routes = [f"{route.method} {re.sub(r'(?<=.)/$', '/<key>', route.path)}" for route in CLIENT_ROUTES]
+    assert sorted(first_column(table)) == sorted(routes)
+    paths = document()["paths"]
+    for route, _, parameters, successes, errors in table:
+        method, path = route.strip("`").replace("<key>", "{key}").split()
+        operation = paths[path][method.lower()]
+        in_query = {parameter["name"] for parameter in operation["parameters"] if parameter["in"] == "query"}
+        assert {*names(parameters), "format"} == in_query, route
+        assert {*re.findall(r"\d+", f"{successes} {errors}"), "401", "403", "421", "503"} == {*operation["responses"]}
+
+
+def test_each_status_is_explained() -> None:
+    explained = re.findall(r"\d+", " ".join(row[0] for row in tables(API, "Status codes")[0]))
+    assert {*document()["components"]["responses"]} <= {*explained}
+
+
+def test_fields_of_stats_and_peers() -> None:
+    with cluster([[], []]) as (node, _):
+        stats, report = node.stats(), requests.get(f"{node.url}/peers", timeout=10).json()
+    own_fields, peer_fields = map(first_column, tables(API, "Peers"))
+    assert first_column(tables(API, "Statistics")[0]) == [*stats]
+    assert (own_fields, sorted(peer_fields)) == ([*report], sorted(report["peers"][0]))
+
+
+def call_of(name, function):
+    """Returns a method's name and parameters as the page shows them: without `self` and types."""
+    _, *parameters = inspect.signature(function).parameters.values()
+    untyped = [parameter.replace(annotation=parameter.empty) for parameter in parameters]
+    return f"{name}{inspect.Signature(untyped)}"
+
+
+def result_of(method):
+    annotation = inspect.signature(method).return_annotation
+    return str(annotation).replace("AsyncIterator", "Iterator").split(" | ")
+
+
+def test_client_signatures() -> None:
+    methods = {name: method for name, method in vars(Client).items() if not name.startswith("_")}
+    documented = {call.strip("`"): names(result) for call, result, _ in tables(CLIENT, "Methods")[0]}
+    assert documented == {call_of(name, method): result_of(method) for name, method in methods.items()}
+    assert f"`{call_of('Client', Client.__init__)}`" in CLIENT.read_text()
+
+
+def test_client_results_and_errors() -> None:
+    types = {name: getattr(gossip.client, name) for name in gossip.client.__all__}
+    documented = {name.strip("`"): tuple(names(fields)) for name, fields, _ in tables(CLIENT, "Results")[0]}
+    assert documented == {name: kind._fields for name, kind in types.items() if issubclass(kind, tuple)}
+    errors = {name for name, kind in types.items() if issubclass(kind, GossipcarError)}
+    assert {*first_column(tables(CLIENT, "Errors, timeouts and retries")[0])} == errors
