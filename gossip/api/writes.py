@@ -129,7 +129,7 @@ class Write:
         atomic, wait = self._services.atomic, self._pending and self._pending.wait
         try:
             if is_conditional and wait and atomic.decides(wait.wanted) and atomic.fits(keys):
-                return atomic.run(keys, command, wait=wait.wanted, seconds=wait.seconds, on_acks=self._note_acks)
+                return atomic.run(keys, command, wait=wait.wanted, on_acks=self._note_acks)
             return command(self.keyspace)
         except WriteRefused as error:
             raise write_error(self._services.store, error) from None

@@ -128,7 +128,10 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         return self._stream_reply(_split_values(reply)) if _is_large(command, reply) else reply
 
     def _run_atomically(self, spec: CommandSpec, command: Command, value: bytes) -> Reply:
-        """Calls a command's handler while its key is reserved at all nodes. Blocks until they have acked the write."""
+        """Calls a command's handler while its key is reserved at all nodes. Blocks until they have acked the write.
+
+        After a concurrent plain write, the handler is called again, so `stats` may count its hit or miss twice.
+        """
         services = self._port.services
 
         def run(keyspace: Keyspace) -> Reply:

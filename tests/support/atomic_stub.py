@@ -18,7 +18,7 @@ class AtomicStub:
     def fits(self, keys):
         return True
 
-    def run(self, keys, command, *, wait, seconds=1.0, on_acks=lambda acks: None):
+    def run(self, keys, command, *, wait, on_acks=lambda acks: None):
         self.reserved.append((list(keys), wait))
         if self._failure:
             raise self._failure
