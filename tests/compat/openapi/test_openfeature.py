@@ -146,3 +146,8 @@ def test_recipe(language: str, pods: Pods, packages: Path) -> None:
         assert application.call("is_on", "unknown") is False
         pods.change("beta", b"off")
         wait_until(lambda: application.call("is_on", "beta") is False)
+        pods.sidecar.kill()
+        pods.change("beta", b"on")
+        assert application.call("is_on", "beta") is False, "the default in the code"
+        pods.start()
+        wait_until(lambda: application.call("is_on", "beta") is True)

@@ -68,12 +68,13 @@ class Example(NamedTuple):
     @property
     def is_request(self) -> bool:
         """Whether it needs a running node."""
-        return self.program == "curl" or (self.command.startswith("python3 gossipcar.py ") and not self.runs_nodes)
+        is_command = self.command.startswith("python3 gossipcar.py ") and not self.runs_nodes
+        return is_command or self.program in ("curl", "redis-cli")
 
     @property
     def is_read(self) -> bool:
         """Whether it can be repeated until a write has been replicated."""
-        return self.is_request and not re.search(r" -X | (put|add|delete) ", self.command)
+        return self.is_request and not re.search(r"^redis-cli | -X | (put|add|delete) ", self.command)
 
     @property
     def is_watcher(self) -> bool:

@@ -69,8 +69,9 @@ class Machine:
 
     def _inside(self, command: str) -> list[str]:
         enter = ["nsenter", "--net", f"--target={self._namespace.pid}", "setpriv", "--bounding-set=-net_bind_service"]
-        # Without a terminal, curl would print its progress.
-        return [*enter, "bash", "-c", re.sub(r"\bcurl ", "curl -sS ", command, count=1)]
+        # Without a terminal, curl would print its progress, and redis-cli would leave out the types of replies.
+        command = re.sub(r"\bcurl ", "curl -sS ", command, count=1).replace("redis-cli ", "redis-cli --no-raw ")
+        return [*enter, "bash", "-c", command]
 
     def run(self, example: Example) -> str:
         """Return what the example prints. Repeat a read until its output is right, as replication takes time."""
@@ -97,8 +98,8 @@ class Machine:
 
 @pytest.fixture
 def machine() -> Iterator[Machine]:
-    if os.geteuid() != 0 or not all(map(shutil.which, ("unshare", "nsenter", "setpriv", "ip", "curl"))):
-        pytest.skip("needs root and util-linux, iproute2 and curl, for a network where every port is free")
+    if os.geteuid() != 0 or not all(map(shutil.which, ("unshare", "nsenter", "setpriv", "ip", "curl", "redis-cli"))):
+        pytest.skip("needs root, util-linux, iproute2, curl and redis-cli, for a network where every port is free")
     machine = Machine()
     yield machine
     machine.close()
@@ -127,8 +128,8 @@ def test_readme(machine: Machine) -> None:
     follow(machine, examples())
 
 
-def test_guide(machine: Machine) -> None:
-    follow(machine, examples(GUIDE))
+def test_guide_leaves_an_empty_map_for_the_examples_of_the_api(machine: Machine) -> None:
+    follow(machine, [*examples(GUIDE), Example("python3 gossipcar.py keys --url http://localhost:8002", "")])
 
 
 def test_api_with_the_three_nodes_of_the_guide(machine: Machine) -> None:

@@ -1,21 +1,28 @@
-"""The recipes of the guide work in Python and in Node, and their effects reach another pod."""
+"""The recipes of the guide work as printed, in Python and in Node, also when visitors leave and the sidecar restarts.
+
+Only the addresses and the client's timeout are replaced.
+"""
 
 import json
 import re
+import shutil
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
+from websockets.sync.client import ClientConnection, connect
 
 from gossip.client import Client
+from gossip.commands.demo.nodes import free_ports
 from tests.compat.applications import Pods
 from tests.packaging.docs.markdown import GUIDE
 from tests.support.cluster import cluster
 from tests.support.nodes import ROOT, RunningNode, wait_until
-from tests.support.programs import program
+from tests.support.programs import program, run
 
 INTRODUCTION, *RECIPES = GUIDE.read_text().partition("\n## Recipes\n")[2].split("\n### ")
 
@@ -24,17 +31,42 @@ CALLS = {
 import json, sys
 for line in sys.stdin:
     name, *arguments = json.loads(line)
-    print(json.dumps(globals()[name](*arguments)), flush=True)
+    try:
+        print(json.dumps(globals()[name](*arguments)), flush=True)
+    except Exception:
+        print('"raised"', flush=True)
 """,
     "js": """
 import { createInterface } from "node:readline";
 for await (const line of createInterface({ input: process.stdin })) {
   const [name, ...parameters] = JSON.parse(line);
-  console.log(JSON.stringify((await eval(name)(...parameters)) ?? null));
+  const call = async () => eval(name)(...parameters);
+  console.log(JSON.stringify((await call().catch(() => "raised")) ?? null));
 }
 """,
 }
-"""Calls the functions that the test names on standard input, and prints what they return."""
+"""Calls the functions that the test names on standard input. Prints what they return, or "raised" for an error."""
+
+PRESENCE_SERVER = {
+    "python": """
+import threading, websockets.sync.server
+server = websockets.sync.server.serve(lambda connection: serve(connection, "ann"), port=8765)
+threading.Thread(target=server.serve_forever, daemon=True).start()
+""",
+    "js": """
+import { WebSocketServer } from "ws";
+new WebSocketServer({ port: 8765 }).on("connection", (connection) => connected(connection, "ann"));
+""",
+}
+"""A WebSocket server around the recipe "Presence", at which every visitor is `ann`."""
+
+CACHE_ACCESS = {
+    "python": "def fill(key): cache[key] = 1\ndef has(key): return key in cache\n",
+    "js": "const fill = (key) => void cache.set(key, 1);\nconst has = (key) => cache.has(key);\n",
+}
+
+MALFORMED_FRAME = b"\xff\x80\x00\x00\x00\x00"
+"""A WebSocket frame with reserved bits and an unknown opcode."""
 
 
 def code(section: str, language: str) -> str:
@@ -56,14 +88,18 @@ class Application:
 
         The program runs in `folder`, where it finds its packages.
         """
-        recipe_code = code(INTRODUCTION, language) + code(recipe(title), language)
-        recipe_code = recipe_code.replace(" Client()", f" Client('{node.url}', timeout=10)")
-        recipe_code = recipe_code.replace("http://localhost:80", node.url)
-        assert node.url in recipe_code
+        (self._port,) = free_ports(1)
+        source = code(INTRODUCTION, language) + code(recipe(title), language) + (rest or CALLS[language])
+        source = re.sub(r"(?<= )((?:Async)?Client)\(\)", rf"\1('{node.url}', timeout=10)", source)
+        source = source.replace("http://localhost:80", node.url)
+        source = source.replace("port=8765", f"host='127.0.0.1', port={self._port}")
+        source = source.replace("port: 8765", f"host: '127.0.0.1', port: {self._port}")
+        assert node.url in source
+        self._browsers = ExitStack()
         self._is_python = language == "python"
         command = [sys.executable, "-c"] if self._is_python else [program("node"), "--input-type=module", "-e"]
         self._process = subprocess.Popen(
-            [*command, recipe_code + (rest or CALLS[language])],
+            [*command, source],
             cwd=folder,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -83,9 +119,17 @@ class Application:
         print(json.dumps([name, *arguments]), file=self._process.stdin, flush=True)
         return self.read()
 
-    def end_input(self) -> None:
-        assert self._process.stdin
-        self._process.stdin.close()
+    def visit(self) -> ClientConnection:
+        """Returns a browser's connection to the program's WebSocket server, as soon as that server listens."""
+        browsers = []
+
+        def is_connected() -> bool:
+            with suppress(ConnectionRefusedError):
+                browsers.append(self._browsers.enter_context(connect(f"ws://127.0.0.1:{self._port}", proxy=None)))
+            return bool(browsers)
+
+        wait_until(is_connected, what="the WebSocket server")
+        return browsers[0]
 
     def __enter__(self) -> "Application":
         return self
@@ -93,6 +137,7 @@ class Application:
     def __exit__(self, *_: object) -> None:
         with self._process:  # closes its pipes
             self._process.kill()
+        self._browsers.close()
 
 
 @pytest.fixture(scope="module")
@@ -119,38 +164,60 @@ def language(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
-def test_presence(language: str, node: RunningNode, other_pod: Client) -> None:
-    connection = {
-        "python": "import sys\nserve(sys.stdin, 'ann')",
-        "js": """
-            import { EventEmitter } from "node:events";
-            const connection = new EventEmitter();
-            connected(connection, "ann");
-            for await (const message of process.stdin);
-            connection.emit("close");
-        """,
-    }
+@pytest.fixture(scope="module")
+def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder with the npm packages of the recipes."""
+    folder = tmp_path_factory.mktemp("npm")
+    shutil.copy(Path(__file__).with_name("package.json"), folder)
+    run(program("npm"), "install", "--silent", "--no-audit", "--no-fund", f"--prefix={folder}", seconds=300)
+    return folder
 
-    def expiry() -> int:
-        return next((entry.expiry or 0 for _, entry in other_pod.entries("presence/ann/")), 0)
 
-    with Application(language, node, "Presence") as application:
+@pytest.fixture
+def folder(language: str, request: pytest.FixtureRequest) -> Path:
+    """The folder in which a program in this language finds its packages."""
+    return request.getfixturevalue("packages") if language == "js" else ROOT
+
+
+def vanish(browser: ClientConnection) -> None:
+    """Ends a connection without the closing handshake."""
+    browser.socket.shutdown(socket.SHUT_RDWR)
+
+
+def send_malformed_frame(browser: ClientConnection) -> None:
+    browser.socket.sendall(MALFORMED_FRAME)
+
+
+WAYS_TO_LEAVE = (ClientConnection.close, vanish, send_malformed_frame)
+
+
+def wait_for_delivery(sender: ClientConnection, receiver: ClientConnection, text: str) -> None:
+    """Repeats a message until it arrives, because the receiver's pod may not be subscribed yet."""
+
+    def has_arrived() -> bool:
+        sender.send(text)
+        with suppress(TimeoutError):
+            while receiver.recv(timeout=0.1) != text:
+                pass
+            return True
+        return False
+
+    wait_until(has_arrived, what=f"the message {text!r}")
+
+
+def test_presence(language: str, folder: Path, node: RunningNode, other_pod: Client) -> None:
+    with Application(language, node, "Presence", PRESENCE_SERVER[language] + CALLS[language], folder) as application:
         assert application.call("online") == []
-        with Application(language, node, "Presence", rest=connection[language]) as server:
-            wait_until(lambda: application.call("online") == ["ann"])
-            wait_until(expiry)
-            first = expiry()
-            wait_until(lambda: expiry() > first, what="a renewal")
-            server.end_input()
-            wait_until(lambda: application.call("online") == [], seconds=5)
+        for leave in WAYS_TO_LEAVE:
+            browser = application.visit()
+            browser.send(b"\xff")
+            wait_until(lambda: application.call("online") == ["ann"] and any(other_pod.keys("presence/ann/")))
+            leave(browser)
+            wait_until(lambda: application.call("online") == [], seconds=8, what="a delete before the TTL ends")
 
 
 def test_cache_invalidation(language: str, nodes: list[RunningNode]) -> None:
-    access = {
-        "python": "def fill(key): cache[key] = 1\ndef has(key): return key in cache\n",
-        "js": "const fill = (key) => void cache.set(key, 1);\nconst has = (key) => cache.has(key);\n",
-    }
-    rest = access[language] + CALLS[language]
+    rest = CACHE_ACCESS[language] + CALLS[language]
     reader, writer = (Application(language, node, "Cache invalidation", rest) for node in nodes)
 
     def change(key: str) -> None:
@@ -166,39 +233,28 @@ def test_cache_invalidation(language: str, nodes: list[RunningNode]) -> None:
         assert reader.call("has", "other") is True
 
 
-def test_live_updates(language: str, nodes: list[RunningNode]) -> None:
-    browser = {
-        "python": """
-from queue import Queue
-class Browser:
-    def __init__(self): self.texts, self.written = [], Queue()
-    def send(self, text): self.texts.append(text)
-    def __iter__(self): return iter(self.written.get, None)
-browser = Browser()
-Thread(target=serve, args=(browser,), daemon=True).start()
-def received(): return browser.texts
-def write(text): browser.written.put(text)
-""",
-        "js": """
-import { EventEmitter } from "node:events";
-const browser = new EventEmitter();
-const texts = [];
-browser.send = (text) => texts.push(text);
-connected(browser);
-const received = () => texts;
-const write = (text) => void browser.emit("message", Buffer.from(text));
-""",
-    }
-    first, second = (Application(language, node, "Live updates", browser[language] + CALLS[language]) for node in nodes)
+def test_live_updates(language: str, folder: Path, nodes: list[RunningNode], other_pod: Client) -> None:
+    first, second = (Application(language, node, "Live updates", folder=folder) for node in nodes)
     with first, second:
-        for writer, reader in ((first, second), (second, first)):  # which may not be subscribed yet
-            wait_until(
-                lambda pair=(writer, reader): pair[0].call("write", "begin") or "begin" in pair[1].call("received")
-            )
-        first.call("write", "hello\nworld")
-        for reader in (first, second):
-            wait_until(lambda reader=reader: "hello\nworld" in reader.call("received"))
-            assert reader.call("received").count("hello\nworld") == 1
+        ann, bob = first.visit(), second.visit()
+        wait_for_delivery(bob, ann, "begin")
+        wait_for_delivery(ann, bob, "begin")
+        for leave in WAYS_TO_LEAVE * 2:
+            visitor = first.visit()
+            visitor.send(b"\xff")
+            visitor.send("bye")
+            leave(visitor)
+        other_pod.publish("chat", b"\xff")
+
+        texts = [f"line\r\n{number} ü" for number in range(20)]
+        for text in texts:
+            ann.send(text)
+        for browser in (ann, bob):
+            received = []
+            while len(received) < len(texts):
+                if (text := browser.recv(timeout=20)) not in ("begin", "bye", "\ufffd"):
+                    received.append(text)
+            assert received == texts
 
 
 def test_rate_limits(language: str, node: RunningNode, other_pod: Client) -> None:
@@ -209,42 +265,47 @@ def test_rate_limits(language: str, node: RunningNode, other_pod: Client) -> Non
         wait_until(lambda: not other_pod.limit(f"login/{user}", max=5, per=60, cost=0))
 
 
-def test_recipes_go_on_after_a_killed_sidecar(language: str) -> None:
-    """Presence, cache invalidation and live updates run in the background, so they must resume by themselves."""
+def test_recipes_go_on_after_a_killed_sidecar(language: str, folder: Path) -> None:
     rests = {
-        "python": {
-            "Presence": "from queue import Queue\nThread(target=serve, args=(iter(Queue().get, 0), 'ann')).start()",
-            "Cache invalidation": "cache['price'] = 1\ndef seen(): return 'price' not in cache\n"
-            "def fill(): cache['price'] = 1",
-            "Live updates": "texts = []\nclass Browser: send = texts.append\nconnections.add(Browser())\n"
-            "def seen(): return bool(texts)",
-        },
-        "js": {
-            "Presence": "connected({ on() {} }, 'ann');",
-            "Cache invalidation": "const fill = () => void cache.set('price', 1), seen = () => !cache.has('price');",
-            "Live updates": "let text; connected({ on() {}, send: (got) => (text = got) }); const seen = () => !!text;",
-        },
-    }[language]
+        "Presence": PRESENCE_SERVER[language],
+        "Cache invalidation": CACHE_ACCESS[language],
+        "Live updates": "",
+        "Rate limits": "",
+    }
     with ExitStack() as stack:
         pods = Pods("--redis-port")
         stack.callback(pods.kill)
         other_pod = stack.enter_context(Client(pods.nodes[1].url, timeout=10))
-        presence, cache, updates = (
-            stack.enter_context(Application(language, pods.nodes[0], title, rest + CALLS[language]))
+        presence, cache, updates, limits = (
+            stack.enter_context(Application(language, pods.nodes[0], title, rest + CALLS[language], folder))
             for title, rest in rests.items()
         )
+        presence.visit()
         wait_until(lambda: presence.call("online") == ["ann"])
-        cache.call("changed", "price")
-        wait_until(lambda: cache.call("seen"))
-        assert updates.call("seen") is False
-        cache.call("fill")
+        cache.call("fill", "first")
+        cache.call("changed", "first")
+        wait_until(lambda: cache.call("has", "first") is False)
+        cache.call("fill", "price")
+        browser = updates.visit()
+        wait_for_delivery(browser, browser, "before")
+        assert [limits.call("may_log_in", "ann") for _ in range(5)] == [True] * 5
+        wait_until(lambda: not other_pod.limit("login/ann", max=5, per=60, cost=0))
 
-        pods.during_crash(lambda: other_pod.put("changed/price", "while the sidecar is down"))
+        pods.during_crash(
+            lambda: other_pod.put("changed/price", "while the sidecar is down"),
+            lambda: browser.send("while the sidecar is down"),
+            lambda: limits.call("may_log_in", "bob"),
+        )
 
         other_pod.delete_prefix("presence/")
         wait_until(lambda: presence.call("online") == ["ann"], what="a renewal")
-        wait_until(lambda: cache.call("seen"), what="the missed invalidation")
-        wait_until(lambda: other_pod.publish("chat", "hello") or updates.call("seen"), what="a message")
+        wait_until(lambda: cache.call("has", "price") is False, what="the missed invalidation")
+        wait_for_delivery(browser, browser, "after")
+        assert limits.call("may_log_in", "carol") is True
+        # The window slides, so one more attempt may be allowed by now.
+        assert False in [limits.call("may_log_in", "ann") for _ in range(4)]
+        pods.nodes[0].kill()
+        assert limits.call("may_log_in", "carol") == "raised"
 
 
 def test_every_recipe_is_tested() -> None:

@@ -5,11 +5,10 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from gossip import __version__
 from tests.packaging.docs.markdown import DOCS, README
 from tests.packaging.manifests.manifest import KUSTOMIZE
+from tests.support.nodes import ROOT
 
-REPOSITORY = "https://github.com/OWNER/gossipcar//"
 HELM = KUSTOMIZE.with_name("helm")
 PAGE = (DOCS / "kubernetes.md").read_text()
 
@@ -18,9 +17,9 @@ def _blocks(language: str, page: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
 
 
-def commands(page: str) -> list[str]:
-    """Returns the commands with which a page installs its kustomization."""
-    (block,) = [block for block in _blocks("sh", page) if "kubectl apply -k" in block]
+def commands(page: str, word: str = "kubectl apply -k") -> list[str]:
+    """Returns the lines of the only shell block that has this word; by default, those that install a kustomization."""
+    (block,) = [block for block in _blocks("sh", page) if word in block]
     return block.splitlines()
 
 
@@ -29,20 +28,10 @@ KUSTOMIZATION, DEPLOYMENT, PATCHES, *POLICIES, HELM_TEMPLATE, HELM_VALUES, HOST_
 README_COMMANDS = commands(README.read_text())
 
 
-def local_repository(folder: Path, owner: str) -> dict[str, str]:
-    """Creates a git repository with `deploy/kustomize` at this version's tag.
-
-    Returns the environment variables that make git fetch from that repository instead of the owner's on GitHub.
-    """
-    shutil.copytree(KUSTOMIZE, folder / "deploy" / "kustomize")
-    for command in ("init -q", "add .", "-c user.name=a -c user.email=a@b commit -qm a", f"tag v{__version__}"):
-        subprocess.run(["git", "-C", str(folder), *command.split()], check=True)
-    return {
-        "GIT_ALLOW_PROTOCOL": "file",
-        "GIT_CONFIG_COUNT": "1",
-        "GIT_CONFIG_KEY_0": f"url.file://{folder}.insteadOf",
-        "GIT_CONFIG_VALUE_0": f"https://github.com/{owner}/gossipcar",
-    }
+def copy_components(folder: Path) -> None:
+    """Runs the documented command that copies the components, with `folder` as the application's folder."""
+    _, command = commands(PAGE, "docker push")
+    subprocess.run(["sh", "-c", command.replace("../shop", '"$0"'), folder], cwd=ROOT, check=True)
 
 
 def write_chart(folder: Path, template: str = HELM_TEMPLATE, values: str = HELM_VALUES) -> str:

@@ -2,11 +2,13 @@
 
 import re
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from gossip import __version__
+from tests.packaging.docs.markdown import README
 from tests.packaging.manifests.documented import (
     DEPLOYMENT,
     KUSTOMIZATION,
@@ -15,13 +17,14 @@ from tests.packaging.manifests.documented import (
     POLICIES,
     README_COMMANDS,
     README_KUSTOMIZATION,
-    REPOSITORY,
     commands,
-    local_repository,
+    copy_components,
 )
 from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, only, parse, render
 from tests.packaging.manifests.network_policy import allows_ingress
 from tests.packaging.manifests.rules import RULES, pods_are_restricted, resources_are_set, violations
+
+REDIS_URL = {"name": "REDIS_URL", "value": "redis://localhost:6379"}
 
 CONTAINERS = """\
       initContainers:
@@ -37,19 +40,20 @@ def policy(name: str) -> Document:
 
 
 def render_example(folder: Path, kustomization: str = KUSTOMIZATION, deployment: str = DEPLOYMENT) -> Manifest:
-    """Render the page's files with a local copy of `deploy/kustomize`, instead of the one on GitHub."""
-    shutil.copytree(KUSTOMIZE, folder / "gossipcar" / "deploy" / "kustomize", dirs_exist_ok=True)
-    local = re.sub(rf"{REPOSITORY}(\S+)\?ref=\S+", r"gossipcar/\1", kustomization)
-    assert REPOSITORY not in local
-    return render_files(folder, local, deployment)
+    """Render the page's files beside a copy of the components."""
+    if not (folder / "gossipcar").exists():
+        copy_components(folder)
+    return render_files(folder, kustomization, deployment)
 
 
 def with_components(*names: str) -> str:
-    """Returns the page's kustomization with the named components. It renames the Service only with `own-map`."""
-    line = next(line for line in KUSTOMIZATION.splitlines(True) if "components/sidecar" in line)
-    listed = "".join(line for line in KUSTOMIZATION.splitlines(True) if REPOSITORY in line)
+    """Returns the page's kustomization with `all-workloads` and the named components.
+
+    It has the patches, which rename the Service, only with `own-map`.
+    """
     text = KUSTOMIZATION if "own-map" in names else KUSTOMIZATION.partition("patches:")[0]
-    return text.replace(listed, "".join(line.replace("sidecar", name) for name in names))
+    listed = "".join(f"  - gossipcar/{name}\n" for name in ("all-workloads", *names))
+    return re.sub(r"(  - gossipcar/.*\n)+", listed, text)
 
 
 def render_files(folder: Path, *files: str) -> Manifest:
@@ -60,25 +64,34 @@ def render_files(folder: Path, *files: str) -> Manifest:
     return render(folder)
 
 
-@pytest.mark.parametrize("kustomization", [KUSTOMIZATION, README_KUSTOMIZATION], ids=["manual", "README"])
-def test_components_come_from_the_repository_at_the_tag_of_this_version(kustomization, tmp_path, monkeypatch):
-    for name, value in local_repository(tmp_path / "repository", "OWNER").items():
-        monkeypatch.setenv(name, value)
-    manifest = render_files(tmp_path, kustomization, DEPLOYMENT)
-    assert manifest.node["image"] == f"ghcr.io/OWNER/gossipcar:{__version__}"
-
-
-def test_readme_gives_an_unchanged_deployment_the_install_of_the_manual_and_a_redis_url(tmp_path):
+def test_readme_and_manual_show_the_same_short_install():
+    assert README_KUSTOMIZATION == KUSTOMIZATION
+    assert commands(PAGE) == README_COMMANDS
+    assert commands(PAGE, "docker push") == commands(README.read_text(), "docker push")
     assert len(README_KUSTOMIZATION.splitlines()) <= 22
     assert len(README_COMMANDS) == 2
-    assert commands(PAGE) == README_COMMANDS
-    unlabelled = DEPLOYMENT.replace("  labels:\n    gossipcar: sidecar\n", "")
-    assert "gossipcar" not in unlabelled
-    manifest = render_example(tmp_path, README_KUSTOMIZATION, unlabelled)
-    assert manifest.app.pop("env") == [{"name": "REDIS_URL", "value": "redis://localhost:6379"}]
-    assert manifest.documents == render_example(tmp_path).documents
+
+
+def test_unchanged_deployment_gets_the_pushed_image_a_secret_and_a_redis_url(tmp_path):
+    assert "gossipcar" not in DEPLOYMENT
+    manifest = render_example(tmp_path)
+    image = f"registry.example.com/gossipcar:{__version__}"
+    assert commands(PAGE, "docker push")[0] == f"docker build -t {image} . && docker push {image}"
+    assert manifest.node["image"] == image
+    assert manifest.app["env"] == [REDIS_URL]
     assert (manifest.environ["REDIS_PORT"], manifest.environ["PEER_SECRET_FILE"]) == ("6379", "/etc/gossipcar/secret")
     assert "NetworkPolicy" not in [document["kind"] for document in manifest.documents]
+
+
+def test_components_can_come_from_a_git_url(tmp_path, monkeypatch):
+    clone = tmp_path / "clone"
+    shutil.copytree(KUSTOMIZE, clone / "deploy" / "kustomize")
+    for command in ("init -q", "add .", "-c user.name=a -c user.email=a@b commit -qm a", "rev-parse HEAD"):
+        printed = subprocess.run(["git", "-C", clone, *command.split()], check=True, capture_output=True, text=True)
+    (documented,) = re.findall(r"`(<URL of your clone>.*?)`", PAGE)
+    url = documented.replace("<URL of your clone>", f"file://{clone}").replace("<commit>", printed.stdout.strip())
+    monkeypatch.setenv("GIT_ALLOW_PROTOCOL", "file")
+    assert render_example(tmp_path, KUSTOMIZATION.replace("gossipcar/sidecar", url)).node["name"] == "gossipcar"
 
 
 def test_readme_replaces_the_redis_url_of_a_deployment_that_names_its_namespace(tmp_path):
@@ -86,7 +99,7 @@ def test_readme_replaces_the_redis_url_of_a_deployment_that_names_its_namespace(
     deployment = DEPLOYMENT.replace("image: shop:1\n", f"image: shop:1\n{env}")
     deployment = deployment.replace("\n  name: shop\n", "\n  name: shop\n  namespace: live\n")
     manifest = render_example(tmp_path, README_KUSTOMIZATION + "namespace: live\n", deployment)
-    assert manifest.app["env"] == [{"name": "REDIS_URL", "value": "redis://localhost:6379"}]
+    assert manifest.app["env"] == [REDIS_URL]
     assert manifest.service["metadata"] == {"name": "shop-peers", "namespace": "live"}
     assert manifest.service["spec"]["selector"] == {"gossipcar": "shop-peers"}
     assert manifest.environ["MY_SERVICE_NAME"] == "shop-peers"
@@ -106,7 +119,10 @@ def test_example_adds_the_sidecar_and_leaves_the_rest_of_the_deployment_alone(tm
     manifest = render_example(tmp_path, deployment=DEPLOYMENT.replace("      containers:\n", CONTAINERS))
     assert manifest.schema_errors() == []
     assert [container["name"] for container in manifest.containers] == ["gossipcar", "migrate", "shop"]
-    assert manifest.containers[1:] == [{"name": "migrate", "image": "shop:1"}, {"name": "shop", "image": "shop:1"}]
+    assert manifest.containers[1:] == [
+        {"name": "migrate", "image": "shop:1"},
+        {"name": "shop", "image": "shop:1", "env": [REDIS_URL]},
+    ]
     assert manifest.template["metadata"]["labels"] == {
         "app": "shop",
         "gossipcar": "shop-peers",
@@ -114,11 +130,13 @@ def test_example_adds_the_sidecar_and_leaves_the_rest_of_the_deployment_alone(tm
     before = only("Deployment", parse(DEPLOYMENT))["spec"]
     assert manifest.pod.keys() - before["template"]["spec"].keys() == {"initContainers", "securityContext", "volumes"}
     assert manifest.pod["securityContext"].keys() == {"sysctls"}
-    assert {**manifest.deployment["spec"], "template": None} == {**before, "template": None}
+    strategy = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}}
+    rollout = {"minReadySeconds": 10, "strategy": strategy}
+    assert {**manifest.deployment["spec"], "template": None} == {**before, **rollout, "template": None}
 
 
-def test_deployment_without_the_label_gets_no_sidecar(tmp_path: Path) -> None:
-    deployment = DEPLOYMENT.replace("gossipcar: sidecar", "gossipcar: none")
+def test_deployment_with_the_label_none_gets_no_sidecar(tmp_path: Path) -> None:
+    deployment = DEPLOYMENT.replace("\n  name: shop\n", "\n  name: shop\n  labels: {gossipcar: none}\n", 1)
     assert "initContainers" not in render_example(tmp_path, deployment=deployment).pod
 
 
