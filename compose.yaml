@@ -13,9 +13,9 @@ services:
       # Docker can't publish ports of a container's loopback interface. Other containers in this network can use the map,
       # too, so don't add containers that you don't trust.
       CLIENT_HOST: 0.0.0.0
-      # For Redis clients in other containers of this network, at redis://node:6379.
+      # The Redis port, for other containers of this network: redis://node:6379.
       REDIS_PORT: 6379
-      # For memcached clients in other containers of this network, at node:11211.
+      # The memcached port, for other containers of this network: node:11211.
       MEMCACHED_PORT: 11211
     ports:
       # Each container gets a free port, which is open only on this machine, because the map has no access control.

@@ -131,14 +131,14 @@ spec:
             # the old pods keep the map.
             - name: BOOTSTRAP_POLICY
               value: strict
-            # Port for the application, at http://localhost:80. It is open in this pod only, so it is not in `ports`. If your
+            # The HTTP port, at http://localhost:80. It is open in this pod only, so it is not in `ports`. If your
             # application uses port 80 itself, choose another one.
             - name: CLIENT_PORT
               value: "80"
-            # Port for Redis clients in this pod, at redis://localhost:6379.
+            # The Redis port, for this pod only: REDIS_URL=redis://localhost:6379.
             - name: REDIS_PORT
               value: "6379"
-            # Port for memcached clients in this pod, at localhost:11211.
+            # The memcached port, for this pod only: localhost:11211.
             # - name: MEMCACHED_PORT
             #   value: "11211"
             # 64 MiB of keys and values. If you change it, change the memory limit below, too.
@@ -177,12 +177,12 @@ spec:
             failureThreshold: 3
           resources:
             requests:
-              # An idle node needs under 1 percent of a core. No limit, because throttling would delay the application.
+              # An idle node needs under 1 percent of a core. No CPU limit, because throttling would add latency.
               cpu: 50m
-              # Enough for a small map. An empty node takes about 26 MiB. docs/sizing.md has a table.
+              # Enough for a small map. docs/sizing.md has the memory for each size.
               memory: 128Mi
             limits:
-              # A full map of 64 MiB takes 245 MiB, or up to 432 MiB after a network partition. If you raise
+              # 7 x MAX_STORE_BYTES + 64 MiB: enough for a full map, also after a network partition. If you raise
               # MAX_STORE_BYTES, raise this, too.
               memory: 512Mi
           # Meets the pod security standard `restricted`. There is no `runAsUser`, because OpenShift chooses the user.

@@ -155,12 +155,13 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 def test_runbook(cluster: Cluster) -> None:
     node = cluster.nodes[0]
     assert node.put("report/1", b"x" * 2000) == 201
+    assert [node.put(key, b"ann") for key in ("sess:8f3a", "sess:77c1", "5be2")] == [201] * 3
     wait_until(lambda: "entry withheld" in node.log, what="a node that refuses a value")
     page = examples(RUNBOOK)
     (upgrade,) = [at for at, example in enumerate(page) if "set image" in example.command]
     printed = {example.command: cluster.run(example) for example in page[:upgrade]}
     (keys,) = [output for command, output in printed.items() if "uniq -c" in command]
-    assert keys.split() == ["1", "report"]
+    assert keys.split() == ["1", "report/", "2", "sess:"]
     (reasons,) = [output for command, output in printed.items() if 'msg="entry ' in command]
     assert 'msg="entry withheld"' in reasons
     assert node.get("report/1") is None

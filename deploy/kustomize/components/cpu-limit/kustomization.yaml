@@ -1,5 +1,5 @@
 # For namespaces with a quota on `limits.cpu`, in which pods need a CPU limit. It's one core, because a Python process
-# seldom uses more. A lower limit would throttle the node, and so delay the application.
+# seldom uses more. A lower limit would throttle the node, and so raise the application's latency.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -1,4 +1,4 @@
-# Signs the authority's own certificate.
+# Signs the CA's own certificate.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
@@ -6,7 +6,7 @@ metadata:
 spec:
   selfSigned: {}
 ---
-# The authority. Its key stays the same when it is renewed, so that all certificates stay valid.
+# The CA. Its key stays the same when it is renewed, so that all certificates stay valid.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
