@@ -1,4 +1,4 @@
-"""Writes that wait, in a cluster with nodes of an earlier release."""
+"""Writes that wait and atomic commands, in a cluster with nodes of an earlier release."""
 
 from contextlib import ExitStack
 
@@ -50,4 +50,9 @@ def test_acked_writes_are_at_an_old_and_a_new_peer_at_once(version, security, tm
             assert {*client.pipeline([("SET", key, "v") for key in keys])} == {"+OK"}
             expected = "".join(f"{key}=v\n" for key in keys).encode()
             assert (old.get(*keys), new.get(*keys)) == (expected, expected)
+        for number in range(20):  # the old node takes these requests for pushes
+            key = f"lock-{number}"
+            assert [client.ask("SET", key, "v", "NX") for _ in range(2)] == ["+OK", None]
+            assert (old.get(key), new.get(key)) == (f"{key}=v\n".encode(),) * 2
         assert authentication_failures(nodes) == []
+        assert "peer refused" not in writer.log

@@ -1,0 +1,144 @@
+"""`AtomicCommands` on one node. `tests/simulation/test_atomic.py` has the races between nodes."""
+
+import itertools
+import threading
+import time
+
+import pytest
+
+from gossip.atomic.errors import KeysBusy, TooManyKeys
+from gossip.atomic.local_queue import LocalQueue
+from gossip.atomic.reservations import MAX_RESERVED_KEYS, Holder, Reservations
+from gossip.clock import MICROS
+from gossip.store.entry import NO_EVICT, Entry, encode_attributes, expiry_of, replace_expiry
+from gossip.store.errors import StoreDraining, StoreFull
+from gossip.store.table import StoreLimits
+from tests.support.fakes import NOON, FakeMonotonicClock, items_of
+from tests.support.nodes import wait_until
+from tests.unit.api.api import Api
+
+
+def run(api, keys, command):
+    return api.services.atomic.run(keys, command, wait="all")
+
+
+def test_command_that_raises_writes_nothing_and_frees_its_keys():
+    api = Api()
+    with pytest.raises(ZeroDivisionError):
+        run(api, [b"a"], lambda draft: (draft.put(b"a", b"1"), 1 / 0))
+    assert items_of(api.store) == {}
+    run(api, [b"a"], lambda draft: draft.put(b"a", b"2"))
+    assert items_of(api.store) == {b"a": b"2"}
+
+
+def test_full_store_takes_none_of_a_commands_writes():
+    api = Api(limits=StoreLimits(store_bytes=1000))
+    with pytest.raises(StoreFull):
+        run(api, [b"a", b"b"], lambda draft: (draft.put(b"a", b"x" * 600), draft.put(b"b", b"x" * 600)))
+    assert items_of(api.store) == {}
+
+
+def test_stopping_node_refuses_commands():
+    api = Api()
+    api.store.start_draining()
+    with pytest.raises(StoreDraining):
+        run(api, [b"a"], lambda draft: draft.put(b"a", b"1"))
+
+
+def test_command_with_undeclared_keys_takes_effect_once():
+    api = Api()
+    assert run(api, [b"a"], lambda draft: (draft.add(b"a", 1), draft.add(b"b", 5))) == (1, 5)
+    assert [api.store.get(key).value for key in (b"a", b"b")] == [b"1", b"5"]
+
+
+def test_command_that_uses_new_keys_each_time_is_refused():
+    api, numbers = Api(), itertools.count()
+    with pytest.raises(TooManyKeys, match="pass all its keys as arguments"):
+        run(api, [], lambda draft: draft.put(b"%d" % next(numbers), b""))
+    assert items_of(api.store) == {}
+
+
+@pytest.mark.parametrize("keys", [[b"%d" % number for number in range(10_001)], [b"%060000d" % n for n in range(5)]])
+def test_too_many_keys_are_refused(keys):
+    with pytest.raises(TooManyKeys, match="at most 10000 keys of 262144 bytes"):
+        run(Api(), keys, lambda draft: None)
+
+
+def test_listing_shows_the_commands_own_changes():
+    api = Api()
+    api.services.keyspace.put_all({b"kept": (b"", b""), b"deleted": (b"", b"")})
+
+    def command(draft):
+        draft.delete([b"deleted"])
+        draft.put(b"new", b"")
+        return sorted(draft.all_keys()), sorted(draft.keys_from(0))
+
+    assert run(api, [b"deleted", b"new"], command) == ([b"kept", b"new"], [b"kept", b"new"])
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda draft: draft.put(b"a", b"7"),
+        lambda draft: draft.add(b"a", 1),
+        lambda draft: draft.change_attributes(b"a", lambda entry: replace_expiry(entry.attributes, NOON + MICROS)),
+    ],
+    ids=["write", "increment", "TTL change"],
+)
+def test_peers_plain_write_during_a_command_wins(change):
+    api = Api()
+    api.store.write(b"a", b"5", NO_EVICT)
+
+    def command(draft):
+        api.store.merge([(b"a", Entry(NOON + 100, 2, b"100", NO_EVICT))])
+        change(draft)
+
+    run(api, [b"a"], command)
+    assert api.store.get(b"a") == Entry(NOON + 100, 2, b"100", NO_EVICT)
+
+
+def test_counter_that_expires_during_a_command_starts_again_with_a_ttl():
+    """Otherwise the increment would begin a counter without a TTL, and a rate limit would never end."""
+    api = Api()
+    api.store.write(b"hits", b"5", encode_attributes(NOON + MICROS, flags=0))
+
+    def limit(draft):
+        if (hits := draft.add(b"hits", 1, NO_EVICT)) == 1:
+            draft.change_attributes(b"hits", lambda _: encode_attributes(NOON + 60 * MICROS, flags=0))
+        api.wall.now = NOON + 2 * MICROS
+        return hits
+
+    assert run(api, [b"hits"], limit) == 1
+    assert expiry_of(api.store.get(b"hits").attributes) == NOON + 60 * MICROS
+
+
+def test_commands_on_a_key_take_turns_in_order_and_others_pass():
+    queue, order, far = LocalQueue(), [], time.monotonic() + 20
+
+    def command(name, keys):
+        with queue.turn(keys, far):
+            order.append(name)
+
+    threads = [threading.Thread(target=command, args=case) for case in [("1st", [b"a", b"b"]), ("2nd", [b"b"])]]
+    with queue.turn([b"a"], far):
+        for count, thread in enumerate(threads, 1):
+            thread.start()
+            wait_until(lambda count=count: len(queue._queues.get(b"b", ())) == count, pause=0.001)
+        command("other key", [b"c"])
+        with pytest.raises(KeysBusy), queue.turn([b"a"], deadline=0):
+            order.append("too late")
+    for thread in threads:
+        thread.join()
+    assert (order, queue.is_empty) == (["other key", "1st", "2nd"], True)
+
+
+def test_reservations_of_dead_coordinators_end_and_take_bounded_memory():
+    clock = FakeMonotonicClock()
+    reservations, dead, other = Reservations(clock), Holder(1, 1, ballot=500), Holder(2, 1, ballot=400)
+    assert reservations.reserve([b"%d" % number for number in range(MAX_RESERVED_KEYS)], dead)
+    assert [reservations.reserve([key], other) for key in (b"0", b"new")] == [False, False]
+    clock.now += 2
+    assert [reservations.reserve([key], other) for key in (b"0", b"new")] == [True, False]
+    assert (reservations.floor, reservations.release([b"0"], dead)) == (500, False)
+    clock.now += 2
+    assert reservations.reserve([b"new"], other)
