@@ -16,6 +16,7 @@ SUBCOMMANDS = {
     "atomic": "cost of atomic commands: beside a waiting write, on a hot key, and by the size of a hash",
     "compare": "CPU and throughput of this checkout, relative to another git revision or folder",
     "scale": "latency, CPU and new connections of a write that waits for up to 64 nodes",
+    "cpu": "CPU of each pod by writes per second, number of pods and wait setting",
     "protocols": "a lone node beside Redis and memcached, with pipelines and reads of many keys",
     "replication-lag": "time until a write is on all nodes, for single writes and under load",
     "messages": "latency, loss and order of pub/sub messages in a cluster",

@@ -23,7 +23,7 @@ from bench.measurement import cpu_seconds
 from bench.workloads import http_reply
 from gossip import settings
 from gossip.cli import GIL_SWITCH_SECONDS
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from gossip.node import Node
 from gossip.store.entry import Entry
 from tests.support.nodes import ROOT, RunningNode, wait_until

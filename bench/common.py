@@ -12,9 +12,6 @@ from pathlib import Path
 
 from tests.support.load import Client
 
-IMAGE_ENVIRON = {"MALLOC_ARENA_MAX": "2"}
-"""The container image's setting for glibc's allocator. Without it, a node keeps more unused memory."""
-
 
 def argument_parser(subcommand: str, description: str | None) -> argparse.ArgumentParser:
     """Returns the parser for a subcommand's options. Its `--help` shows the description with its line breaks."""

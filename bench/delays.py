@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
+from statistics import median
 from typing import Any, NamedTuple
 
 from bench.common import argument_parser
@@ -102,6 +103,7 @@ def put(key: str, value: bytes = LARGE) -> Callable[[RunningNode], object]:
 def http_cases() -> dict[tuple[str, str], list[Case]]:
     """Returns the cases for the client port, by the (method, path) of their route."""
     values = json.dumps({f"new{number}": {"value": "v" * 2000} for number in range(1000)}).encode()
+    records = b"".join(b'{"key": "new%d", "value": "%b"}\n' % (number, b"v" * 2000) for number in range(1000))
     context = b'{"context": {}}'
     return {
         ("GET", "/"): [http("GET /")],
@@ -131,6 +133,8 @@ def http_cases() -> dict[tuple[str, str], list[Case]]:
         ("DELETE", "/keys"): [
             http("DELETE /keys?prefix=d", "100,000 keys", prepare=lambda node: merge(node, plain(b"d", 100_000)))
         ],
+        ("POST", "/export"): [http("POST /export", "one page", b"p")],
+        ("POST", "/import"): [http("POST /import", "1,000 records of 2 kB", records)],
         ("GET", "/watch"): [http("GET /watch?timeout=0.1")],
         ("POST", "/publish"): [pipelined("POST /publish?channel=a")],
         ("GET", "/subscribe"): [http("GET /subscribe?channel=a", until=b"\n\n")],
@@ -166,6 +170,7 @@ def peer_cases() -> dict[tuple[str, str], list[Case]]:
         ("GET", "/peers"): [http("GET /peers")],
         ("GET", "/metrics"): [pipelined("GET /metrics")],
         ("POST", "/exchange"): [http("POST /exchange", "20,000 entries", entries)],
+        ("GET", "/token-hash"): [pipelined("GET /token-hash")],
     }
 
 
@@ -339,6 +344,6 @@ def main(arguments: list[str]) -> None:
             if options.prefixes and not case.label.startswith(tuple(options.prefixes)):
                 continue
             figures = [measure(node, port, case, probe_port, probes) for _ in range(options.runs)]
-            cpu, read, write = (min(column) for column in zip(*figures, strict=True))
+            cpu, read, write = (median(column) for column in zip(*figures, strict=True))
             slow = "" if max(read, write) <= MAX_DELAY_MS else "SLOW"
             print(f"| {case.label} | {cpu:,.1f} ms | {read:,.1f} ms | {write:,.1f} ms | {slow} |", flush=True)

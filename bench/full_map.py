@@ -8,7 +8,7 @@ import json
 
 import requests
 
-from bench.common import IMAGE_ENVIRON, argument_parser
+from bench.common import argument_parser
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.probes import MIB, peak_memory, resident
 
@@ -38,13 +38,13 @@ def main(arguments: list[str]) -> None:
     options = parser.parse_args(arguments)
     print("| `MAX_STORE_BYTES` | entries when full | memory when full | memory at most |\n| ---: | --- | ---: | ---: |")
     for size in options.mebibytes:
-        with RunningNode(f"--max-store-bytes={size}Mi", environ=IMAGE_ENVIRON) as node:
+        with RunningNode(f"--max-store-bytes={size}Mi") as node:
             entries = fill(node, options.entry_bytes)
             full = resident(node.process.pid)
-        with RunningNode(f"--max-store-bytes={2 * size}Mi", environ=IMAGE_ENVIRON) as peer:
+        with RunningNode(f"--max-store-bytes={2 * size}Mi") as peer:
             fill(peer, options.entry_bytes)
             flags = f"--max-store-bytes={size}Mi", f"--peers=127.0.0.1:{peer.peer_port}"
-            with RunningNode(*flags, environ=IMAGE_ENVIRON) as node:
+            with RunningNode(*flags) as node:
                 ready = f"{node.peer_url}/readyz"
                 wait_until(lambda: requests.get(ready, timeout=60).status_code == 200, 600, "a copy of the map")  # noqa: B023
                 peak = peak_memory(node.process.pid)

@@ -37,7 +37,7 @@ ROWS = [
 
 def main(arguments: list[str]) -> None:
     parser = argument_parser("headline", __doc__)
-    add_run_options(parser, runs=5, seconds=2)
+    add_run_options(parser, runs=5, seconds=1)
     parser.add_argument("--clients", type=int, nargs="+", default=[1, 8], help="closed-loop clients; default 1 8")
     options = parser.parse_args(arguments)
     print(machine())

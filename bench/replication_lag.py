@@ -13,7 +13,7 @@ from bench.common import PacedWrites, argument_parser, percentile_99, verdict
 from tests.support.load import Client
 from tests.support.nodes import RunningNode
 
-TARGETS = {8: (40.0, 400.0), 32: (150.0, 1500.0)}
+TARGETS = {3: (40.0, 400.0), 8: (40.0, 400.0), 32: (150.0, 1500.0)}
 """Targets for the (median, maximum) lag of a single write in milliseconds, by number of nodes."""
 MAX_TRANSFERS = 1.5
 """Target for the number of times that each node receives a write's entry, on average."""
@@ -80,7 +80,7 @@ def steady_writes(per_second: int, seconds: float, flags: list[str]) -> str:
 
 def main(arguments: list[str]) -> None:
     parser = argument_parser("replication-lag", __doc__)
-    parser.add_argument("--nodes", type=int, nargs="*", default=[8, 32], help="cluster sizes; default 8 32")
+    parser.add_argument("--nodes", type=int, nargs="*", default=[3, 8, 32], help="cluster sizes; default 3 8 32")
     parser.add_argument("--writes", type=int, default=200, help="single writes for each size; default 200")
     parser.add_argument("--rate", type=int, default=2000, help="steady writes per second; 0 for none")
     parser.add_argument("--seconds", type=float, default=10.0, help="duration of the steady writes; default 10")

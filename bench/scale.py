@@ -40,7 +40,7 @@ def measure_cluster(size: int, runs: int, seconds: float) -> list[str]:
 def main(arguments: list[str]) -> None:
     parser = argument_parser("scale", __doc__)
     parser.add_argument("--nodes", type=int, nargs="+", default=[3, 8, 16, 32, 64], help="default 3 8 16 32 64")
-    add_run_options(parser, runs=3, seconds=5)
+    add_run_options(parser, runs=3, seconds=2)
     options = parser.parse_args(arguments)
     print(machine())
     print("CPU and connections are per write. Connections are the writer's `socket.connect` audit events.")

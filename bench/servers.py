@@ -15,7 +15,7 @@ import requests
 
 from bench import workloads
 from bench.load import Connection
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.cluster import peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.resp import connected

@@ -18,7 +18,7 @@ from contextlib import ExitStack
 from statistics import median
 from typing import NamedTuple
 
-from bench.common import IMAGE_ENVIRON, argument_parser
+from bench.common import argument_parser
 from gossip.commands.demo.nodes import free_ports
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.probes import MIB, resident
@@ -63,10 +63,7 @@ class Soak:
     def __init__(self, stack: ExitStack, nodes: int, rate: float, deletes: float) -> None:
         self._stack = stack
         self._ports = free_ports(2 * nodes)
-        self._environ = {
-            "PEERS": ",".join(f"127.0.0.1:{port}" for port in self._ports[nodes:]),
-            **IMAGE_ENVIRON,
-        }
+        self._environ = {"PEERS": ",".join(f"127.0.0.1:{port}" for port in self._ports[nodes:])}
         self.nodes = [self._start(index) for index in range(nodes)]
         self.restarts = 0
         self.stop = threading.Event()
