@@ -33,7 +33,7 @@ _DEMO = (
     "a Redis port, a memcached port, and an HTTP port with a status page. Type help and Enter for the demo's commands."
 )
 _DOCTOR = (
-    "Check the settings, name lookup, ports, peers and clocks of a node, and say how to fix problems. Run it with the "
+    "Check the settings, DNS, ports, peers and clocks of a node, and say how to fix problems. Run it with the "
     "flags and environment of the node, before the node starts or beside it. It changes nothing."
 )
 _MAX_DEMO_NODES = 50
@@ -172,14 +172,14 @@ def _parser(with_node_settings: bool) -> _Parser:
         "--prefix", type=_key, action="append", default=[], help="watch keys that begin with this text; can be repeated"
     )
 
-    publish = add_client(
-        "publish", client_commands.run_publish, "Send a message to all subscribers of a channel, in all pods."
-    )
+    publish = add_client("publish", client_commands.run_publish, "Publish a message to a pub/sub channel, in all pods.")
     publish.add_argument("channel", metavar="CHANNEL", type=_key)
     publish.add_argument("message", metavar="MESSAGE", help="the message; - reads it from standard input")
 
     subscribe = add_client(
-        "subscribe", client_commands.run_subscribe, "Print a line of JSON for each message, until Ctrl-C."
+        "subscribe",
+        client_commands.run_subscribe,
+        "Subscribe to pub/sub channels, and print a line of JSON for each message, until Ctrl-C.",
     )
     subscribe.add_argument("channels", metavar="CHANNEL", nargs="*", type=_key)
     subscribe.add_argument(
@@ -199,7 +199,7 @@ def _parser(with_node_settings: bool) -> _Parser:
     _add_wait(counter)
 
     renew = add_client(
-        "renew", client_commands.run_renew, "Make a value expire in this many seconds from now.", "the key has no value"
+        "renew", client_commands.run_renew, "Set the TTL of a value, in seconds from now.", "the key has no value"
     )
     renew.add_argument("key", metavar="KEY", type=_key)
     renew.add_argument("ttl", metavar="SECONDS", type=_seconds)
@@ -269,12 +269,12 @@ def _add_file(command: _Parser, stream: str) -> None:
 
 
 def _add_ttl(command: _Parser) -> None:
-    command.add_argument("--ttl", metavar="SECONDS", type=_seconds, help="time after which the value expires")
+    command.add_argument("--ttl", metavar="SECONDS", type=_seconds, help="TTL: time after which the value expires")
 
 
 def _add_wait(command: _Parser) -> None:
     command.add_argument(
-        "--wait", metavar="N|majority|all", type=_peer_count, help="return when this many peers have the write"
+        "--wait", metavar="N|majority|all", type=_peer_count, help="return when this many peers have acked the write"
     )
     command.add_argument("--timeout", metavar="SECONDS", type=_seconds, help="time limit for --wait, 1 by default")
 
