@@ -222,8 +222,8 @@ class Metrics:
         self.redis_connections = Counter()
         """Number of connections that the Redis port has accepted."""
         self.refused_commands = CommandCounter()
-        """Number of Redis and memcached commands rejected as unsupported. An unrecognized name is counted as
-        `unknown`."""
+        """Number of refused commands that Redis or memcached would have run, such as unsupported ones. An unrecognized
+        name is counted as `unknown`."""
         self.unacked_writes = LabelledCounter("http", "redis", "memcached")
         """Number of writes whose wait for replication ended with too few acks from peers, by protocol."""
         self.atomic_commands = LabelledCounter("ok", "busy", "no_majority", "unconfirmed")

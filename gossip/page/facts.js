@@ -11,7 +11,7 @@ const FACTS = {
     ['Latency, p99', formatLatency(stats.get('travelSecsP99'))],
     ['Last sync', formatLastSync(stats.get('lastExchangeSecsAgo'))],
     problemRow('Writes with too few acks', Number(stats.get('nUnackedWrites'))),
-    problemRow('Problems with peers', Number(stats.get('nPeerFaults'))),
+    ...peerFaultRows(Number(stats.get('nPeerFaults')), Number(stats.get('nStrangerReqs'))),
   ],
   'store-facts': (stats) => [
     ['Keys', count(Number(stats.get('entries')))],
@@ -42,6 +42,12 @@ function showFacts(stats) {
 }
 
 const problemRow = (label, times) => [label, count(times), times > 0];
+
+/** Returns the rows for faults of peers. Refused strangers are no problem: a new pod is one until DNS lists it. */
+function peerFaultRows(faults, strangers) {
+  const problems = problemRow('Problems with peers', faults - strangers);
+  return strangers ? [problems, ['Strangers refused', count(strangers)]] : [problems];
+}
 
 /** Returns the row for a list such as `redis lpush:5,redis zadd:2`: the total, and the first three names. */
 function failureRow(label, list) {

@@ -73,6 +73,7 @@ def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
         return
     ports = PortCheck(settings, peers)
     yield from ports.check()
+    yield from check_scripts(settings)
     if open_port := open_peer_port_warning(settings):
         yield warning("security", f"{open_port}: see docs/security.md#lock-it-down")
     names = NameLookup(settings)
@@ -114,6 +115,17 @@ def check_waits(settings: Settings, addresses: Sequence[Address]) -> Iterator[Fi
                 f"each write waits for all {pods} pods, which is slow with more than {MAX_LINKS}: set a number such as "
                 "2, if other pods may return an old value for a moment",
             )
+
+
+def check_scripts(settings: Settings) -> Iterator[Finding]:
+    """Yields whether the Redis port runs Lua scripts, if that port is open. REDIS_SCRIPTS=off gets no warning."""
+    if "REDIS_PORT" not in settings.ports:
+        return
+    if refusal := settings.scripts_refusal:
+        finding = warning if settings.redis_scripts else ok
+        yield finding("scripts", f"{refusal}. Many Redis libraries need scripts for locks and rate limits")
+    else:
+        yield ok("scripts", "the Redis port runs Lua scripts")
 
 
 def check_python(settings: Settings) -> Finding:

@@ -70,6 +70,8 @@ def test_failed_commands_and_unacked_writes_are_marked(browser: Browser, node: F
         "nUnackedWrites": 4,
         "refusedCommands": "redis lpush:5,redis zadd:2,redis xadd:1,memcached unknown:1",
         "failedAtomicCommands": "busy:2,no_majority:1",
+        "nPeerFaults": 6,
+        "nStrangerReqs": 6,
         "nCacheHits": 3,
         "nCacheMisses": 1,
         "travelSecsP99": "inf",
@@ -78,6 +80,7 @@ def test_failed_commands_and_unacked_writes_are_marked(browser: Browser, node: F
     browser.wait_for_text("#verdict", "No peers yet")
     assert browser.texts(".problem dd") == ["4", "3 (busy, no_majority)", "9 (lpush, zadd, xadd, …)"]
     assert (facts(browser)["Hit rate"], facts(browser)["Latency, p99"]) == ("75 %", "> 5 min")
+    assert (facts(browser)["Problems with peers"], facts(browser)["Strangers refused"]) == ("0", "6")
 
 
 def test_peer_of_an_older_release_is_marked(browser: Browser, node: FakeNode) -> None:

@@ -7,7 +7,7 @@ from gossip.address import Address
 from gossip.commands.doctor import warning, wrong
 from gossip.commands.doctor.peers import check_reply
 from gossip.commands.doctor.reports import check_agreement, check_memory, check_refusals, check_releases
-from gossip.commands.doctor.run import check_waits
+from gossip.commands.doctor.run import check_scripts, check_waits
 from gossip.settings import load_settings
 from gossip.sync.peer_client import Reply
 from gossip.sync.wire.messages import Message, NodeMeta
@@ -93,6 +93,20 @@ def test_running_peers_of_older_releases_are_a_warning() -> None:
         "warning  releases: older releases run at 1 of 3 peers (shop-1 has 0.5.0). Nodes before 0.6 take no part in "
         "reserving keys, so a conditional write such as SET NX may have two winners: update all pods"
     ]
+
+
+@pytest.mark.parametrize(
+    ("environ", "start"),
+    [
+        ({}, "ok       scripts: the Redis port runs Lua scripts"),
+        ({"REDIS_SCRIPTS": "off"}, "ok       scripts: scripts are turned off; set REDIS_SCRIPTS=on"),
+        ({"CLIENT_HOST": "::"}, "warning  scripts: scripts are off, because this port is open beyond localhost"),
+    ],
+)
+def test_doctor_says_whether_the_redis_port_runs_scripts(environ: dict[str, str], start: str) -> None:
+    (finding,) = check_scripts(load_settings({}, {"REDIS_PORT": "6379", **environ}))
+    assert str(finding).startswith(start)
+    assert [*check_scripts(load_settings({}, environ))] == []
 
 
 def test_finding_is_one_printable_line() -> None:
