@@ -6,7 +6,6 @@ Invariants:
   INCRBYFLOAT instead replaces the value, as APPEND does.
 """
 
-import re
 from collections.abc import Callable, Sequence
 
 from gossip.redis.arguments import (
@@ -23,7 +22,7 @@ from gossip.redis.arguments import (
 )
 from gossip.redis.database import Database
 from gossip.redis.expiry import UNITS, parse_expiry, set_expiry, stored_expiry, string_attributes
-from gossip.redis.replies import OK, CommandError, OverLimit, Reply, Unsupported, WrongType
+from gossip.redis.replies import OK, CommandError, OverLimit, Reply, WrongType
 from gossip.service.keyspace import Item, is_absent, is_present
 from gossip.store.collection import MIN_ATTRIBUTES_BYTES, ValueType, type_of
 from gossip.store.entry import NO_EVICT, Entry
@@ -33,23 +32,6 @@ _SET_OPTIONS = {b"NX": "condition", b"XX": "condition", b"GET": "result", b"KEEP
 _SET_OPTIONS |= dict.fromkeys(UNITS, "expiry")
 """For each option of Redis' SET, its group: condition, result or expiry. Different options of one group, such as NX and
 XX, exclude each other."""
-
-_LOCK_TOKEN = re.compile(
-    rb"""
-    (?=[a-z]*[0-9]) (?=[0-9]*[a-z]) [0-9a-z]{16,64} (-[0-9a-f-]+)?  # hex, or other random letters and digits
-    | [0-9a-f]{8} - [0-9a-f]{4} - [0-9a-f-]{18,40}  # a UUID
-    | [^|\s]+ \| [0-9]+  # host and process
-    | (?-i: (?=[\w+/-]*[0-9+/=]) (?=([\w+/-]*?[a-z][A-Z0-9]){2}) [\w+/-]{16,88} ={0,2} )  # base64
-    """,
-    re.IGNORECASE | re.VERBOSE,
-)
-"""Matches the owner tokens that lock libraries write with SET NX. Caches write serialized values, which differ."""
-_MAX_LOCK_TOKEN_BYTES = 300
-
-_NO_LOCKS = (
-    "Gossipcar has no locks, because two pods could get the same one at the same time; use a database or a Kubernetes "
-    "Lease for them"
-)
 
 # Reading
 
@@ -129,8 +111,6 @@ def set_(database: Database, name: bytes, value: bytes, *args: bytes) -> Reply:
     if not (condition or returns_old or keeps_ttl):
         database.keyspace.put(database.key(name), value, string_attributes(expires_at))
         return OK
-    if condition == b"NX" and len(value) <= _MAX_LOCK_TOKEN_BYTES and _LOCK_TOKEN.fullmatch(value):
-        raise Unsupported(_NO_LOCKS)
 
     def change(old: Entry | None) -> Item | None:
         if returns_old and old and type_of(old) is not ValueType.STRING:

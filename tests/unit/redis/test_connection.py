@@ -172,21 +172,6 @@ def test_second_multi_does_not_cancel_the_transaction() -> None:
         assert client.ask("EXEC") == ["+OK"]
 
 
-def test_lock_is_refused_when_it_is_taken() -> None:
-    with serving() as redis, redis.client() as client:
-        for owner in (
-            "0123456789abcdef0123456789abcdef",
-            "9e107d9d-372b-4b56-8c3a-0b1c2d3e4f50",
-            "web-1|77",
-            "aB3dE6gH9jK2mN5p",
-            "q83vEjRWeJCrze8SNFZ4kA==",
-            "q83v-jRWeJCrze8SNFZ4_A",
-        ):
-            assert "has no locks" in str(client.ask("SET", "lock", owner, "NX", "PX", "30000"))
-        for number, value in enumerate(("<p>", "Order-12345-processed", "path/To/some/file1", "2024-12-24T10:00:00Z")):
-            assert client.ask("SET", f"page{number}", value, "NX") == "+OK"
-
-
 def test_write_waits_for_peers() -> None:
     confirmed: list[Collection[bytes]] = []
     with serving(confirm=confirmed.append) as redis, redis.client() as client:
