@@ -1,17 +1,20 @@
 """The Redis commands for sets. A missing key counts as an empty set."""
 
 from collections.abc import Callable, Iterable, Sequence
-from itertools import chain, filterfalse
+from itertools import filterfalse
 
 from gossip.redis import collection
 from gossip.redis.arguments import SYNTAX_ERROR, parse_integer
 from gossip.redis.collection import Edit, editing, fields_of, is_slow, read, sample, store
 from gossip.redis.database import Database
 from gossip.redis.expiry import stored_expiry
-from gossip.redis.replies import CommandError, Reply, SetReply
+from gossip.redis.replies import CommandError, OverLimit, Reply, SetReply
 from gossip.store.collection import Fields, ValueType, type_of
 
 _SET = ValueType.SET
+
+MAX_UNION_MEMBERS = 250_000
+"""The most members of a union of sets. A larger union is refused, because it would take too much memory."""
 
 # Reading
 
@@ -102,8 +105,13 @@ Operation = Callable[[Sequence[Fields]], Iterable[bytes]]
 
 
 def union(sets: Sequence[Fields]) -> Iterable[bytes]:
-    """Returns the members of any of the sets."""
-    return _as_fields(chain.from_iterable(map(Fields.decode, sets)))
+    """Returns the members of any of the sets. Raises OverLimit."""
+    members: dict[bytes, bytes] = {}
+    for other in sets:
+        members |= other.decode()
+        if len(members) > MAX_UNION_MEMBERS:
+            raise OverLimit(f"the union would be too large (limit {MAX_UNION_MEMBERS} members); combine fewer sets")
+    return members
 
 
 def intersection(sets: Sequence[Fields]) -> Iterable[bytes]:
@@ -124,7 +132,8 @@ def difference(sets: Sequence[Fields]) -> Iterable[bytes]:
 
 def combine(database: Database, *names: bytes, operation: Operation) -> SetReply:
     """SUNION, SINTER or SDIFF, depending on `operation`: returns the members of the result."""
-    return SetReply(operation([fields_of(entry, _SET) for entry in database.read_many(names)]))
+    entries = database.read_many([names[0], *dict.fromkeys(names[1:])])  # repeating a later key changes no result
+    return SetReply(operation([fields_of(entry, _SET) for entry in entries]))
 
 
 def combine_and_store(database: Database, destination: bytes, *names: bytes, operation: Operation) -> int:

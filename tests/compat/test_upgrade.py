@@ -1,5 +1,6 @@
 """Rolling upgrades: nodes of earlier releases and of this version form one cluster."""
 
+import json
 import random
 import time
 from collections.abc import Iterator, Sequence
@@ -313,6 +314,42 @@ def test_sessions_and_counters_of_redis_clients_survive_a_rollback_and_an_update
                 expected = [b"ann", b"%d" % hits, None], [expiry, expiry]
                 wait_until(lambda: all(state(node) == expected for node in nodes), what="the same state")  # noqa: B023
         assert hits == 18
+
+
+def test_hashes_and_sets_survive_a_rollback_with_ttl_changes_and_an_update(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    def replace(node: RunningNode, root: Path) -> RunningNode:
+        (port,) = free_ports(1)
+        successor = stack.enter_context(start(port, [node.peer_port], root, "--redis-port=0"))
+        wait_until(lambda: are_in_sync([node, successor]), what="a cluster in sync")
+        node.process.terminate()
+        assert node.process.wait(timeout=30) == 0
+        return successor
+
+    def ask(node: RunningNode, *lines: str) -> list[object]:
+        with connected(node.redis_port) as client:
+            return client.pipeline([line.split() for line in lines])
+
+    def evictable(node: RunningNode) -> set[str]:
+        records = map(json.loads, requests.post(f"{node.url}/export", timeout=5).text.splitlines())
+        return {record["key"] for record in records if record.get("evictable")}
+
+    with ExitStack() as stack:
+        node = stack.enter_context(RunningNode("--redis-port=0"))
+        ask(node, "HSET kept b 1 a 2", "HSET limited f 1", "HSET persisted f 1", "SADD renewed y x", "SADD deleted x")
+        assert ask(node, "EXPIRE persisted 900", "EXPIRE renewed 900") == [1, 1]
+        node = replace(node, check_out("0.5.0", tmp_path_factory))
+        changes = "EXPIREAT limited 2500000000", "PERSIST persisted", "EXPIREAT renewed 2500000000", "DEL deleted"
+        assert ask(node, *changes) == [1, 1, 1, 1]
+        node = replace(node, ROOT)
+        assert ask(node, "HGETALL kept", "HGET limited f", "HGET persisted f", "SMEMBERS renewed", "TYPE deleted") == [
+            [b"b", b"1", b"a", b"2"], b"1", b"1", [b"y", b"x"], "+none"
+        ]  # fmt: skip
+        assert ask(node, "EXPIRETIME limited", "TTL persisted", "EXPIRETIME renewed") == [2500000000, -1, 2500000000]
+        assert ask(node, "HSET limited g 2", "HSET persisted g 2") == [1, 1]
+        assert evictable(node) == {"limited", "renewed"}
+        assert ask(node, "FLUSHDB", "DBSIZE") == ["+OK", 0]
 
 
 def test_open_cluster_of_0_5_0_gets_a_secret_and_gives_it_up_without_loss(

@@ -10,7 +10,19 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from itertools import count, groupby, pairwise
 
-from tests.compat.redis.sequences import DATABASES, LARGE, OVERSIZED, PODS, SHORT, UNIX_TIMES, Command, Key, Step, Wait
+from tests.compat.redis.sequences import (
+    DATABASES,
+    LARGE,
+    OVERSIZED,
+    PODS,
+    SHORT,
+    STATE_READS,
+    UNIX_TIMES,
+    Command,
+    Key,
+    Step,
+    Wait,
+)
 from tests.support.nodes import wait_until
 from tests.support.resp import Client, Servers, connected, encode
 
@@ -22,6 +34,8 @@ ACK_SECONDS = 1.0
 SHRINK_SECONDS = 30.0
 
 _TIME_UNITS = {"TTL": 1, "EXPIRETIME": 1, "PTTL": 1000, "PEXPIRETIME": 1000}
+_UNORDERED = ("KEYS", "SMEMBERS", "SUNION", "SINTER", "SDIFF", "SPOP")
+_RANDOM = ("SRANDMEMBER", "HRANDFIELD")
 _ESCAPES = {ord("\n"): b"\\n", ord("\r"): b"\\r", ord("\t"): b"\\t", ord('"'): b'\\"', ord("\\"): b"\\\\"}
 
 _runs = count()
@@ -104,6 +118,14 @@ def empty(servers: Servers) -> None:
         wait_until(flush, what="empty databases", pause=0)
 
 
+class _Map(list):
+    """A RESP3 map, as alternating keys and values."""
+
+
+class _Set(list):
+    """A RESP3 set."""
+
+
 class _Connection(Client):
     nulls = ()  # nulls stay undecoded, so that the comparison tells RESP2's from RESP3's
 
@@ -111,6 +133,10 @@ class _Connection(Client):
         self.socket = stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=20))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         super().__init__(stack.enter_context(self.socket.makefile("rwb")))
+
+    def read(self) -> object:
+        kind = {b"%": _Map, b"~": _Set}.get(self.stream.peek(1)[:1])
+        return kind(super().read()) if kind else super().read()
 
 
 class _Run:
@@ -141,11 +167,11 @@ class _Run:
             else:
                 self._compare(group)
         keys = _keys_of(steps)
-        reads = [*((name, key) for key in keys for name in ("GET", "PTTL")), ("KEYS", "*"), ("DBSIZE",)]
+        reads = [*((name, key) for key in keys for name in STATE_READS), ("KEYS", "*"), ("DBSIZE",)]
         for pod in PODS:
             commands = [("RESET",), *(args for number in DATABASES for args in (("SELECT", number), *reads))]
             self._compare([Command(pod, 0, args) for args in commands], "at the end, ")
-            self._compare_scan(pod)
+            self._compare_scan(pod, [(), ("TYPE", "hash"), ("TYPE", "SET")][pod])
 
     def _wait(self, seconds: float) -> None:
         if self._last_expiry:
@@ -196,21 +222,26 @@ class _Run:
                 0 if str(expected_reply // unit) in UNIX_TIMES else (time.monotonic() - self._started + 1) * unit
             )
             return reply >= 0 and abs(reply - expected_reply) <= tolerance
-        if name == "KEYS" and isinstance(expected_reply, list):
+        if name in _UNORDERED and isinstance(expected_reply, list):
             return sorted(reply) == sorted(expected_reply)
+        if name == "SSCAN" and isinstance(expected_reply, list):
+            return (reply[0], sorted(reply[1])) == (expected_reply[0], sorted(expected_reply[1]))
+        if name in (*_RANDOM, "TIME") and isinstance(expected_reply, list):
+            has_all = "100" in command.args
+            return sorted(reply) == sorted(expected_reply) if has_all else len(reply) == len(expected_reply)
         if name == "HELLO" and isinstance(expected_reply, list):
             return reply[4:6] == expected_reply[4:6]  # only the RESP version; the other fields describe the server
-        return reply == expected_reply or (name == "RANDOMKEY" and isinstance(expected_reply, bytes))
+        return reply == expected_reply or (name in (*_RANDOM, "RANDOMKEY") and isinstance(expected_reply, bytes))
 
-    def _compare_scan(self, pod: int) -> None:
+    def _compare_scan(self, pod: int, options: Sequence[str]) -> None:
         client, cursor, found = self._tested[pod], None, set()
         client.ask("SELECT", 0)
         while cursor != b"0":
-            cursor, keys = client.ask("SCAN", cursor or 0, "COUNT", 1000)
+            cursor, keys = client.ask("SCAN", cursor or 0, "COUNT", 1000, *options)
             found.update(keys)
-        _, expected_reply = self._reference[pod].pipeline([("SELECT", 0), ("KEYS", "*")])
+        _, (_, expected_reply) = self._reference[pod].pipeline([("SELECT", 0), ("SCAN", 0, "COUNT", 10**6, *options)])
         if found != {*expected_reply}:
-            raise Difference(f"at the end, SCAN at pod {pod} found {sorted(found)}, not {sorted(expected_reply)}")
+            raise Difference(f"at the end, SCAN {options} at pod {pod} found {sorted(found)}, not {expected_reply}")
 
     def _exchange(self, connection: _Connection, commands: Sequence[Command], is_redis: bool) -> list[object]:
         packet = b""

@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 from typing import NamedTuple
 
+from tests.compat.redis import forms
+
 PODS = range(3)
 DATABASES = ("0", "1", "15")
 
@@ -46,9 +48,13 @@ class Wait(NamedTuple):
 Step = Command | Wait
 Args = tuple[str, ...]
 
+STATE_READS = ("GET", "HGETALL", "SMEMBERS", "PTTL")
+"""The commands that together show a key's type, value and TTL."""
+
 _KEYS = [*map(Key, ["a", "a", "a", "b", "n", "é", "k" * 240])]
 _NUMBERS = ["1", "25", "-3", "100"]
 _TEXTS = ["x", "", "two\r\nlines", " 7", "1.5", "007", "+5", "App\\Models\\User", '{"a":"it\'s"}', "é\t\0", "*1\r\n$4"]
+_TEXTS += ["9e107d9d-372b-4b56-8c3a-0b1c2d3e4f50"]  # as lock libraries write with NX
 _AMOUNTS = ["0", "1", "60", "-1", "x", "9223372036854775807", "-9223372036854775808"]
 _SECONDS = ["10000", "20000", "30000"]
 _BAD_SECONDS = ["0", "-1", "x", "9223372036854775807"]
@@ -86,6 +92,28 @@ class Generator:
             for _ in range(8):
                 yield from self._at_random_pod(self._group(self._any_command))
             yield Wait()
+
+    def collections(self) -> Iterator[Step]:
+        """Yields commands on few keys that change between strings, hashes and sets, and expire."""
+        yield from self._handshakes()
+        self._keys = [Key("a"), Key("a"), Key("b")]
+        makers = [self._typed_command, self._change_ttl]
+        for _ in range(2):
+            for _ in range(8):
+                yield from self._at_random_pod(self._group(lambda: self._random.choices(makers, [6, 1])[0]()))
+            yield Wait()
+
+    def every_form(self, setup: Sequence[str]) -> Iterator[Step]:
+        """Yields each form of `forms.py` on a key that `setup` has just written, then reads what the form has left."""
+        a, b = Key("a"), Key("b")
+        for form in [*forms.COMPOSABLE, *forms.EXTREMES]:
+            keys = [a, b] if "B" in form.split() else [a]
+            prepared = [*setup, "SADD B x z"] if b in keys and self._random.random() < 0.7 else setup
+            group = [("HELLO", self._pick("23")), ("MULTI",), ("DEL", *keys)]
+            group += [*(_fill(line, a, b) for line in prepared), ("EXEC",), _fill(form, a, b)]
+            yield from self._at_random_pod(group)
+            yield from self._at_random_pod([(name, key) for key in keys for name in STATE_READS])
+        yield from self._at_random_pod([("DEL", a), ("SADD", a, "only"), ("SPOP", a), ("SPOP", a)])
 
     def counters(self) -> Iterator[Step]:
         """Yields steps that increment keys, give them every form of TTL, and let them expire twice."""
@@ -166,7 +194,11 @@ class Generator:
 
     def _any_command(self) -> Args:
         makers = [self._read, self._write, self._change_ttl, self._counter_command, self._odd_command, self._control]
-        return self._random.choices(makers, [5, 5, 2, 2, 4, 2])[0]()
+        return self._random.choices([*makers, self._typed_command], [5, 5, 2, 2, 4, 2, 4])[0]()
+
+    def _typed_command(self) -> Args:
+        creating = [line for setup in forms.SETUPS.values() for line in setup]
+        return _fill(self._pick(self._pick([creating, *[forms.COMPOSABLE] * 3])), self._key(), self._key())
 
     def _read(self) -> Args:
         names = ["GET", "get", "STRLEN", "TYPE", "TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "GETEX"]
@@ -272,8 +304,14 @@ class Generator:
         return " ".join(self._random.choices(options, k=self._random.randint(0, most))).split()
 
 
+def _fill(form: str, a: Key, b: Key) -> Args:
+    """Returns the arguments of a line of `forms.py`, with these keys."""
+    return tuple({"A": a, "B": b, "''": ""}.get(word, word) for word in form.split())
+
+
 KINDS: dict[str, tuple[Callable[[Generator], Iterator[Step]], int]] = {
     "mixed": (Generator.mixed, 45),
+    "collections": (Generator.collections, 8),
     "counters": (Generator.counters, 20),
     "long_expired": (Generator.long_expired, 1),
     "packets": (Generator.packets, 20),

@@ -8,8 +8,8 @@ The known differences from Redis, which `docs/redis-memcached.md` lists too:
 1. A value over 1 MiB gets one error, and changes nothing (`comparison._for_redis`). TTLs are capped at 31 years.
 2. If two TTL changes race and one has a condition (`NX`, `XX`, `GT`, `LT`), each is decided by its own pod's copy, and
    one of them wins (`_is_conditional_ttl_race`).
-3. Conditional writes (`NX`, `XX`, `KEEPTTL`, `GETSET`, `APPEND`) are decided by their own pod's copy, so they don't
-   race here. `NX` with a value like a lock token is refused, so no such value is generated.
+3. `INCRBYFLOAT` and `HINCRBYFLOAT` add exact decimal numbers, and `HSCAN` and `SSCAN` return everything at once. So
+   only short fractions and small collections are compared (`forms.py`).
 4. Races are decided key by key: two `MSET`s may each win some keys.
 """
 
@@ -19,9 +19,11 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
+from gossip.redis.key_commands import KEY_COMMANDS
+from tests.compat.redis import forms
 from tests.compat.redis.comparison import describe, find_difference, shrink
 from tests.compat.redis.races import Race, Round
-from tests.compat.redis.sequences import KINDS, PODS, Generator
+from tests.compat.redis.sequences import KINDS, PODS, Command, Generator, Step
 from tests.support.resp import Servers
 
 FIRST_SEED = int(os.environ.get("DIFFERENTIAL_SEED", "0"))
@@ -73,12 +75,25 @@ def seeds(default_count: int) -> range:
 def test_sequences_give_the_replies_and_the_state_of_redis(servers: Servers, reference: Servers, kind: str) -> None:
     generate, default_count = KINDS[kind]
     for seed in seeds(default_count):
-        steps = [*generate(Generator(seed))]
-        if difference := find_difference(steps, servers, reference):
-            steps, difference = shrink(steps, difference, servers, reference)
-            pytest.fail(
-                f"DIFFERENTIAL_SEED={seed} DIFFERENTIAL_SCALE=0\n{describe(steps)}\n{difference}", pytrace=False
-            )
+        _compare(seed, [*generate(Generator(seed))], servers, reference)
+
+
+@pytest.mark.parametrize("setup", forms.SETUPS)
+def test_each_form_treats_each_type_as_redis_does(servers: Servers, reference: Servers, setup: str) -> None:
+    for seed in seeds(1):
+        _compare(seed, [*Generator(seed).every_form(forms.SETUPS[setup])], servers, reference)
+
+
+def test_default_run_sends_every_data_command() -> None:
+    sequences = [generate(Generator(seed)) for generate, count in KINDS.values() for seed in range(count)]
+    steps = [step for sequence in (*sequences, Generator(0).every_form([])) for step in sequence]
+    assert {*KEY_COMMANDS} - {step.args[0].upper().encode() for step in steps if isinstance(step, Command)} == set()
+
+
+def _compare(seed: int, steps: Sequence[Step], servers: Servers, reference: Servers) -> None:
+    if difference := find_difference(steps, servers, reference):
+        steps, difference = shrink(steps, difference, servers, reference)
+        pytest.fail(f"DIFFERENTIAL_SEED={seed} DIFFERENTIAL_SCALE=0\n{describe(steps)}\n{difference}", pytrace=False)
 
 
 @pytest.mark.parametrize("setup", SETUPS)
