@@ -5,9 +5,10 @@ ARG PYTHON=python:3.13-slim
 FROM ${PYTHON} AS build
 WORKDIR /app
 COPY requirements-image.txt /tmp/
-# A node needs only the standard library and dnspython.
+# A node needs only the standard library, dnspython, and lupa for scripts. Of lupa's Lua versions, Redis has only 5.1.
 RUN pip install --no-cache-dir --no-compile --disable-pip-version-check --root-user-action=ignore \
-        --require-hashes --target=/app -r /tmp/requirements-image.txt
+        --require-hashes --target=/app -r /tmp/requirements-image.txt \
+ && rm /app/lupa/lua5[2-9].* /app/lupa/luajit*
 COPY gossipcar.py ./
 COPY gossip ./gossip
 # Compile now, because the root file system may be read-only at run time. The sources in an image don't change, so Python
@@ -25,7 +26,8 @@ COPY --from=build /app /app
 # Remove pip and everything that could install it again. The imports compile the modules of the standard library that a
 # node needs, because the base image has no compiled ones, and each start would compile them again.
 RUN rm -rf /usr/local/bin/pip* /usr/local/lib/python3*/*-packages/* /usr/local/lib/python3*/ensurepip \
- && python -c 'import ctypes, dns.resolver, gossip.cli' && python gossipcar.py --version
+ && python -c 'import ctypes, dns.resolver, gossip.cli, gossip.redis.scripts.interpreter' \
+ && python gossipcar.py --version
 
 # PYTHONUNBUFFERED writes log lines at once. PYTHONDONTWRITEBYTECODE: the file system may be read-only.
 # MALLOC_ARENA_MAX: with more arenas, the C library keeps more free memory (docs/sizing.md).

@@ -1,7 +1,7 @@
 """A replacement for the official Python image, made from the interpreter that runs the tests. For tests only.
 
 It has the layout of the official image: the interpreter under /usr/local, with pip and ensurepip, a shell and a few
-tools. It includes a wheel of dnspython, so that `docker build` works without a network.
+tools. It includes wheels of dnspython and lupa, so that `docker build` works without a network.
 """
 
 import hashlib
@@ -34,9 +34,9 @@ _PACKAGES = site.getsitepackages(["/usr/local"])[-1]
 """The folder for packages of this interpreter if it were in /usr/local."""
 
 _PIP_CONFIG = "[global]\nno-index = true\nfind-links = /wheels\n"
-# The wheel is rebuilt from installed files, so its hash, and perhaps its version, differ from the pinned ones.
+# The wheels are rebuilt from installed files, so their hashes, and perhaps their versions, differ from the pinned ones.
 _PIP = """#!/bin/sh
-sed -i 's/^dnspython==.*/dnspython=={version} --hash=sha256:{hash}/' /tmp/requirements-image.txt
+sed -i '{replacements}' /tmp/requirements-image.txt
 exec python -m pip "$@"
 """
 
@@ -61,11 +61,16 @@ def write(file: IO[bytes]) -> None:
             _add(tar, path, f"{_PACKAGES}/{name}")
         _add_special(tar, "usr/local/bin/pip", tarfile.SYMTYPE, 0o777, "pip3")
         _add_bytes(tar, "etc/pip.conf", _PIP_CONFIG.encode())
-        version, wheel = _wheel("dnspython")
-        _add_bytes(tar, f"wheels/dnspython-{version}-py3-none-any.whl", wheel)
-        pip = _PIP.format(version=version, hash=hashlib.sha256(wheel).hexdigest())
+        replacements = []
+        for package in ("dnspython", "lupa"):
+            version, wheel = _wheel(package)
+            _add_bytes(tar, f"wheels/{package}-{version}-py3-none-any.whl", wheel)
+            digest = hashlib.sha256(wheel).hexdigest()
+            replacements.append(f"s/^{package}==.*/{package}=={version} --hash=sha256:{digest}/")
+        pip = _PIP.format(replacements=";".join(replacements))
         _add_bytes(tar, "usr/local/bin/pip3", pip.encode(), 0o755)
-        for path in _libraries([python, *tools, *(path for path in files if path.suffix == ".so")]):
+        extensions = [path for path in (*files, *dict(_installed("lupa")).values()) if path.suffix == ".so"]
+        for path in _libraries([python, *tools, *extensions]):
             # Each program names the loader by its absolute path.
             is_loader = path.name.startswith("ld-")
             _add(tar, path, str(path) if is_loader else f"{LIBRARIES}/{path.name}")
@@ -94,7 +99,7 @@ def _libraries(programs: Iterable[Path]) -> set[Path]:
 
 
 def _wheel(package: str) -> tuple[str, bytes]:
-    """Return the version of an installed pure-Python package, and a wheel of it."""
+    """Return the version of an installed package, and a wheel of it."""
     wheel = io.BytesIO()
     with zipfile.ZipFile(wheel, "w") as archive:
         for name, path in _installed(package):

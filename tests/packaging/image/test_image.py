@@ -94,9 +94,11 @@ def run_python(engine: Engine, image: str, program: str, options: str = "--read-
     return engine.run(f"docker run --rm --network none {options} --entrypoint python {image} -c {shlex.quote(program)}")
 
 
-def test_image_has_only_the_node_and_dnspython(engine: Engine, base: str, image: str) -> None:
+def test_image_has_only_the_node_and_its_dependencies(engine: Engine, base: str, image: str) -> None:
     names = run_python(engine, image, "import os; print(*os.listdir())").split()
-    assert {name.split("-")[0] for name in names} == {"gossipcar.py", "__pycache__", "gossip", "dns", "dnspython"}
+    assert {name.split("-")[0] for name in names} == {
+        "gossipcar.py", "__pycache__", "gossip", "dns", "dnspython", "lupa",
+    }  # fmt: skip
     modules = ["pytest", "requests", "tests", "pip", "setuptools", "wheel", "ensurepip", "pkg_resources"]
     programs = ["pip", "pip3", "easy_install", "cc", "gcc", "g++", "c++", "ld", "as", "make", "cmake", "git", "curl"]
     program = f"""
@@ -107,17 +109,32 @@ print([m for m in {modules} if importlib.util.find_spec(m)], [p for p in {progra
     assert run_python(engine, base, program) == "['pip', 'ensurepip'] ['pip', 'pip3']\n", "the build removed them"
 
 
-def test_image_adds_less_than_3_mib_besides_dnspython_and_compiled_modules(
+def test_image_adds_less_than_3_mib_besides_dependencies_and_compiled_modules(
     engine: Engine, base: str, image: str
 ) -> None:
     sizes = engine.run(f"docker image inspect --format '{{{{.Size}}}}' {image} {base}").split()
     program = """
 from pathlib import Path
-files = [*Path("/app").glob("dns*/**/*"), *Path("/usr/local/lib").glob("python3*/**/*.pyc")]
+files = [*Path("/app").glob("dns*/**/*"), *Path("/app").glob("lupa*/**/*")]
+files += [*Path("/usr/local/lib").glob("python3*/**/*.pyc")]
 print(sum(file.lstat().st_size for file in files))
 """
     added = int(sizes[0]) - int(sizes[1]) - int(run_python(engine, image, program))
     assert 500_000 < added < 3 * 2**20
+
+
+def test_image_runs_scripts_and_has_only_lua_5_1(engine: Engine, image: str) -> None:
+    program = """
+import time
+from pathlib import Path
+from gossip.redis.scripts.engine import ScriptEngine
+scripts = ScriptEngine()
+script = scripts.load(b"return cjson.encode({_VERSION})")
+with scripts.interpreter(0) as lua:
+    print(lua.run(script, ([], []), print, False, time.monotonic() + 30))
+print([file.name.split(".")[0] for file in Path("/app/lupa").glob("*.so")])
+"""
+    assert run_python(engine, image, program).splitlines() == [r"""b'$11\r\n["Lua 5.1"]\r\n'""", "['lua51']"]
 
 
 def test_start_compiles_no_module(engine: Engine, image: str) -> None:
@@ -164,3 +181,4 @@ def test_archive_can_be_loaded_and_matches_its_sbom(engine: Engine, image: str, 
     versions = {component["name"]: component["version"] for component in json.loads(sbom.read_text())["components"]}
     assert versions["gossipcar"] == gossip.__version__
     assert versions["dnspython"] == run_python(engine, name, "import dns.version as v; print(v.version)").strip()
+    assert versions["lupa"] == run_python(engine, name, "import lupa; print(lupa.__version__)").strip()

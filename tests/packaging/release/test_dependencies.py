@@ -17,12 +17,15 @@ def read_requirements(name: str) -> list[str]:
     return [line for line in (ROOT / name).read_text().splitlines() if line and line[0] not in "#-"]
 
 
-def test_image_has_dnspython_only_in_a_tested_version_with_its_hash() -> None:
-    (line,) = read_requirements("requirements-image.txt")
-    assert re.fullmatch(r"dnspython==[\d.]+ --hash=sha256:[0-9a-f]{64}", line)
-    (specifier,) = Requirement(line.partition(" --hash")[0]).specifier
-    (tested,) = [r for r in map(Requirement, read_requirements("requirements.txt")) if r.name == "dnspython"]
-    assert tested.specifier.contains(specifier.version)
+def test_image_has_only_dnspython_and_lupa_in_tested_versions_with_their_hashes() -> None:
+    dnspython, lupa = read_requirements("requirements-image.txt")
+    assert re.fullmatch(r"dnspython==[\d.]+ --hash=sha256:[0-9a-f]{64}", dnspython)
+    assert re.fullmatch(r"lupa==[\d.]+( --hash=sha256:[0-9a-f]{64}){2}", lupa), "a wheel for each architecture"
+    requirements = [*read_requirements("requirements.txt"), *read_requirements("requirements-dev.txt")]
+    tested = {r.name: r.specifier for r in (Requirement(line.partition(" #")[0]) for line in requirements)}
+    for line in (dnspython, lupa):
+        name, version = line.split()[0].split("==")
+        assert tested[name].contains(version)
     assert "--require-hashes" in (ROOT / "Dockerfile").read_text()
 
 
@@ -34,9 +37,11 @@ def test_sbom_is_valid_and_lists_what_runs() -> None:
     assert urls["gossipcar"] == f"pkg:generic/gossipcar@{VERSION}"
     assert urls["python"].startswith(f"pkg:generic/python@{'.'.join(map(str, sys.version_info[:3]))}")
     assert urls["dnspython"].startswith("pkg:pypi/dnspython@2.")
+    assert urls["lupa"].startswith("pkg:pypi/lupa@2.")
 
 
 def test_licence_of_each_dependency_is_included() -> None:
     text = (ROOT / "THIRD-PARTY.md").read_text()
-    assert re.findall(r"^## (\S+)", text, re.MULTILINE) == ["dnspython"]
+    assert re.findall(r"^## (\S+)", text, re.MULTILINE) == ["dnspython", "lupa"]
+    assert "Lua.org, PUC-Rio" in text
     assert "Permission to use, copy, modify, and/or distribute this software" in text
