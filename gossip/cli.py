@@ -146,14 +146,15 @@ def _parser() -> _Parser:
 def _explain_port_error(error: PortUnavailable, settings: Settings) -> str:
     """Returns the error message for a port that cannot be opened.
 
-    If REDIS_PORT or MEMCACHED_PORT came from the environment, the message says how to turn the port off, because the
-    node may have inherited the variable from an application.
+    The message names the flag that chooses another port. If REDIS_PORT or MEMCACHED_PORT came from the environment, it
+    says how to turn the port off instead, because the node may have inherited the variable from an application.
     """
     name = str(error).partition(" ")[0]
-    if name not in ("REDIS_PORT", "MEMCACHED_PORT") or settings.sources[name.lower()] != ENVIRONMENT:
-        return str(error)
     flag = "--" + name.lower().replace("_", "-")
-    return f"{error}; if the environment variable {name} is meant for another program, start the node with {flag}=''"
+    if name in ("REDIS_PORT", "MEMCACHED_PORT") and settings.sources[name.lower()] == ENVIRONMENT:
+        advice = f"if the environment variable {name} is meant for another program, start the node with {flag}=''"
+        return f"{error}; {advice}"
+    return f"{error}; choose another port with {flag}"
 
 
 def _fail(errors: LineWriter, message: str, status: int) -> int:

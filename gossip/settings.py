@@ -75,6 +75,13 @@ class ValueType(NamedTuple):
     """Converts a setting's text to its value. Raises ValueError, LookupError or OverflowError for invalid text."""
     is_verbatim: bool = False
     """Whether quotes and a trailing `# comment` are kept as part of the value, instead of being stripped."""
+    short_form: str = ""
+    """A shorter description than `allowed`, such as "1 to 16Mi bytes"; empty if `allowed` is short enough."""
+
+    @property
+    def summary(self) -> str:
+        """The allowed values, as `--help` and docs/configuration.md list them."""
+        return self.short_form or self.allowed
 
 
 def _in_range(minimum: float, maximum: float, convert: Callable[[str], float]) -> Callable[[str], float]:
@@ -90,20 +97,27 @@ def _in_range(minimum: float, maximum: float, convert: Callable[[str], float]) -
 
 
 def _count_type(unit: str, minimum: int, maximum: int) -> ValueType:
-    return ValueType(
-        unit, f"a whole number of {unit} from {minimum} to {maximum}", _in_range(minimum, maximum, to_integer)
-    )
+    allowed, short_form = f"a whole number of {unit} from {minimum} to {maximum}", f"{minimum} to {maximum} {unit}"
+    return ValueType(unit, allowed, _in_range(minimum, maximum, to_integer), short_form=short_form)
 
 
 def _duration_type(minimum: float, maximum: float) -> ValueType:
     allowed = f"a number of seconds from {minimum} to {maximum}, or a time such as 500ms, 30s or 1h30m"
-    return ValueType("seconds", allowed, _in_range(minimum, maximum, to_seconds))
+    short_form = f"{minimum} to {maximum} seconds"
+    return ValueType("seconds", allowed, _in_range(minimum, maximum, to_seconds), short_form=short_form)
 
 
 def _size_type(minimum: int, maximum: int) -> ValueType:
     units = "Ki, Mi, Gi (powers of 1024), k, M or G (powers of 1000)"
     allowed = f"a whole number of bytes from {minimum} to {maximum}, or a size with {units}"
-    return ValueType("bytes", allowed, _in_range(minimum, maximum, to_bytes))
+    short_form = f"{_format_size(minimum)} to {_format_size(maximum)} bytes"
+    return ValueType("bytes", allowed, _in_range(minimum, maximum, to_bytes), short_form=short_form)
+
+
+def _format_size(size: int) -> str:
+    """Formats a number of bytes with the largest binary unit that divides it, such as `16Mi`."""
+    units = (("Gi", _GIB), ("Mi", _MIB), ("Ki", 1024), ("", 1))
+    return next(f"{size // unit_bytes}{unit}" for unit, unit_bytes in units if size % unit_bytes == 0)
 
 
 def _text_type(unit: str, allowed: str, max_bytes: int | None = None) -> ValueType:
@@ -176,9 +190,9 @@ def _parse_port(text: str) -> int:
 
 _PORT = ValueType(
     "port", "a whole number from 0 to 65535, where 0 means any free port", _in_range(0, 65535, _parse_port)
-)
+)._replace(short_form="1 to 65535, or 0 for any free port")
 _OPTIONAL_PORT = _PORT._replace(parse=lambda text: _PORT.parse(text) if text else None)
-_FILE = _text_type("file", "the path of a file that can be read")
+_FILE = _text_type("file", "the path of a readable file")
 # A name has at most 255 bytes, because the wire format encodes its length in one byte.
 _NAME = _text_type("name", "up to 255 printable bytes", max_bytes=255)
 # Quotes around the configured cluster name are not stripped, unlike those of other settings: release 0.3.0 treats them
@@ -213,8 +227,8 @@ _BOOTSTRAP_POLICY = _mode_type("policy", "best-effort", "strict")
 
 _ON, _OFF = ("on", "true", "yes", "enabled", "1"), ("off", "false", "no", "disabled", "0")
 _SWITCH = dict.fromkeys(_ON, True) | dict.fromkeys(_OFF, False)
-_ACCESS_LOG = _choice_type("on or off", "on, off or without-keys", {**_SWITCH, WITHOUT_KEYS: WITHOUT_KEYS})
-_SCRIPTS = _choice_type("on or off", "on, off or auto", {**_SWITCH, "auto": "auto"})
+_ACCESS_LOG = _choice_type("mode", "on, off or without-keys", {**_SWITCH, WITHOUT_KEYS: WITHOUT_KEYS})
+_SCRIPTS = _choice_type("mode", "on, off or auto", {**_SWITCH, "auto": "auto"})
 
 # The declarations of all settings, and the functions that load and validate them.
 
@@ -270,80 +284,75 @@ class Settings:
     """Environment variables, with their values, that were ignored because they are Kubernetes service links."""
 
     # fmt: off
-    client_host: tuple[str, ...] = _setting("localhost", _LISTEN_HOSTS, "Addresses to listen on for client requests")
-    client_port: int = _setting("80", _PORT, "Port for client requests")
-    memcached_port: int | None = _setting("", _OPTIONAL_PORT,
-        "Port for clients of memcached, usually 11211, at the addresses of CLIENT_HOST")
+    client_host: tuple[str, ...] = _setting("localhost", _LISTEN_HOSTS,
+        "Bind addresses of the HTTP, Redis and memcached ports")
+    client_port: int = _setting("80", _PORT, "Port of the HTTP API")
+    memcached_port: int | None = _setting("", _OPTIONAL_PORT, "Port for the memcached protocol, usually 11211")
     memcached_wait: str = _setting("0", _PEER_COUNT,
-        "How many peers must have a write of a memcached client before the node confirms it, as wait= over HTTP")
-    redis_port: int | None = _setting("", _OPTIONAL_PORT,
-        "Port for clients of Redis, usually 6379, at the addresses of CLIENT_HOST")
+        "Number of peers that must ack a write on the memcached port before its reply")
+    redis_port: int | None = _setting("", _OPTIONAL_PORT, "Port for the Redis protocol, usually 6379")
     redis_wait: str = _setting("all", _PEER_COUNT,
-        "How many peers must have a write of a Redis client before the node confirms it, as wait= over HTTP")
+        "Number of peers that must ack a write on the Redis port before its reply")
     redis_scripts: bool | str = _setting("auto", _SCRIPTS,
-        "Whether Redis clients may run Lua scripts; auto: only if CLIENT_HOST is localhost or clients need a token")
+        "Whether the Redis port runs Lua scripts; with auto, only on localhost or with CLIENT_TOKEN_FILE")
     client_hosts: tuple[str, ...] = _setting("", _HOST_NAMES,
-        "Host names by which clients may reach the node, besides localhost and IP addresses; * allows any")
+        "Allowed Host headers, besides localhost and IP addresses")
     client_origins: tuple[str, ...] = _setting("", _ORIGINS,
         "Web origins whose pages may read and write the map from a browser (CORS)")
     client_token_file: str = _setting("", _FILE,
-        "File of access tokens, one per line; each client request must send one of them, or gets 401")
-    peer_host: tuple[str, ...] = _setting("::", _LISTEN_HOSTS, "Addresses to listen on for peers")
-    peer_port: int = _setting(str(DEFAULT_PEER_PORT), _PORT, "Port for peers, health checks and metrics")
+        "File of access tokens, one per line; HTTP, Redis and memcached clients must authenticate with one")
+    peer_host: tuple[str, ...] = _setting("::", _LISTEN_HOSTS, "Bind addresses of the peer port")
+    peer_port: int = _setting(str(DEFAULT_PEER_PORT), _PORT, "Port for replication, health checks and metrics")
     peer_secret_file: str = _setting("", _FILE,
         "File of secrets that authenticate peers, one per line: the node signs with the first and accepts all")
     peer_secret_mode: str = _setting("required", _SECRET_MODE,
-        "Whether peers must sign their messages: required, or permissive while a running cluster gets its first secret")
+        "Whether peers must sign their messages; use permissive while a running cluster gets its first secret")
     peer_admission: str = _setting("any", _ADMISSION,
-        "Which nodes may exchange entries without a secret or TLS: any, or only those that are discovered")
+        "Which nodes may replicate with this node without a secret or TLS")
     peer_tls_cert: str = _setting("", _FILE, "This node's certificate in PEM, for mutual TLS between peers")
     peer_tls_key: str = _setting("", _FILE, "Private key of PEER_TLS_CERT in PEM")
-    peer_tls_ca: str = _setting("", _FILE,
-        "Certificates, in PEM, of the authority that signs the certificates of all peers")
+    peer_tls_ca: str = _setting("", _FILE, "CA certificates, in PEM, that sign the certificates of all peers")
     health_port: int = _setting(str(DEFAULT_HEALTH_PORT), _PORT,
         "Port for health checks and metrics if peers use TLS, because kubelets and Prometheus have no peer "
         "certificate")
-    peers: tuple[Address, ...] = _setting("", _PEERS,
-        "IP addresses or host names of peers, for use with or without SERVICE_DNS_NAME")
-    service_dns_name: str = _setting("", _DNS_NAME, "Name whose A and AAAA records are the peers: a headless Service")
-    my_pod_name: str = _setting("", _NAME, "Name of this node in its statistics")
+    peers: tuple[Address, ...] = _setting("", _PEERS, "Static list of peers, for use with or without SERVICE_DNS_NAME")
+    service_dns_name: str = _setting("", _DNS_NAME,
+        "DNS name of a headless Service, whose A and AAAA records are the peers")
+    my_pod_name: str = _setting("", _NAME, "Name of this node in statistics and on the status page")
     my_pod_ip: str = _setting("", _IP, "This node's own IP address, which it advertises to peers and does not call")
     bootstrap_policy: str = _setting("best-effort", _BOOTSTRAP_POLICY,
-        "What a new node does if DNS fails or peers refuse it: best-effort starts without the map, strict waits")
-    cluster_name: str = _setting("", _VERBATIM_NAME,
-        "Name of the cluster: nodes exchange entries only with nodes of the same cluster")
-    gossip_interval: float = _setting("1.0", _duration_type(0.01, 3600), "Time between gossip rounds")
+        "Whether a new node that can't copy the map starts empty (best-effort) or stays unready (strict)")
+    cluster_name: str = _setting("", _VERBATIM_NAME, "Name of the cluster; nodes replicate only within their cluster")
+    gossip_interval: float = _setting("1.0", _duration_type(0.01, 3600), "Time between anti-entropy (gossip) rounds")
     gossip_fanout: int = _setting("8", _count_type("peers", 0, 64),
-        "Number of peers to which a node pushes each write at once; each of them forwards it to as many others")
+        "Number of peers to which a node pushes each write; each relays it to as many others")
     max_value_bytes: int = _setting(str(_MIB), _size_type(1, 16 * _MIB),
         "Maximum size of a value, the same on all nodes")
     max_store_bytes: int = _setting(str(64 * _MIB), _size_type(1024, 1024 * _GIB),
         "Maximum size of all keys and values together, the same on all nodes")
     max_clock_skew: float = _setting("60", _duration_type(0.1, 86400),
-        "Maximum time by which an entry's timestamp may be ahead of this node's clock")
-    seed_file: str = _setting("", _FILE,
-        "File of values to start with, as JSON: keys that nobody has written have these values")
+        "Maximum clock skew: how far an entry's timestamp may be ahead of this node's clock")
+    seed_file: str = _setting("", _FILE, "JSON file of initial values, for keys that nobody has written")
     tombstone_ttl: float = _setting("86400", _duration_type(10, 31_536_000),
-        "Maximum time for which nodes remember deleted keys, so that older values cannot return")
+        "Maximum lifetime of a deleted key's tombstone, which keeps older values from returning")
     max_connections: int = _setting("512", _count_type("connections", 1, 100_000),
-        "Maximum number of client connections at each address of CLIENT_HOST")
+        "Connection limit of each client port and bind address; if not set, 1024 for Redis and memcached")
     max_watchers: int = _setting("256", _count_type("watchers", 0, 100_000),
-        "Maximum number of clients that watch the map or get messages, out of MAX_CONNECTIONS")
+        "Maximum number of HTTP watchers and HTTP subscribers, out of MAX_CONNECTIONS")
     max_head_bytes: int = _setting(str(16 * 1024), _size_type(256, _MIB),
-        "Maximum size of a client's request line and headers; larger ones get 431")
+        "Maximum size of an HTTP request's line and headers; larger ones get 431")
     max_target_bytes: int = _setting(str(8 * 1024), _size_type(64, _MIB),
-        "Maximum length of a client's path and query; longer ones get 414")
+        "Maximum length of an HTTP request's path and query; longer ones get 414")
     max_fields: int = _setting("100", _count_type("headers", 1, 10_000),
-        "Maximum number of headers in a client's request; more get 431")
-    idle_seconds: float = _setting("75", _duration_type(0.1, 86400),
-        "Time after which the node closes an idle client connection")
+        "Maximum number of headers in an HTTP request; more get 431")
+    idle_seconds: float = _setting("75", _duration_type(0.1, 86400), "Idle timeout of HTTP client connections")
     request_seconds: float = _setting("10", _duration_type(0.1, 3600),
-        "Time limit for each step of a client's request: sending its headers, sending its body, reading the response")
+        "Timeout for each step of a client's request: sending headers, sending the body, reading the response")
     stop_seconds: float = _setting("25", _duration_type(1, 3600),
-        "Maximum time for a stop, in which the node hands its entries over to a peer")
+        "Timeout of the graceful shutdown, in which the node hands its entries over to a peer")
     thread_stack_bytes: int = _setting(str(256 * 1024), _size_type(128 * 1024, 64 * _MIB), "Stack size of each thread")
-    log_level: str = _setting("info", _LEVEL, "Minimum level of the events to log")
-    log_format: str = _setting("logfmt", _FORMAT, "Format of the log: logfmt for people, json for log collectors")
+    log_level: str = _setting("info", _LEVEL, "Minimum level of logged events")
+    log_format: str = _setting("logfmt", _FORMAT, "Log format: logfmt for people, json for log collectors")
     access_log: bool | str = _setting("off", _ACCESS_LOG, "Whether to log each client request, without values")
     # fmt: on
 
@@ -440,9 +449,10 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     for setting in SETTINGS:
         if setting.field in _TOPICS or group is None:
             group = parser.add_argument_group(f"settings for {_TOPICS[setting.field]}")
-        default = f" (default: {setting.default})" if setting.default else ""
+        default = f"; default: {setting.default}" if setting.default else ""
+        text = f"{setting.description} ({setting.type.summary}{default})"
         unit = setting.type.unit.upper().replace(" ", "_")
-        group.add_argument(setting.flag, metavar=unit, help=f"{setting.description}{default}".replace("%", "%%"))
+        group.add_argument(setting.flag, metavar=unit, help=text.replace("%", "%%"))
 
 
 def find_misspelled(environ: Mapping[str, str]) -> dict[str, str]:

@@ -60,7 +60,8 @@ def test_busy_port_is_one_line_and_status_1(name: str, capfd: pytest.CaptureFixt
         port = listener.getsockname()[1]
         environ = {"CLIENT_HOST": "127.0.0.1", "PEER_HOST": "127.0.0.1", "CLIENT_PORT": "0", "PEER_PORT": "0"}
         assert main([], {**environ, name: str(port)}) == 1
-    line = f"gossipcar: {name} {port} cannot be opened at 127.0.0.1 (Address already in use)\n"
+    line = f"gossipcar: {name} {port} cannot be opened at 127.0.0.1 (Address already in use); "
+    line += f"choose another port with --{name.lower().replace('_', '-')}\n"
     assert capfd.readouterr() == ("", line)
 
 
@@ -103,7 +104,7 @@ def test_help_describes_each_setting(monkeypatch: pytest.MonkeyPatch, capfd: pyt
     assert "--log-level LEVEL" in text
     assert "\n  put        Write a value\n" in text
     assert "\nsettings for logs:\n" in text
-    assert "Minimum level of the events to log (default: info)\n" in text
+    assert "logged events (debug, info, warning, error or critical; default: info)" in " ".join(text.split())
     assert [setting.flag for setting in SETTINGS if f"\n  {setting.flag} " not in text] == []
 
 

@@ -96,7 +96,7 @@ LISTS = [
 
 PORT = "a whole number from 0 to 65535, where 0 means any free port"
 LISTEN_HOSTS = "IP addresses or localhost without port, separated by commas; :: means all"
-FILE = "the path of a file that can be read"
+FILE = "the path of a readable file"
 HOST_NAMES = "host names, separated by commas, or *"
 ORIGINS = "origins such as https://app.example:8443, separated by commas"
 PEERS = "host:port or host, separated by commas, IPv6 in brackets"
@@ -132,6 +132,7 @@ NOT_ALLOWED = [
     ],
     ("LOG_LEVEL", "loud", "debug, info, warning, error or critical"),
     ("LOG_FORMAT", "xml", "logfmt or json"),
+    ("REDIS_SCRIPTS", "maybe", "on, off or auto"),
     ("ACCESS_LOG", "maybe", "on, off or without-keys"),
 ]
 
@@ -343,3 +344,20 @@ def test_two_settings_must_not_share_a_port(environ: dict[str, str], port: str, 
 )
 def test_settings_may_share_a_port_at_different_addresses(environ: dict[str, str]) -> None:
     load_settings({}, environ)
+
+
+@pytest.mark.parametrize(
+    ("environ", "refusal"),
+    [
+        ({}, ""),
+        ({"REDIS_SCRIPTS": "off"}, "scripts are turned off"),
+        ({"CLIENT_HOST": "::"}, "scripts are off, because this port is open beyond localhost without a token"),
+        ({"CLIENT_HOST": "::", "CLIENT_TOKEN_FILE": "tokens"}, ""),
+        ({"CLIENT_HOST": "::", "REDIS_SCRIPTS": "on"}, ""),
+    ],
+)
+def test_scripts_are_off_on_an_open_port_without_a_token(
+    environ: dict[str, str], refusal: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gossip.settings.find_spec", lambda _: True)  # as if lupa were installed
+    assert load_settings({}, environ).scripts_refusal.partition(";")[0] == refusal

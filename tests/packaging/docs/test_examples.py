@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from gossip.settings import SETTINGS, Setting
+from gossip.settings import SETTINGS
 from tests.packaging.docs.markdown import (
     API,
     CONFIGURATION,
@@ -26,8 +26,6 @@ from tests.packaging.docs.markdown import (
 from tests.support.nodes import ROOT
 
 OUTPUT_SECONDS = 30
-
-SIZES = ((2**30, "Gi"), (2**20, "Mi"), (2**10, "Ki"), (1, ""))
 """As settings may be written, the largest first."""
 
 
@@ -149,23 +147,6 @@ def test_every_command_is_tested() -> None:
     assert [command.endswith("-m pytest") for command in rest] == [True]  # .ci/run runs it
 
 
-def allowed(setting: Setting) -> str:
-    """Return what the page says about the values of a setting: the unit, and for numbers the range."""
-    unit, bounds = setting.type.unit, re.search(r"from (\S+) to (\d+)", setting.type.allowed)
-    if unit == "port" or not bounds:
-        return unit
-    least, most = bounds.groups()
-    if unit == "bytes":
-        least, most = (
-            next(f"{int(n) // size}{name}" for size, name in SIZES if int(n) % size == 0) for n in (least, most)
-        )
-    return f"{least} to {most} {unit}"
-
-
-def _shorten(count: int) -> str:
-    return next(f"{count // size}{name}" for size, name in SIZES if count % size == 0)
-
-
 def test_settings_tables_match_the_program() -> None:
     page = CONFIGURATION.read_text()
     cells = r" *([^|]*?) *\|" * 3
@@ -174,6 +155,7 @@ def test_settings_tables_match_the_program() -> None:
     assert "a flag in lower case with dashes, such as `--client-port`" in " ".join(page.split())
     assert {setting.flag for setting in SETTINGS} == {f"--{name.lower().replace('_', '-')}" for name, *_ in rows}
     for setting, (_, default, values, meaning) in zip(SETTINGS, rows, strict=True):
-        assert (values, meaning.replace("`", "").partition(". ")[0]) == (allowed(setting), setting.description)
+        assert values.replace("`", "") == setting.type.summary
+        assert meaning.replace("`", "").partition(". ")[0] == setting.description
         if setting.default:
             assert default == f"`{setting.default}`"
