@@ -90,7 +90,11 @@ class Executor:
         assert handler
         keys = {*map(database.key, args[command.keys])}
         if self.needs_reservation(atomicity, keys, is_long):
-            return Deferred(partial(self.run_atomically, keys, lambda draft: handler(database.on(draft), *args)))
+
+            def run_on(draft: Keyspace) -> Reply:
+                return finished(handler(database.on(draft), *args))
+
+            return Deferred(partial(self.run_atomically, keys, run_on))
         if atomicity is Atomicity.IF_WAITING:
             return handler(database, *args)
         with self._keyspace.transaction(keys, sizes={}, is_long=False):

@@ -78,7 +78,9 @@ local function encode(result, is_client_resp3, is_script_resp3)
   function add_value(value, depth)
     local kind = type(value)
     if kind == "string" then
-      add("$" .. #value .. "\r\n" .. value .. "\r\n")
+      add("$" .. #value .. "\r\n")
+      add(value)
+      add("\r\n")
     elseif kind == "number" then
       add(format(":%d\r\n", value))
     elseif kind == "table" and depth == MAX_DEPTH then

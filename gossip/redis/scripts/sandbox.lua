@@ -19,11 +19,11 @@ local SOURCE = "@user_script"
 local OUT_OF_MEMORY = "not enough memory" -- Lua's own message
 local HOOK_INSTRUCTIONS = 500
 local CHECK_CPU_SECONDS = 0.005 -- CPU time between two calls of `is_late`, which has to wait for the GIL
-local MAX_NESTED_CALLBACKS = 4 -- each level of string.gsub takes 9 KiB of stack
+local MAX_STACK_KIB = 48 -- for nested calls of pcall, gsub and sort; a thread's stack has at least 128 KiB
 local MAX_PATTERN_OPERATORS = 200
 
 -- The state of the current run
-local is_stopped, is_resp3, next_check, nested_callbacks, random_state
+local is_stopped, is_resp3, next_check, stack_kib, random_state
 
 -- Errors
 
@@ -69,15 +69,24 @@ local function free_bytes(needed)
   return free
 end
 
-local function after_pcall(callbacks, is_ok, ...)
+local function take_stack(kib)
+  if stack_kib + kib > MAX_STACK_KIB then raise("C stack overflow") end
+  stack_kib = stack_kib + kib
+end
+
+local function after_pcall(outer_stack_kib, is_ok, ...)
+  stack_kib = outer_stack_kib
   if is_ok then return true, ... end
   local problem = ...
   if is_stopped or problem == OUT_OF_MEMORY then stop() end
-  nested_callbacks = callbacks
   return false, type(problem) == "table" and type(rawget(problem, "err")) == "string" and problem.err or problem
 end
 
-local function safe_pcall(...) return after_pcall(nested_callbacks, pcall(...)) end
+local function safe_pcall(...)
+  local outer_stack_kib = stack_kib
+  take_stack(1)
+  return after_pcall(outer_stack_kib, pcall(...))
+end
 
 local function safe_xpcall(action, handler)
   local function handle(is_ok, ...)
@@ -87,15 +96,14 @@ local function safe_xpcall(action, handler)
   return handle(safe_pcall(action))
 end
 
--- Returns a version of a C function that calls back into the script, which can't be nested deeply.
-local function bound_nesting(action)
+-- Returns a version of a C function that calls back into the script, and meanwhile takes `kib` KiB of stack.
+local function bound_nesting(action, kib)
   local function leave(...)
-    nested_callbacks = nested_callbacks - 1
+    stack_kib = stack_kib - kib
     return ...
   end
   return function(...)
-    if nested_callbacks == MAX_NESTED_CALLBACKS then raise("calls of gsub and sort are nested too deeply") end
-    nested_callbacks = nested_callbacks + 1
+    take_stack(kib)
     return leave(action(...))
   end
 end
@@ -207,7 +215,7 @@ local safe_string = copy(string, {
   match = bound_pattern(match),
   gmatch = bound_pattern(string.gmatch),
   gfind = bound_pattern(string.gmatch),
-  gsub = bound_nesting(bound_pattern(gsub)),
+  gsub = bound_nesting(bound_pattern(gsub), 10),
   rep = function(text, count) return text == "" and "" or rep(text, count) end,
 })
 safe_string.dump = nil
@@ -229,7 +237,7 @@ local LIBRARIES = {
   redis = read_only(redis),
   cjson = read_only(cjson),
   string = read_only(safe_string),
-  table = read_only(copy(table, { sort = bound_nesting(sort) })),
+  table = read_only(copy(table, { sort = bound_nesting(sort, 4) })),
   math = read_only(copy(math, { random = random, randomseed = randomseed })),
 }
 
@@ -254,7 +262,7 @@ local function compile(sha, source)
 end
 
 local function run(sha, source, keys_and_args, is_client_resp3, seed)
-  is_resp3, nested_callbacks, next_check = false, 0, cpu_seconds() + CHECK_CPU_SECONDS
+  is_resp3, stack_kib, next_check = false, 0, cpu_seconds() + CHECK_CPU_SECONDS
   randomseed(seed)
   if not compiled[sha] then compile(sha, source) end
   local lists = resp.decode(keys_and_args, 1)

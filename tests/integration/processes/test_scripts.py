@@ -1,0 +1,183 @@
+"""A script can't exceed its limits, leave its sandbox, or stall the node, and its side effects happen once."""
+
+import hashlib
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import requests
+
+from tests.support.nodes import RunningNode, wait_until
+from tests.support.resp import Client, connected
+
+WRITE = "redis.call('SET', 'written', 1) redis.call('PUBLISH', 'c', 'lost') "
+SPIN = "local function spin() while true do end end "
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[RunningNode]:
+    with RunningNode("--redis-port=0", "--thread-stack-bytes=128Ki") as running:
+        yield running
+        assert running.process.poll() is None
+        assert "Traceback" not in running.log
+
+
+@pytest.fixture
+def client(node: RunningNode) -> Iterator[Client]:
+    with connected(node.redis_port) as connection:
+        connection.ask("FLUSHALL")
+        yield connection
+
+
+def code_of(reply: object) -> str:
+    return str(reply).partition(" ")[0]
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        SPIN + "while true do pcall(spin) end",
+        SPIN + "xpcall(spin, spin) return 1",
+        SPIN + "xpcall(error, spin) return 1",
+        "while true do pcall(redis.pcall, 'GET', 'k') end",
+    ],
+)
+def test_endless_script_is_stopped_and_writes_nothing(client: Client, script: str) -> None:
+    assert client.ask("EVAL", WRITE + script, 1, "written") == (
+        "-TIMEOUT the script was stopped after 0.5 s, and has written nothing; do less at once"
+    )
+    assert client.ask("EVAL", "return redis.call('EXISTS', 'written')", 0) == 0
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "return string.rep('x', 2^30)",
+        "local s = 'x' pcall(function() while true do s = s .. s end end) return 1",
+        "local s = 'x' xpcall(function() while true do s = s .. s end end, type) return 1",
+        "local t = {} for i = 1, 5000 do t[i] = ARGV[1] end return redis.pcall('MGET', unpack(t))",
+        "local t = {} for i = 1, 5000 do t[i] = 'big' end return #redis.pcall('MGET', unpack(t))",
+        "for i = 1, 5000 do redis.pcall('SET', i, ARGV[1]) end",
+        "for i = 1, 5000 do redis.pcall('PUBLISH', 'c', ARGV[1]:sub(1, 50000)) end",
+        "local t = {} for i = 1, 5000 do t[i] = redis.pcall('GET', 'big') .. i end",
+        "local t = {} for i = 1, 5000 do t[i] = ARGV[1] end return t",
+    ],
+)
+def test_script_that_takes_too_much_memory_is_stopped_and_writes_nothing(client: Client, script: str) -> None:
+    client.ask("SET", "big", bytes(10**6))
+    command = ("EVAL", WRITE + script, 2, "written", "big", bytes(10**6))
+    wait_until(lambda: code_of(client.ask(*command)) == "-OOM")  # a loaded machine may reach the time limit first
+    assert client.ask("KEYS", "*") == [b"big"]
+
+
+def test_stopped_script_fails_its_whole_transaction(client: Client) -> None:
+    commands = [("MULTI",), ("SET", "a", 1), ("EVAL", "while true do end", 0), ("EXEC",), ("GET", "a")]
+    *_, reply, value = client.pipeline(commands)
+    assert (code_of(reply), value) == ("-TIMEOUT", None)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "local function f() return 1 + f() end return f()",
+        "local function f() assert(pcall(f)) end f()",
+        "return setmetatable({}, {__index = function(t, k) redis.call('GET', 'k') return t[k + 1] end})[1]",
+        """
+        local t = setmetatable({}, {__index = function(t, k) return k > 170 and redis.call('KEYS', 1) or t[k + 1] end})
+        local function f(n) if n == 0 then error(t[1]) end string.gsub('a', 'a', function() f(n - 1) end) end f(4)
+        """,
+        "local function f() return tostring(setmetatable({}, {__tostring = f})) .. '' end f()",
+        "local function f() string.gsub('a', 'a', f) end f()",
+        "local function f() table.sort({1, 2}, f) end f()",
+        "return string.find(string.rep('a', 10^5), string.rep('a?', 10^5))",
+        "return unpack({}, -2^31, 2^31 - 1)",
+        "return " + "function() return " * 300,
+        "return " + "(" * 300,
+    ],
+)
+def test_deep_recursion_is_an_error_and_no_crash(client: Client, script: str) -> None:
+    assert code_of(client.ask("EVAL", script, 0)) == "-ERR"
+
+
+def test_script_reaches_no_code_loading_files_or_python(client: Client) -> None:
+    names = "python os io debug package require module load loadstring loadfile dofile getfenv setfenv"
+    for name in [*names.split(), "coroutine", "newproxy", "collectgarbage", "print"]:
+        assert f"nonexistent global variable '{name}'" in str(client.ask("EVAL", f"return {name}", 0))
+    hidden = "return {string.dump == nil, ('').dump == nil, not getmetatable(''), not getmetatable(_G)}"
+    assert client.ask("EVAL", hidden, 0) == [1, 1, 1, 1]
+    assert str(client.ask("EVAL", b"\x1bLuaQ\0\1\4\x08\4\x08\0", 0)).endswith("must be source code, not bytecode")
+
+
+def test_script_leaves_no_state_for_the_next(client: Client) -> None:
+    script = """
+        local seen = {rawget(_G, 'left') or 0, redis.left or 0, string[1] or 0, #KEYS, redis.call('GET', 'k') == false}
+        rawset(_G, 'left', 1) rawset(redis, 'left', 1) table.insert(string, 1) KEYS[1] = 1 redis.setresp(3)
+        rawset(redis, 'call', type)
+        return seen
+    """
+    assert client.pipeline([("EVAL", script, 0)] * 3) == [[0, 0, 0, 0, 1]] * 3
+
+
+def test_script_with_undeclared_keys_publishes_once_after_its_writes(node: RunningNode, client: Client) -> None:
+    script = "local n = redis.call('PUBLISH', 'c', 'm') redis.call('INCR', redis.call('INCR', 'a')) return n"
+    with connected(node.redis_port) as subscriber:
+        subscriber.ask("SUBSCRIBE", "c")
+        client.ask("EVAL", WRITE + "return string.rep('x', 2^30)", 0)
+        assert client.ask("EVAL", script, 0) == 1
+        assert client.pipeline([("MULTI",), ("PUBLISH", "c", "n"), ("EVAL", script, 0), ("EXEC",)])[3] == [1, 1]
+        client.ask("PUBLISH", "c", "end")
+        assert [subscriber.read()[2] for _ in range(4)] == [b"m", b"n", b"m", b"end"]
+    assert client.ask("MGET", "a", 1, 2) == [b"2", b"1", b"1"]
+
+
+def test_command_that_a_script_swallows_is_logged(node: RunningNode, client: Client) -> None:
+    assert client.ask("EVAL", "redis.pcall('ZADD', 'z', 1, 'a') return 1", 0) == 1
+    wait_until(lambda: 'msg="command refused" protocol=redis command=zadd error="UNSUPPORTED' in node.log)
+
+
+def test_script_cache_keeps_the_recently_used_scripts(client: Client) -> None:
+    used, unused = client.pipeline([("SCRIPT", "LOAD", "return 'used'"), ("SCRIPT", "LOAD", "return 'unused'")])
+    assert used == hashlib.sha1(b"return 'used'").hexdigest().encode()
+    for number in range(5):
+        client.pipeline([("SCRIPT", "LOAD", f"return {number} --" + "x" * 10**6), ("EVALSHA", used, 0)])
+    assert client.ask("SCRIPT", "EXISTS", used, unused) == [1, 0]
+    assert code_of(client.ask("EVALSHA", unused, 0)) == "-NOSCRIPT"
+
+
+def test_scripts_stuck_in_a_c_function_stall_neither_other_keys_nor_health_checks() -> None:
+    stuck = "redis.log(redis.LOG_WARNING, 'stuck') return string.find(string.rep('a', 9999), '.-.-.-.-.-.-b')"
+    with RunningNode("--redis-port=0") as node, ExitStack() as stack:
+        other, *callers = (stack.enter_context(connected(node.redis_port)) for _ in range(5))
+        callers[0].send([("EVAL", stuck, 1, "stuck")])
+        wait_until(lambda: "text=stuck" in node.log)
+        assert other.ask("EVAL", "return redis.call('INCR', KEYS[1])", 1, "n") == 1
+        for caller in callers[1:]:
+            caller.send([("EVAL", stuck, 0)])
+        wait_until(lambda: code_of(other.ask("EVAL", "return 1", 0)) == "-BUSY")
+        assert other.pipeline([("HSET", "h", "f", 1), ("GET", "n")]) == [1, b"1"]
+        assert requests.get(f"{node.health_url}/healthz", timeout=20).status_code == 200
+
+
+def test_concurrent_scripts_get_their_own_replies(node: RunningNode) -> None:
+    def count(key: int) -> list[object]:
+        with connected(node.redis_port) as client:
+            return client.pipeline([("EVAL", "return {KEYS[1], redis.call('INCR', KEYS[1])}", 1, f"own{key}")] * 30)
+
+    with ThreadPoolExecutor(8) as pool:
+        assert [*pool.map(count, range(8))] == [[[b"own%d" % key, n] for n in range(1, 31)] for key in range(8)]
+
+
+def test_lua_is_loaded_at_the_first_script() -> None:
+    with RunningNode("--redis-port=0") as node, connected(node.redis_port) as client:
+        maps = Path(f"/proc/{node.process.pid}/maps")
+        assert (client.ask("SET", "k", 1), "lua51" in maps.read_text()) == ("+OK", False)
+        assert (client.ask("EVAL", "return 1", 0), "lua51" in maps.read_text()) == (1, True)
+
+
+def test_bare_python_refuses_scripts_by_naming_the_extra() -> None:
+    with RunningNode("--redis-port=0", python_flags=["-S"]) as node, connected(node.redis_port) as client:
+        refusal = "-UNSUPPORTED scripts need the package lupa; install Gossipcar with its extra: pip install '.[lua]'"
+        commands = [("EVAL", "return 1", 0), ("EVALSHA", "0" * 40, 0), ("SCRIPT", "LOAD", ""), ("HSET", "h", "f", 1)]
+        assert client.pipeline(commands) == [refusal, refusal, refusal, 1]
