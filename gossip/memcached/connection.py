@@ -33,6 +33,7 @@ from gossip.service.services import Services
 from gossip.service.write_record import WAIT_SECONDS
 from gossip.settings import Settings
 from gossip.store.errors import StoreDraining, WriteRefused
+from gossip.sync.acks import Acks
 
 _MAX_WHOLE_BYTES = 8 * 2**20
 """The reply to a multi-key read is streamed, at the pace at which the client reads, if it has more bytes than this."""
@@ -137,7 +138,11 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         def run(keyspace: Keyspace) -> Reply:
             return cast(Reply, spec.run(Items(services, keyspace, self._items.outcomes), command, value))
 
-        return services.atomic.run(command.keys, run, wait=self._port.wait)
+        return services.atomic.run(command.keys, run, wait=self._port.wait, on_acks=self._on_acks)
+
+    def _on_acks(self, acks: Acks) -> None:
+        if not acks.is_enough:
+            self._port.report_missing_acks(1, acks.peers)
 
     def _require_bootstrap(self) -> None:
         """Blocks until the node has bootstrapped. Raises CommandError if the wait times out."""

@@ -1,12 +1,17 @@
 """The map API of a real cluster. `tests/unit/api` has the details of each endpoint."""
 
+import base64
+import json
+import socket
 import time
 from collections.abc import Iterator
 
 import pytest
 import requests
 
+from gossip.store.collection import Fields
 from tests.support.cluster import cluster
+from tests.support.fakes import receive_all
 from tests.support.nodes import RunningNode, wait_until
 
 MAX_VALUE = 200_000
@@ -76,3 +81,18 @@ def test_write_that_waits_for_all_is_at_all_nodes_when_it_is_acknowledged(nodes:
         response = requests.put(f"{nodes[0].url}/map?k=sure{number}&wait=all&timeout=10", data=b"v", timeout=15)
         assert (response.status_code, response.headers["Gossip-Confirmed"]) == (201, "2")
         assert [node.get(f"sure{number}") for node in nodes] == [b"sure%d=v\n" % number] * 3
+
+
+def test_pipelined_reads_of_a_large_hash_are_each_answered_once() -> None:
+    """A large hash makes the node restart the request on a worker thread."""
+    value = base64.b64encode(Fields.of({b"%d" % number: b"v" for number in range(5000)}).encoded).decode()
+    record = {"key": "hash", "base64": value, "contentType": "application/x-gossipcar-hash"}
+    expected = json.dumps({str(number): "v" for number in range(5000)}).encode()
+    with RunningNode() as node:
+        assert requests.post(f"{node.url}/import", json=record, timeout=TIMEOUT).status_code == 200
+        for paths in (["/map/hash", "/map/absent", "/map?k=hash"], ["/map/absent", "/map?k=hash", "/map/hash"]):
+            with socket.create_connection(("127.0.0.1", node.client_port), timeout=30) as client:
+                client.sendall("".join(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n" for path in paths).encode())
+                client.shutdown(socket.SHUT_WR)
+                received = receive_all(client)
+            assert (received.count(b"HTTP/1.1 "), received.count(expected)) == (3, 2)

@@ -3,6 +3,7 @@
 import pytest
 
 from gossip.atomic.errors import Unconfirmed
+from gossip.sync.acks import Acks
 from tests.support.atomic_stub import AtomicStub
 from tests.unit.api.api import Api
 from tests.unit.memcached.serving import replies_to
@@ -51,3 +52,10 @@ def test_failure_is_a_server_error_except_with_noreply() -> None:
     AtomicStub(api.services, Unconfirmed())
     replies = replies_to([b"add a 0 0 1 noreply\r\nx\r\nms a 1 ME\r\nx\r\nmn\r\n"], api=api, wait="all")
     assert replies == f"SERVER_ERROR {Unconfirmed()}\r\nMN\r\n".encode()
+
+
+def test_win_without_all_acks_is_stored_and_counted() -> None:
+    api = Api()
+    AtomicStub(api.services, acks=Acks(1, is_enough=False))
+    assert replies_to([b"add a 0 0 1\r\nx\r\n"], api=api, wait="all") == b"STORED\r\n"
+    assert api.services.metrics.unacked_writes.total == 1
