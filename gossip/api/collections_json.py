@@ -1,32 +1,28 @@
 """Shows the hashes and sets of Redis clients as JSON. HTTP clients never see their stored encoding, except in exports.
 
-- Read only: HTTP can overwrite, renew or delete a hash or set. Only an import can create one.
+- No edits: HTTP can overwrite, renew or delete a hash or set. Only an import can create one.
 - Off the event loop: decoding takes time and memory for each field, so a worker thread converts large collections.
 """
 
 import json
 from collections.abc import Iterable
+from os.path import commonprefix
 
 from gossip.http.response import HttpError
-from gossip.store.collection import (
-    MAX_JSON_GROWTH,
-    MIN_ATTRIBUTES_BYTES,
-    ValueType,
-    collection_attributes,
-    to_json,
-    type_of,
-)
+from gossip.store.collection import MAX_JSON_GROWTH, ValueType, collection_attributes, to_json, type_of
 from gossip.store.entry import Entry, content_type_of
 
 _MARKERS = {
     content_type_of(collection_attributes(value_type, expiry=0)) for value_type in (ValueType.HASH, ValueType.SET)
 }
 """The stored content types that mark a value as a hash or a set."""
+_MARKER_PREFIX = commonprefix([*_MARKERS])
 
 
 def is_collection(entry: Entry) -> bool:
     """Returns whether an entry's value is a hash or a set."""
-    return len(entry.attributes) >= MIN_ATTRIBUTES_BYTES and type_of(entry) is not ValueType.STRING
+    # Each read asks this, and searching the attributes is faster than decoding their content type.
+    return entry.attributes.find(_MARKER_PREFIX) >= 0 and type_of(entry) is not ValueType.STRING
 
 
 def refuse_marker(content_type: bytes) -> None:

@@ -96,7 +96,9 @@ def takes_large_value(services: ApiServices, request: Request) -> bool:
 
 def _response_bytes(entry: Entry | None) -> int:
     """Returns an upper bound in bytes for the body of the response that has an entry's value."""
-    return max_collection_bytes((entry,)) or len(entry.value or b"") if entry else 0
+    if entry is None:
+        return 0
+    return max_collection_bytes((entry,)) or len(entry.value or b"")
 
 
 def take_value(services: ApiServices, request: Request) -> Response:
