@@ -16,7 +16,7 @@ _MARKERS = {
     content_type_of(collection_attributes(value_type, expiry=0)) for value_type in (ValueType.HASH, ValueType.SET)
 }
 """The stored content types that mark a value as a hash or a set."""
-_MARKER_PREFIX = commonprefix([*_MARKERS])
+_MARKER_PREFIX = commonprefix([*_MARKERS])  # noqa: RUF071 (these are not paths)
 
 
 def is_collection(entry: Entry) -> bool:
