@@ -15,9 +15,7 @@ from tests.support.releases import RELEASES, write_release
 TAGS = {version: f"gossipcar:{version}" for version in RELEASES}
 """The image of each release. `gossipcar:latest` is today's."""
 
-OWNER = "owner"
-"""The account that the tests write for `OWNER` in the docs."""
-PUBLISHED = f"ghcr.io/{OWNER}/gossipcar:{__version__}"
+PUBLISHED = f"registry.example.com/gossipcar:{__version__}"
 """Today's image under the name in the docs. It is loaded into the machines, so nothing is pulled."""
 
 PAUSE = 'FROM gossipcar:latest\nENTRYPOINT ["python", "-ISc", "import signal; signal.pause()"]\n'

@@ -10,10 +10,9 @@ import yaml
 
 from tests.packaging.manifests.documented import (
     HELM_TEMPLATE,
-    HELM_VALUES,
     README_COMMANDS,
     README_KUSTOMIZATION,
-    local_repository,
+    copy_components,
     write_chart,
 )
 from tests.packaging.manifests.manifest import KUSTOMIZE, helm
@@ -21,7 +20,7 @@ from tests.support.nodes import ROOT
 from tests.support.releases import write_release
 from tests.system.kubernetes.application import NAME, Application, kubectl, manifest, wait_until
 from tests.system.kubernetes.conftest import switch_dns
-from tests.system.kubernetes.images import OWNER, PUBLISHED, TAGS
+from tests.system.kubernetes.images import PUBLISHED, TAGS
 
 CREATE_SECRET, APPLY = README_COMMANDS
 
@@ -43,14 +42,14 @@ MISSING = "$-1"
 
 
 class Namespace:
-    """A namespace, and a shell in which the README's commands use that namespace and this checkout's components."""
+    """A namespace, and a shell in which the README's commands use that namespace."""
 
     def __init__(self, application, folder):
         self.name, self.run, self.folder = application.namespace, application.run, folder
         config = folder / "kubeconfig"
         config.write_text(kubectl("config", "view", "--raw", "--minify"))
         kubectl(f"--kubeconfig={config}", "config", "set-context", "--current", f"--namespace={self.name}")
-        self._environ = {**os.environ, **local_repository(folder / "repository", OWNER), "KUBECONFIG": str(config)}
+        self._environ = {**os.environ, "KUBECONFIG": str(config)}
 
     def shell(self, command, folder=""):
         subprocess.run(["bash", "-c", command], cwd=self.folder / folder, env=self._environ, check=True, timeout=120)
@@ -62,8 +61,9 @@ class Namespace:
         spec = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
         deployment = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec}
         (self.folder / name).mkdir()
+        copy_components(self.folder / name)
         (self.folder / name / "deployment.yaml").write_text(yaml.safe_dump(deployment))
-        kustomization = README_KUSTOMIZATION.replace("OWNER", OWNER).replace("shop", name)
+        kustomization = README_KUSTOMIZATION.replace("shop", name)
         (self.folder / name / "kustomization.yaml").write_text(kustomization)
         self.shell("kubectl apply -f deployment.yaml", name)
         self.wait(name)
@@ -118,7 +118,7 @@ def test_install_without_a_secret_or_a_named_map_starts_beside_the_documented_on
     namespace.deploy_without_sidecar("wiki", replicas=1)
     path = namespace.folder / "wiki" / "kustomization.yaml"
     lines = path.read_text().splitlines(keepends=True)
-    path.write_text("".join(line for line in lines if "/own-map?" not in line and "/secret?" not in line))
+    path.write_text("".join(line for line in lines if not line.endswith(("/own-map\n", "/secret\n"))))
     namespace.shell(APPLY, "wiki")
     namespace.wait("wiki")
     assert namespace.sessions("wiki") == [MISSING]
@@ -126,10 +126,9 @@ def test_install_without_a_secret_or_a_named_map_starts_beside_the_documented_on
 
 
 def test_two_helm_releases_in_one_namespace_have_separate_maps(namespace, tmp_path):
-    env = [{"name": "REDIS_URL", "value": "redis://localhost:6379"}]
-    lines = ["image: gossipcar:latest", "imagePullPolicy: IfNotPresent", f"command: {json.dumps(IDLE)}", f"env: {env}"]
+    lines = ["image: gossipcar:latest", "imagePullPolicy: IfNotPresent", f"command: {json.dumps(IDLE)}"]
     template = HELM_TEMPLATE.replace("image: shop:1", "\n          ".join(lines)).replace("replicas: 3", "replicas: 2")
-    chart = write_chart(tmp_path, template, HELM_VALUES.replace("OWNER", OWNER))
+    chart = write_chart(tmp_path, template)
     for release in ("red", "blue"):
         helm("install", release, chart, "-n", namespace.name)
     namespace.wait("red", "blue")
