@@ -23,6 +23,7 @@ from gossip.service.keys import check_key, is_internal, is_valid
 from gossip.service.write_record import WriteRecord
 from gossip.store.entry import Entry, expiry_of, has_value, write_of
 from gossip.store.errors import ConditionFailed, StoreDraining
+from gossip.store.eviction import FLUSH_KEY
 from gossip.store.merkle import LEAVES
 from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
 from gossip.store.store import Condition, Store
@@ -371,7 +372,7 @@ class Keyspace:
         """Deletes all cache entries (values that LRU may evict) at once, without a tombstone for each. May block."""
         with self._locks.reserve(None):
             self._store.flush_cache()
-        self._record_write(())
+        self._record_write((FLUSH_KEY,))
 
     def _record_write(self, keys: Collection[bytes]) -> None:
         if self._record:

@@ -56,7 +56,7 @@ class WriteRecord:
         """The hybrid logical clock's timestamp up to which all peers have acked all writes of this client."""
 
     def add(self, keys: Iterable[bytes]) -> None:
-        """Records one write of these keys. A flush of the cache has no keys."""
+        """Records one write of these keys."""
         self.count += 1
         for key in keys:
             self._pending[key] = None

@@ -27,6 +27,7 @@ Invariants:
 
 import time
 from collections import deque
+from collections.abc import Iterable
 
 from gossip.clock import MICROS
 from gossip.store.capacity import Capacity
@@ -77,7 +78,7 @@ REMEMBERED_PROMOTIONS = 30_000
 then learns that a peer had flushed the cache, it deletes the entries that survived only by a promotion. They take 4
 MiB."""
 
-_FLUSH_KEY = b"\0!"
+FLUSH_KEY = b"\0!"
 """The internal key under which a node writes a tombstone to announce that it has flushed the cache."""
 
 _EXPIRED_LONG_AGO = encode_attributes(expiry=1)
@@ -267,12 +268,12 @@ class LruEvictor:
         self.watermark = self.flushed_until = until
         self._update_is_flushing()
         # Peers learn the time of a cache flush with a replication message, and such a message needs an entry to carry.
-        self._table.write(_FLUSH_KEY, value=None, attributes=_EXPIRED_LONG_AGO)
+        self._table.write(FLUSH_KEY, value=None, attributes=_EXPIRED_LONG_AGO)
         return True
 
     def on_internal_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
         """Notes a peer's cache flush when the internal entry that announces the flush is stored."""
-        if key == _FLUSH_KEY and new and new.origin != self._table.node_id:
+        if key == FLUSH_KEY and new and new.origin != self._table.node_id:
             self._peer_flush = new
 
     def _undo_promotions(self) -> None:
@@ -319,12 +320,15 @@ class LruEvictor:
 
     # Input from peers
 
-    def adopt_watermark(self, watermark: int, legacy_until: int, latest_time: int) -> None:
+    def adopt_watermark(
+        self, watermark: int, legacy_until: int, latest_time: int, entries: Iterable[tuple[bytes, Entry]] = ()
+    ) -> None:
         """Adopts a peer's eviction `watermark`: cache entries last used up to that time are evicted or flushed.
 
         Eviction stays off until `legacy_until`, because a node of a release without eviction was seen. `latest_time` is
         the greatest timestamp that the peer knows. If it is too far in the future, the peer's clock is wrong and its
-        watermark is ignored. All three are in microseconds since the Unix epoch. Takes the lock itself.
+        watermark is ignored. All three are in microseconds since the Unix epoch. `entries` are those of the peer's
+        message, which may announce a flush. Takes the lock itself.
         """
         table, clock, lru = self._table, self._table.clock, self._lru
         was_partitioned, self.watermark_heard_at = self._is_partitioned, clock.monotonic()
@@ -343,7 +347,8 @@ class LruEvictor:
             # `watermark` is the time up to which the peer has removed cache entries. Eviction always picks some entry's
             # last-use time, so any other time may be a cache flush, unless an old release has turned eviction off.
             may_be_flush = clock.latest >= lru.legacy_until and not lru.by_use.has(watermark)
-        is_flush = may_be_flush and latest_time - watermark < FLUSH_MICROS
+        is_announced = any(key == FLUSH_KEY and entry.stamp > watermark for key, entry in entries)
+        is_flush = may_be_flush and (is_announced or latest_time - watermark < FLUSH_MICROS)
         if not was_partitioned and not is_flush:
             self._promote_until(watermark)
         with table.lock:

@@ -150,7 +150,7 @@ class AntiEntropy:
             result.peer = reply.sender
             result.refused_by_peer += reply.refused
             self._store.clock_repair.repair(reply.sender.time)
-            if self._merge_watermarks(reply.sender):
+            if self._merge_watermarks(reply):
                 return True
             merged, is_stale = self._merge(reply)
             result.merged += merged
@@ -170,7 +170,7 @@ class AntiEntropy:
         OtherCluster."""
         sender = message.sender
         self._store.clock_repair.repair(sender.time)
-        self._merge_watermarks(sender)
+        self._merge_watermarks(message)
         merged, is_stale = self._merge(message)
         started = self._store.clock.latest
         reply = self._answer(message, merged, is_stale)
@@ -201,7 +201,7 @@ class AntiEntropy:
         The ack has no fingerprint and describes no differences. Pushes are so frequent that hashing and comparing would
         take most of the CPU time, so that work is left to gossip rounds.
         """
-        self._merge_watermarks(message.sender)
+        self._merge_watermarks(message)
         merged, _ = self._merge(message)
         return self._cached_ack(self._store.draining, sum(merged.refused.values())), merged
 
@@ -251,13 +251,14 @@ class AntiEntropy:
         gc_watermark = self._store.tombstones.gc_watermark if sender.gc_watermark else 0
         return self.staleness.is_stale(sender.sync_window, gc_watermark)
 
-    def _merge_watermarks(self, sender: NodeMeta) -> bool:
+    def _merge_watermarks(self, message: Message) -> bool:
         """Adopts a peer's watermarks, the times up to which it has evicted cache entries and dropped tombstones, and
         checks whether this node is stale compared with the peer.
 
         Returns whether this node was stale (out of sync for so long that it may have missed deletes) and has dropped
         its old entries. Raises OtherCluster.
         """
+        sender = message.sender
         if sender.cluster != self._cluster:
             names = " and ".join(sorted((repr(sender.cluster), repr(self._cluster))))
             raise OtherCluster(f"the nodes belong to different clusters, {names}; {OTHER_CLUSTER_ADVICE}")
@@ -268,7 +269,7 @@ class AntiEntropy:
             # (`max_value_bytes` is 0) don't say it in any release, and so suspend nothing.
             lacks_eviction = sender.time != 0 and sender.max_value_bytes != 0
             eviction = EvictionWatermark(until=0, legacy_until=NEVER if lacks_eviction else 0)
-        self._store.cache.adopt_watermark(eviction.until, eviction.legacy_until, sender.latest_time)
+        self._store.cache.adopt_watermark(eviction.until, eviction.legacy_until, sender.latest_time, message.entries)
         gc = sender.gc_watermark
         if gc is None:
             # A sender that says when it last synced, but not how far it has dropped tombstones, runs release 0.2.0.

@@ -52,7 +52,7 @@ def test_every_write_waits_once_for_peers(protocol: str, write: str) -> None:
     ((keys, wanted, seconds),) = api.waits
     assert (wanted, seconds) == ("all", 1.0)
     is_flush_without_tombstones = (protocol, write) == ("memcached", "flush")
-    assert keys[:1] == ([] if is_flush_without_tombstones else [b"k"])
+    assert keys[:1] == [b"\0!" if is_flush_without_tombstones else b"k"]  # the announcement of the flush, or the key
 
 
 def test_increment_sends_the_shard_that_it_has_changed(protocol: str) -> None:
