@@ -119,7 +119,9 @@ class Executor:
         Blocks. `command` may be called several times, so it must change nothing but the draft. Raises WriteRefused.
         """
         try:
-            return self._atomic.run(keys, command, wait=self._port.wait, on_acks=self._on_acks)
+            return self._atomic.run(
+                keys, command, wait=self._port.wait, on_acks=self._on_acks, on_unacked=self._keyspace.note_unacked
+            )
         except AtomicFailed as failure:
             raise _error_for_failure(failure) from None
 

@@ -95,11 +95,13 @@ class AtomicCommands:
         *,
         wait: str,
         on_acks: Callable[[Acks], object] | None = None,
+        on_unacked: Callable[[Collection[bytes]], object] | None = None,
     ) -> T:
         """Returns the result of `command`, which runs while no other atomic command of any node uses its keys.
 
-        Blocks until the peers have acked the command's writes; `on_acks` gets their count. The node must have
-        bootstrapped. `wait` is `majority`; any other value means `all`.
+        Blocks until the peers have acked the command's writes; `on_acks` gets their count. If any peer's ack is
+        missing, `on_unacked` gets the command's keys. The node must have bootstrapped. `wait` is `majority`; any other
+        value means `all`.
 
         The command may be called several times, as when it uses keys beyond `keys`, and only the last call's writes are
         stored. So it must have no other side effects. If it raises, nothing is written. Raises AtomicFailed, StoreFull
@@ -107,7 +109,7 @@ class AtomicCommands:
         """
         started, outcome = time.monotonic(), "ok"
         try:
-            result, acks = self._run_with_all_keys(keys, command, wait == "majority", started + RESERVE_SECONDS)
+            result, acks, keys = self._run_with_all_keys(keys, command, wait == "majority", started + RESERVE_SECONDS)
         except (KeysBusy, NoMajority, Unconfirmed) as error:
             outcome = _OUTCOMES[type(error)]
             raise
@@ -116,6 +118,8 @@ class AtomicCommands:
             self._metrics.atomic_seconds.add(time.monotonic() - started)
         if on_acks:
             on_acks(acks)
+        if on_unacked and acks.peers < self._node.peers.size():
+            on_unacked(keys)
         return result
 
     def _run_with_all_keys(
@@ -124,8 +128,11 @@ class AtomicCommands:
         command: Callable[[Keyspace], T],
         needs_majority: bool,
         deadline: float,
-    ) -> tuple[T, Acks]:
-        """Runs the command, and again with more keys each time that it uses one that is not reserved."""
+    ) -> tuple[T, Acks, Collection[bytes]]:
+        """Runs the command, and again with more keys each time that it uses one that is not reserved.
+
+        Returns the command's result, the peers' acks, and the keys that were reserved in the end.
+        """
         store = self._node.store
 
         def on_draft(draft: Draft) -> T:
@@ -140,7 +147,7 @@ class AtomicCommands:
             coordinator = Coordinator(self._node, reserved, on_draft, needs_majority, deadline)
             try:
                 with self._queue.turn(reserved, deadline), self._isolate_if_alone(reserved):
-                    return self._runner.run(coordinator.run())
+                    return (*self._runner.run(coordinator.run()), reserved)
             except MoreKeysNeeded as needed:
                 reserved = [*reserved, *needed.keys]
         raise TooManyKeys("the command uses other keys each time that it runs; pass all its keys as arguments")

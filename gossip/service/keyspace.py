@@ -99,6 +99,11 @@ class Keyspace:
         """
         return Keyspace(self._store, self._bootstrap, self._locks, record)
 
+    def note_unacked(self, keys: Iterable[bytes]) -> None:
+        """Notes that some peer lacks the client's atomic write of these keys, so that Redis' WAIT sends it again."""
+        if self._record:
+            self._record.add_unacked(keys)
+
     # Reading
 
     def get(self, key: bytes, touch: bool = True) -> Entry | None:

@@ -128,6 +128,10 @@ class WriteRecord:
         """Notes that the client's new writes need no acks, as the node has no peers. Later peers will copy them."""
         self._pending.clear()
 
+    def add_unacked(self, keys: Iterable[bytes]) -> None:
+        """Notes a write of these keys that was replicated by other means, and that some peer has not acked."""
+        self._note_unacked(keys, acked_by=frozenset())
+
     def _note_unacked(self, keys: Iterable[bytes], acked_by: frozenset[int]) -> None:
         self._have_all = _common(self._have_all, acked_by)
         for key in keys:

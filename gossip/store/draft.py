@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from gossip.store.entry import Entry, has_value, split_attributes
-from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange
+from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
 from gossip.store.pn_counter import integer_of
 from gossip.store.store import Condition, Store
 
@@ -33,6 +33,8 @@ class _Key:
     written_at: int
     """The timestamp of the key's last write or delete before the draft began."""
     is_overwritten: bool = False
+    written_bytes: int = 0
+    """The length of the last value that the command has written under the key."""
     replays: list[Callable[[Condition], object]] = field(default_factory=list)
     """The increments and TTL changes to make on the store. Each takes the condition under which it is made."""
 
@@ -46,6 +48,8 @@ class Draft:
         self._stamp = stamp
         self._now = store.clock.wall()
         self._keys = {key: self._read(key) for key in keys}
+        self._written_bytes = 0
+        """Bytes of the values that the command has written. A few commands such as COPY can make many."""
         self.other_keys: list[bytes] = []
         """The keys that the command has used although the snapshot lacked them."""
 
@@ -76,8 +80,15 @@ class Draft:
         return not self._use(key).is_overwritten and key in self._store.counter_keys
 
     def write(self, key: bytes, value: bytes, attributes: bytes, condition: Condition | None) -> tuple[Entry, bool]:
-        """Writes a value. Returns the new entry, and whether the key had no value before. Raises ConditionFailed."""
+        """Writes a value. Returns the new entry, and whether the key had no value before.
+
+        Raises ConditionFailed, or StoreFull if the command's values alone exceed the store's limit.
+        """
         state = self._use(key, condition)
+        written_bytes = self._written_bytes + len(value) - state.written_bytes
+        if written_bytes > self._store.limits.store_bytes:
+            raise StoreFull
+        self._written_bytes, state.written_bytes = written_bytes, len(value)
         is_new, entry = state.entry is None, Entry(self._stamp, self._store.node_id, value, attributes)
         self._overwrite(state, entry)
         return entry, is_new

@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from gossip.address import Address
 from gossip.atomic.errors import KeysBusy, TooManyKeys
 from gossip.atomic.local_queue import LocalQueue
 from gossip.atomic.reservations import MAX_RESERVED_KEYS, Holder, Reservations
@@ -142,3 +143,23 @@ def test_reservations_of_dead_coordinators_end_and_take_bounded_memory():
     assert (reservations.floor, reservations.release([b"0"], dead)) == (500, False)
     clock.now += 2
     assert reservations.reserve([b"new"], other)
+
+
+def test_draft_holds_no_more_than_the_store():
+    def command(draft):
+        for _ in range(3):
+            draft.put(b"a", b"x" * 600)
+        with pytest.raises(StoreFull):
+            draft.put(b"b", b"x" * 600)
+
+    api = Api(limits=StoreLimits(store_bytes=1000))
+    run(api, [b"a", b"b"], command)
+    assert items_of(api.store) == {b"a": b"x" * 600}
+
+
+def test_wait_sends_an_atomic_write_that_a_peer_has_not_acked():
+    api = Api(peers=[Address("10.0.0.2", 1)])
+    record = api.services.new_write_record()
+    keyspace = api.services.keyspace.recording(record)
+    api.services.atomic.run([b"a"], lambda draft: draft.put(b"a", b"1"), wait="all", on_unacked=keyspace.note_unacked)
+    assert (record.replicate_all(peers=1, seconds=0.1), api.waits[0][0]) == (0, [b"a"])
