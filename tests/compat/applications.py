@@ -3,6 +3,7 @@
 Each application is source code with a `{settings}` placeholder, which a test fills from `docs/redis-memcached.md`.
 """
 
+import socket
 import subprocess
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -116,25 +117,33 @@ class Pods:
 
 
 @contextmanager
-def running(command: list[str], port: int, what: str) -> Iterator[str]:
-    """Starts an application, waits until it serves `port`, and yields its URL. `what` names it in errors."""
-    environ = {"PATH": "/usr/local/bin:/usr/bin:/bin", "SESSION_SECRET": "secret"}
-    process = subprocess.Popen(command, env=environ)
-    url = f"http://127.0.0.1:{port}"
+def listening(command: list[str], port: int, **variables: str) -> Iterator[str]:
+    """Starts an application with these environment variables, waits until it listens on `port`, and yields its URL."""
+    process = subprocess.Popen(command, env={"PATH": "/usr/local/bin:/usr/bin:/bin", **variables})
 
-    def answers() -> bool:
+    def is_up() -> bool:
         assert process.poll() is None
-        try:
-            return requests.get(f"{url}/user", timeout=10).text == "anonymous"
-        except requests.ConnectionError:
-            return False
+        return is_listening(port)
 
     try:
-        wait_until(answers, what=what)
-        yield url
+        wait_until(is_up, what=command[0])
+        yield f"http://127.0.0.1:{port}"
     finally:
         process.kill()
         process.wait()
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextmanager
+def running(command: list[str], port: int, what: str) -> Iterator[str]:
+    """Starts an application, waits until it serves sessions, and yields its URL. `what` names it in errors."""
+    with listening(command, port, SESSION_SECRET="secret") as url:
+        wait_until(lambda: user(url, {}) == "anonymous", what=what)
+        yield url
 
 
 def log_in(url: str, name: str) -> Mapping[str, str]:

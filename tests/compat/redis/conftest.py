@@ -5,7 +5,7 @@ Redis server stands in for all three: a test that fails then expects something t
 """
 
 import os
-import socket
+import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,9 +14,10 @@ from pathlib import Path
 import pytest
 
 from gossip.commands.demo.nodes import free_ports
+from tests.compat.applications import is_listening
 from tests.support.cluster import cluster
 from tests.support.nodes import ROOT, RunningNode, wait_until
-from tests.support.programs import program
+from tests.support.programs import program, run
 from tests.support.resp import Servers
 
 TARGET = os.environ.get("REDIS_TEST_TARGET", str(ROOT))
@@ -63,19 +64,23 @@ def reference() -> Iterator[Servers]:
         yield Servers((port, port, port), is_redis=True)
 
 
+@pytest.fixture(scope="session")
+def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder in which programs find the npm packages."""
+    folder = tmp_path_factory.mktemp("npm")
+    shutil.copy(Path(__file__).with_name("package.json"), folder)
+    run(program("npm"), "install", "--silent", "--no-audit", "--no-fund", f"--prefix={folder}", seconds=300)
+    return folder
+
+
 @contextmanager
 def _redis_server() -> Iterator[int]:
     (port,) = free_ports(1)
     options = ["--bind", "127.0.0.1", "--port", str(port), "--save", "", "--appendonly", "no"]
     server = subprocess.Popen([program("redis-server"), *options], stdout=subprocess.DEVNULL)
     try:
-        wait_until(lambda: _is_listening(port), what="Redis")
+        wait_until(lambda: is_listening(port), what="Redis")
         yield port
     finally:
         server.terminate()
         server.wait()
-
-
-def _is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0

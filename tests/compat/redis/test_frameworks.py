@@ -2,7 +2,6 @@
 
 import asyncio
 import select
-import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -16,18 +15,9 @@ from tests.compat.memcached.test_django import run_django_tests
 from tests.compat.redis.applications import application, settings
 from tests.packaging.docs.test_recipes import Application
 from tests.support.nodes import RunningNode, wait_until
-from tests.support.programs import program, run
+from tests.support.programs import program
 
 WITH_SESSIONS = ["Django", "Flask", "Express", "PHP"]
-
-
-@pytest.fixture(scope="module")
-def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder in which programs find the npm packages."""
-    folder = tmp_path_factory.mktemp("npm")
-    shutil.copy(Path(__file__).with_name("package.json"), folder)
-    run(program("npm"), "install", "--silent", "--no-audit", "--no-fund", f"--prefix={folder}", seconds=300)
-    return folder
 
 
 @pytest.fixture(scope="module")
