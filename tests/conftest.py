@@ -1,4 +1,4 @@
-"""The option `--full`, the folders' names of release 0.5, and the rule that no test may be skipped in CI."""
+"""The options `--full` and `--half`, the folders' names of release 0.5, and the rule that CI skips no test."""
 
 import os
 import re
@@ -19,6 +19,15 @@ _MOVED = {
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--full", action="store_true", help="try all seeds, inputs and earlier releases")
+    parser.addoption("--half", type=int, choices=(1, 2), help="run every other test, from the first or the second on")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if half := config.getoption("--half"):
+        # Sorted, so that two processes divide the tests alike even if they collect them in different orders.
+        chosen = {*sorted(item.nodeid for item in items)[half - 1 :: 2]}
+        items[:] = [item for item in items if item.nodeid in chosen]
 
 
 @pytest.fixture(scope="session")

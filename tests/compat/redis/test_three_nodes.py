@@ -214,13 +214,11 @@ def test_node_that_was_paused_does_not_serve_a_deleted_session(own_nodes: list[R
 @pytest.mark.parametrize(
     "call",
     [
-        "eval('return 1')",
-        "hSet('h', 'field', 1)",
-        "sAdd('s', 1)",
         "lPush('l', 1)",
-        "incrByFloat('n', 1.5)",
-        "watch('k')",
-        "rawCommand('GETDEL', 'k')",
+        "zAdd('z', 1, 'a')",
+        "xAdd('x', '*', ['field' => 1])",
+        "setBit('b', 0, true)",
+        """eval('return redis.call("ZADD", KEYS[1], 1, "a")', ['z'], 1)""",
     ],
 )
 def test_phpredis_throws_for_an_unsupported_command(nodes: list[RunningNode], call: str) -> None:
@@ -231,44 +229,41 @@ def test_phpredis_throws_for_an_unsupported_command(nodes: list[RunningNode], ca
 def test_each_unsupported_command_is_logged_once(nodes: list[RunningNode]) -> None:
     node, since = nodes[2], len(nodes[2].log)
     with connected(node.redis_port) as client:
-        for words in (("EVALSHA", "0" * 40, 0), ("HGET", "h", "field"), ("ZADD", "z", 1, "a")):
+        for words in (("LPUSH", "l", "a"), ("XLEN", "x"), ("ZADD", "z", 1, "a")):
             assert {reply.split()[0] for reply in client.pipeline([words] * 100)} == {"-UNSUPPORTED"}
             wait_for_warning(node, since, words[0])
     assert len(node.log[since:].splitlines()) < 10
 
 
-@pytest.mark.parametrize("scan", ["hScan", "sScan", "zScan"])
-def test_refused_scan_does_not_shift_the_replies_of_phpredis(
-    nodes: list[RunningNode], pods: list[redis.Redis], scan: str
-) -> None:
+def test_refused_scan_does_not_shift_the_replies_of_phpredis(nodes: list[RunningNode], pods: list[redis.Redis]) -> None:
     pods[0].mset({"a": "value of a", "b": "value of b", "c": "value of c"})
-    code = f"""
+    code = """
         $cursor = null;
-        try {{ $redis->{scan}('tags', $cursor); }} catch (RedisException $error) {{}}
-        foreach (['a', 'b', 'c'] as $key) {{
-            try {{ $result[$key] = $redis->get($key); }} catch (RedisException $error) {{ $result[$key] = 'thrown'; }}
-        }}
+        try { $redis->zScan('tags', $cursor); } catch (RedisException $error) {}
+        foreach (['a', 'b', 'c'] as $key) {
+            try { $result[$key] = $redis->get($key); } catch (RedisException $error) { $result[$key] = 'thrown'; }
+        }
     """
     for key, value in php(nodes[0].redis_port, code).items():
         assert value in (f"value of {key}", "thrown")
     with connected(nodes[0].redis_port) as client:
-        assert client.ask(scan, "tags", 0).startswith("-UNSUPPORTED ")
+        assert client.ask("ZSCAN", "tags", 0).startswith("-UNSUPPORTED ")
         assert client.stream.read(1) == b""
 
 
-@pytest.mark.parametrize("between", [None, "UNWATCH", "RESET"])
-def test_exec_is_aborted_after_a_refused_watch(
-    nodes: list[RunningNode], pods: list[redis.Redis], between: str | None
+# WATCH
+
+
+@pytest.mark.parametrize(("between", "reply"), [("PING", None), ("UNWATCH", [6]), ("RESET", [6])])
+def test_exec_fails_if_another_pod_has_written_a_watched_key(
+    servers: Servers, pods: list[redis.Redis], between: str, reply: list[int] | None
 ) -> None:
-    transaction = [("MULTI",), ("INCR", "n"), ("EXEC",)]
-    with connected(nodes[0].redis_port) as client:
-        assert client.ask("WATCH", "db1:n").startswith("-UNSUPPORTED ")
-        if between:
-            client.ask(between)
-        else:
-            assert str(client.pipeline(transaction)[2]).startswith("-EXECABORT ")
-        assert client.pipeline(transaction) == ["+OK", "+QUEUED", [1]]
-    assert [pod.get("n") for pod in pods] == [b"1"] * 3
+    with connected(servers.ports[0]) as client:
+        assert client.ask("WATCH", "n") == "+OK"
+        pods[1].set("n", 5)
+        client.ask(between)
+        assert client.pipeline([("MULTI",), ("INCR", "n"), ("EXEC",)]) == ["+OK", "+QUEUED", reply]
+    assert [pod.get("n") for pod in pods] == [b"6" if reply else b"5"] * 3
 
 
 # Backpressure
