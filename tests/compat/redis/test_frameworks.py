@@ -154,11 +154,10 @@ app.use(limiter);
 app.get("/", (request, response) => response.end());
 app.listen(0, "127.0.0.1", function () { console.log(JSON.stringify(this.address().port)); });
 """
-    start = 'import { rateLimit } from "express-rate-limit";\n'
     with ExitStack() as stack:
         urls = []
         for node in pods.nodes:
-            running = Application("js", node, "Rate limits in Express", start + ask, packages)
+            running = Application("js", node, "Rate limits in Express", ask, packages)
             stack.enter_context(running)
             urls.append(f"http://127.0.0.1:{running.read()}")
         statuses = [requests.get(url, timeout=10).status_code for url in urls * 10]
