@@ -23,7 +23,7 @@ from gossip.redis.key_commands import KEY_COMMANDS
 from tests.compat.redis import forms
 from tests.compat.redis.comparison import describe, find_difference, shrink
 from tests.compat.redis.races import Race, Round
-from tests.compat.redis.sequences import KINDS, PODS, Command, Generator, Step
+from tests.compat.redis.sequences import KINDS, PODS, Command, Generator, Key, Step
 from tests.support.resp import Servers
 
 FIRST_SEED = int(os.environ.get("DIFFERENTIAL_SEED", "0"))
@@ -82,6 +82,14 @@ def test_sequences_give_the_replies_and_the_state_of_redis(servers: Servers, ref
 def test_each_form_treats_each_type_as_redis_does(servers: Servers, reference: Servers, setup: str) -> None:
     for seed in seeds(1):
         _compare(seed, [*Generator(seed).every_form(forms.SETUPS[setup])], servers, reference)
+
+
+def test_value_that_another_pod_has_read_stays_flushed(servers: Servers, reference: Servers) -> None:
+    steps = []
+    for key in (Key(f"k{number}") for number in range(20)):
+        commands = (1, "SETEX", key, "900", "x"), (0, "GET", key), (2, "FLUSHALL"), (2, "INCR", key), (0, "GET", key)
+        steps += [Command(pod, len(steps) + index, tuple(args)) for index, (pod, *args) in enumerate(commands)]
+    _compare(FIRST_SEED, steps, servers, reference)
 
 
 def test_default_run_sends_every_data_command() -> None:
