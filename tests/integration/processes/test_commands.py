@@ -196,7 +196,7 @@ def test_token_file_gives_the_token(content: str, tmp_path: Path) -> None:
     [
         (["get"], ["usage: gossipcar.py get [-h] [--url URL] [--token-file FILE] [--json]", "0 done; 1 no key has"]),
         (["doctor"], ["Exit status: 0 nothing is wrong; 1 a check", "--client-port"]),
-        (["demo"], ["Type k 3 and Enter"]),
+        (["demo"], ["Type help and Enter"]),
     ],
 )  # fmt: skip
 def test_help_describes_the_command(run: Run, command: list[str], excerpts: list[str]) -> None:
