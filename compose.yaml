@@ -10,8 +10,8 @@ services:
     environment:
       # Docker's DNS returns the addresses of all containers of this service, so nodes find each other.
       SERVICE_DNS_NAME: node
-      # Docker can't publish ports of a container's loopback interface. Other containers in this network can use the map,
-      # too, so don't add containers that you don't trust.
+      # Docker can't publish ports of a container's loopback interface. Other containers in this network can use the
+      # map, too, so don't add containers that you don't trust.
       CLIENT_HOST: 0.0.0.0
       # The Redis port, for other containers of this network: redis://node:6379.
       REDIS_PORT: 6379

@@ -110,8 +110,8 @@ spec:
             # The node adds the cluster's domain. So each lookup takes one DNS query, instead of four or more.
             - name: SERVICE_DNS_NAME
               value: $(MY_SERVICE_NAME).$(MY_POD_NAMESPACE).svc
-            # Nodes sync only with nodes of the same cluster. The name includes the namespace, so that each namespace has
-            # its own map, even if Kubernetes reuses the address of a pod.
+            # Nodes sync only with nodes of the same cluster. The name includes the namespace, so that each namespace
+            # has its own map, even if Kubernetes reuses the address of a pod.
             - name: CLUSTER_NAME
               value: $(MY_POD_NAMESPACE)/$(MY_SERVICE_NAME)
             # Tells the node which of the Service's addresses is its own.
