@@ -11,6 +11,8 @@ Invariants:
   memory.
 - Pipelining: many clients send a whole pipeline before they read. If input piles up behind unsent replies, commands run
   despite the backpressure, and their replies are queued within the limits of `memory.py`.
+- Large writes: a command keeps its memory reservation while it waits for acks, because the messages to the peers hold
+  its values until then. So slow peers delay further large commands, instead of letting these messages pile up.
 - Load shedding: if the client still doesn't read when that queue is full, its remaining commands get an error instead
   of running. The connection stays open, because clients resend a pipeline whose connection was lost.
 """
@@ -100,6 +102,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._budget = server.memory_budgets.for_client(address)
         self._reserved = 0
         """Bytes that the current command has reserved in the server's memory budget for large requests."""
+        self._reserved_until_acked = 0
+        """Bytes that a large command, which has run, keeps reserved until the client's next wait for acks ends."""
         self._call = Call(0.0)
         """The current command's label, keys and start time, for metrics and the access log."""
         self._blocking_step: Callable[[], None] | None = None
@@ -202,6 +206,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._feed(packet)
         elif self._replies.held and self._replies.can_release:
             self._replies.release_acked((self.no_majority_error,))
+            self._release_acked_input()
             self.deadline = self._replies.deadline
         else:
             self._receive()
@@ -292,6 +297,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._replies.close()
         self._output.discard()
         self._release_input()
+        self._release_acked_input()
         self._parser.close()
         # Breaks reference cycles, which would never be collected once the store has called `gc.freeze`.
         self._blocking_step, self._account.disconnect = None, lambda: None
@@ -353,6 +359,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _reserve_input(self, size: int) -> None:
         """Blocks until `size` bytes are reserved for a large command in the memory budget that clients share."""
+        self._release_acked_input()  # waiting for memory while holding some could deadlock
         try:
             self._budget.acquire(size, self.server.limits.request_seconds)
         except Overloaded as error:
@@ -364,6 +371,11 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         if self._reserved:
             self._budget.release(self._reserved)
             self._reserved = 0
+
+    def _release_acked_input(self) -> None:
+        if self._reserved_until_acked:
+            self._budget.release(self._reserved_until_acked)
+            self._reserved_until_acked = 0
 
     # Running
 
@@ -448,7 +460,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._before_reply()
         chunks, status = self._encode(reply)
         self._replies.add(chunks, self._call, status)
-        if self._reserved:
+        if self._reserved and self._replies.held:
+            self._reserved_until_acked, self._reserved = self._reserved, 0
+        elif self._reserved:
             self._release_input()
 
     def _block(self, step: Callable[[], None]) -> None:
@@ -472,6 +486,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     def _await_acks(self) -> None:
         """Blocks until the peers have acked the client's writes or the wait times out, then sends their replies."""
         self._replies.await_acks((self.no_majority_error,))
+        self._release_acked_input()
         self.deadline = math.inf
         self._send()
 

@@ -18,6 +18,8 @@ MAX_ARGS = 250_000
 ARG_OVERHEAD_BYTES = 64
 """Bytes of memory that a parsed argument takes in addition to its length."""
 
+_COPIES = 2
+"""A large command takes this many times its size in memory: as arguments, and as a message to the peers or a reply."""
 _MAX_LINE_BYTES = 64 * 1024
 """The most bytes in an inline command, or in a RESP header line such as `$5`."""
 _MAX_SKIPPED_BYTES = 512 * 1024 * 1024
@@ -165,7 +167,7 @@ class RedisParser(Parser[Request]):
                     # each hold a reservation and wait for more could deadlock.
                     has_reserved = True
                     estimate = needed * (count - 1) // max(1, number - 1)  # the command's name is no typical argument
-                    yield NeedsMemory(max(needed, min(estimate, limit // 2)))
+                    yield NeedsMemory(max(needed, min(_COPIES * estimate, limit // 2)))
                 args.append((yield from self._read(size)))
             if (yield from self._read(2)) != b"\r\n":
                 raise ProtocolError("Protocol error: a key or value is longer than its length says")

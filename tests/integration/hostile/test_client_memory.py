@@ -3,6 +3,7 @@
 The node may serve, refuse or disconnect these clients. `Attack` checks its memory, and that it serves others.
 """
 
+import signal
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
@@ -102,6 +103,15 @@ def test_many_large_commands_at_once(node: RunningNode, attack: Attack) -> None:
     command = encode("MSET", *(word for key in names("page", 10) for word in (key, b"v" * 10**6)))
     with attack:
         concurrently(60, lambda: send(node.redis_port, command))
+
+
+def test_large_commands_wait_for_a_peer_that_hangs(nodes: list[RunningNode], attack: Attack) -> None:
+    """The messages for the peer must not pile up meanwhile."""
+    command = encode("MSET", *(word for key in names("page", 10) for word in (key, b"v" * 10**6)))
+    with attack:
+        nodes[1].process.send_signal(signal.SIGSTOP)
+        concurrently(9, lambda: send(nodes[0].redis_port, command))
+        nodes[1].process.send_signal(signal.SIGCONT)
 
 
 def test_many_open_transactions(node: RunningNode, attack: Attack) -> None:

@@ -34,6 +34,6 @@ def test_long_command_is_refused_one_byte_above_the_limit() -> None:
     assert parse(encode(*args) + encode("PING"), 2**16, max_command_bytes=135_999)[1:] == [refusal, [b"PING"]]
 
 
-def test_command_reserves_memory_for_all_its_large_values() -> None:
-    beginning = b"*21\r\n$4\r\nMSET\r\n$1\r\nk\r\n$1000000\r\n"
+def test_command_reserves_memory_for_two_copies_of_its_values() -> None:
+    beginning = b"*11\r\n$4\r\nMSET\r\n$1\r\nk\r\n$1000000\r\n"
     assert parse(beginning, 2**16) == [NeedsMemory(10_001_970)]
