@@ -12,6 +12,7 @@ import logging
 import random
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from importlib.resources import files
 from typing import Any
 
@@ -112,12 +113,12 @@ class Interpreter:
 
     def _enter(self, function: Callable[..., Any], *args: object) -> Any:
         """Calls a function of the sandbox. These raise an error only if a limit or `_Host` has stopped the script."""
-        try:
+        # Raising inside an `except` block would form a reference cycle, which keeps the Lua state's memory.
+        with suppress(LuaError):
             return function(*args)
-        except LuaError:
-            self._was_stopped = True
-            failure, self._host.failure = self._host.failure, None
-            raise failure or OutOfMemory() from None
+        self._was_stopped = True
+        failure, self._host.failure = self._host.failure, None
+        raise failure or OutOfMemory()
 
 
 def _encode(reply: Reply, is_resp3: bool, max_bytes: float) -> bytes:
