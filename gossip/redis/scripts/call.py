@@ -88,9 +88,11 @@ class ScriptCall:
                 break
         for label, refusal in self._refusals.items():
             self._executor.report(refusal, label)
-        if self._encoded_reply.startswith(b"-"):
-            return CommandError(self._encoded_reply[1:-2].decode(errors="replace"))
-        return EncodedReply((self._encoded_reply,))
+        if not self._encoded_reply.startswith(b"-"):
+            return EncodedReply((self._encoded_reply,))
+        text = self._encoded_reply[1:-2].decode(errors="replace")
+        lacks_library = text.startswith("UNSUPPORTED ") and not self._refusals
+        return self._executor.report(CommandError(text, is_reported=lacks_library), "eval")
 
     def _reply_to(self, request: Sequence[bytes]) -> Reply:
         """Runs a command for `redis.call` or `redis.pcall`, and returns its reply or its error."""

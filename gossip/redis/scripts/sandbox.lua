@@ -27,7 +27,7 @@ local is_stopped, is_resp3, next_check, stack_kib, random_state
 
 -- Errors
 
--- Returns the script's current line, or "?" after a tail call such as `return redis.call(...)`, of which Lua keeps none.
+-- Returns the current script line, or "?" after a tail call such as `return redis.call(...)`, where Lua has none.
 local function script_line()
   for level = 2, 100 do
     local frame = getinfo(level, "Sl")
@@ -241,7 +241,14 @@ local LIBRARIES = {
   math = read_only(copy(math, { random = random, randomseed = randomseed })),
 }
 
+-- Globals that scripts have in Redis, but not here. Their error has a code that client libraries raise.
+local MISSING = {}
+for name in string.gmatch("bit cmsgpack struct coroutine collectgarbage gcinfo load loadstring", "%S+") do
+  MISSING[name] = "UNSUPPORTED Gossipcar's scripts have no '" .. name .. "'; use a Redis server for this"
+end
+
 local ENVIRONMENT = read_only(function(globals, name)
+  if MISSING[name] then error({ err = MISSING[name] }) end
   local value = GLOBALS[name] or LIBRARIES[name] and setmetatable({}, LIBRARIES[name]) or name == "_G" and globals
   if not value then raise(format("Script attempted to access nonexistent global variable '%s'", tostring(name))) end
   rawset(globals, name, value)

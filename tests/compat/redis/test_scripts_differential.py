@@ -5,11 +5,12 @@ import json
 import random
 import socket
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
 
-from tests.support.resp import Servers, encode
+from tests.support.resp import Servers, connected, encode
 
 END = b"$10\r\nend-of-run\r\n"
 
@@ -238,6 +239,20 @@ def test_watch_behaves_alike(servers: Servers, reference: Servers, protocol: int
         (0, [("WATCH",), ("WATCH", "k"), ("SET", "k", 3), *transaction(("GET",)), *transaction(("GET", "k"))]),
     ]
     assert_same(servers, reference, steps, protocol)
+
+
+def test_watch_loses_no_update_when_pods_compete(servers: Servers) -> None:
+    def append(port: int) -> int:
+        with connected(port) as client:
+            commits = 0
+            for _ in range(30):
+                _, value = client.pipeline([("WATCH", "contested"), ("GET", "contested")])
+                commits += client.pipeline(transaction(("SET", "contested", (value or b"") + b"x")))[-1] == ["+OK"]
+            return commits
+
+    with ThreadPoolExecutor(3) as pool, connected(servers.ports[0]) as client:
+        commits = sum(pool.map(append, servers.ports))
+        assert client.ask("EVAL", "return redis.call('STRLEN', KEYS[1])", 1, "contested") == commits > 0
 
 
 def test_atomic_transactions_behave_alike(servers: Servers, reference: Servers) -> None:

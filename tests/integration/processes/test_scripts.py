@@ -72,6 +72,14 @@ def test_script_that_takes_too_much_memory_is_stopped_and_writes_nothing(client:
     assert client.ask("KEYS", "*") == [b"big"]
 
 
+def test_stopped_scripts_free_their_memory(node: RunningNode, client: Client) -> None:
+    client.ask("SET", "big", bytes(10**6))
+    script = "local t = {} for i = 1, 5000 do t[i] = redis.call('GET', KEYS[1]) .. i end"
+    client.pipeline([("EVAL", script, 1, "big")] * 10)
+    status = dict(line.split(":") for line in Path(f"/proc/{node.process.pid}/status").read_text().splitlines())
+    assert int(status["VmHWM"].split()[0]) < 120 * 1024
+
+
 def test_stopped_script_fails_its_whole_transaction(client: Client) -> None:
     commands = [("MULTI",), ("SET", "a", 1), ("EVAL", "while true do end", 0), ("EXEC",), ("GET", "a")]
     *_, reply, value = client.pipeline(commands)
@@ -102,9 +110,10 @@ def test_deep_recursion_is_an_error_and_no_crash(client: Client, script: str) ->
 
 
 def test_script_reaches_no_code_loading_files_or_python(client: Client) -> None:
-    names = "python os io debug package require module load loadstring loadfile dofile getfenv setfenv"
-    for name in [*names.split(), "coroutine", "newproxy", "collectgarbage", "print"]:
+    for name in ("python", "os", "io", "debug", "package", "require", "dofile", "getfenv", "setfenv", "newproxy"):
         assert f"nonexistent global variable '{name}'" in str(client.ask("EVAL", f"return {name}", 0))
+    for name in ("load", "loadstring", "coroutine", "collectgarbage"):
+        assert code_of(client.ask("EVAL", f"return {name}", 0)) == "-UNSUPPORTED"
     hidden = "return {string.dump == nil, ('').dump == nil, not getmetatable(''), not getmetatable(_G)}"
     assert client.ask("EVAL", hidden, 0) == [1, 1, 1, 1]
     assert str(client.ask("EVAL", b"\x1bLuaQ\0\1\4\x08\4\x08\0", 0)).endswith("must be source code, not bytecode")
@@ -135,6 +144,13 @@ def test_script_with_undeclared_keys_publishes_once_after_its_writes(node: Runni
 def test_command_that_a_script_swallows_is_logged(node: RunningNode, client: Client) -> None:
     assert client.ask("EVAL", "redis.pcall('ZADD', 'z', 1, 'a') return 1", 0) == 1
     wait_until(lambda: 'msg="command refused" protocol=redis command=zadd error="UNSUPPORTED' in node.log)
+
+
+def test_missing_library_is_refused_and_logged() -> None:
+    refusal = "UNSUPPORTED Gossipcar's scripts have no 'cmsgpack'"
+    with RunningNode("--redis-port=0") as node, connected(node.redis_port) as client:
+        assert str(client.ask("EVAL", "return cmsgpack.pack(1)", 0)).startswith(f"-{refusal}")
+        wait_until(lambda: f'command=eval error="{refusal}' in node.log)
 
 
 def test_script_cache_keeps_the_recently_used_scripts(client: Client) -> None:

@@ -139,7 +139,7 @@ print([file.name.split(".")[0] for file in Path("/app/lupa").glob("*.so")])
 
 def test_start_compiles_no_module(engine: Engine, image: str) -> None:
     program = """
-import dns.resolver, gossip.cli, os, sys
+import dns.resolver, gossip.cli, gossip.memcached.connection, gossip.redis.connection, os, sys
 files = [module.__cached__ for module in sys.modules.values() if getattr(module, "__cached__", None)]
 print(len(files) > 100, [file for file in files if not os.path.exists(file)])
 """
