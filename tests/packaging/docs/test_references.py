@@ -1,4 +1,4 @@
-"""The reference tables of docs/api.md and docs/client.md match the routes, a real node, and the Python client."""
+"""The reference tables of the manual match the routes, a real node, the Python client and the command tables."""
 
 import inspect
 import re
@@ -9,10 +9,14 @@ import gossip.client
 from gossip.api.openapi import document
 from gossip.api.routes import CLIENT_ROUTES
 from gossip.client import Client, GossipcarError
+from gossip.memcached.commands import COMMANDS as MEMCACHED_COMMANDS
+from gossip.redis.commands import COMMANDS as REDIS_COMMANDS
+from gossip.redis.spec import Atomicity
 from tests.packaging.docs.markdown import API, DOCS
 from tests.support.cluster import cluster
 
 CLIENT = DOCS / "client.md"
+PORTS = DOCS / "redis-memcached.md"
 
 
 def tables(page, heading):
@@ -81,3 +85,18 @@ def test_client_results_and_errors() -> None:
     assert documented == {name: kind._fields for name, kind in types.items() if issubclass(kind, tuple)}
     errors = {name for name, kind in types.items() if issubclass(kind, GossipcarError)}
     assert {*first_column(tables(CLIENT, "Errors, timeouts and retries")[0])} == errors
+
+
+def test_redis_commands_and_which_are_atomic() -> None:
+    table, _ = tables(PORTS, "Redis commands")
+    listed = [(name, words) for _, commands, words in table for name in names(commands)]
+    assert sorted(name for name, _ in listed) == sorted(name.decode() for name in REDIS_COMMANDS)
+    meanings = {"no": Atomicity.NEVER, "if writes wait": Atomicity.IF_WAITING, "yes": Atomicity.ALWAYS}
+    for name, words in listed:
+        if words in meanings:
+            assert REDIS_COMMANDS[name.encode()].atomicity([b"key", b"value"]) is meanings[words], name
+
+
+def test_memcached_commands() -> None:
+    (table,) = tables(PORTS, "memcached commands")
+    assert sorted(first_column(table)) == sorted(name.decode() for name in MEMCACHED_COMMANDS)
