@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Callable, Sequence
-from decimal import Context, Decimal
 from typing import NamedTuple
 
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES
@@ -16,12 +15,8 @@ OVERFLOW = "ERR increment or decrement would overflow"
 MAX_INT64 = 2**63 - 1
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
-_FLOAT = re.compile(rb"[+-]?(?:(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:e[+-]?[0-9]{1,4})?|inf(?:inity)?)", re.IGNORECASE)
-_MAX_FLOAT = Decimal("1.18e4932")
-"""The greatest number that Redis' floats, which are C's `long double`, can hold."""
 MAX_FLOAT_BYTES = 5 * 1024
 """The most characters of a float, as an argument and as a result."""
-_FLOAT_ARITHMETIC = Context(prec=MAX_FLOAT_BYTES, traps=[])
 
 
 def is_int64(number: int) -> bool:
@@ -39,28 +34,6 @@ def parse_integer(arg: bytes, error: str = NOT_INTEGER, minimum: int = -MAX_INT6
     if not is_integer(arg) or (number := int(arg)) < minimum:
         raise CommandError(error)
     return number
-
-
-def parse_float(arg: bytes, error: str = "ERR value is not a valid float") -> Decimal:
-    """Parses a decimal number, which may be infinite. Raises CommandError with the text `error`."""
-    if len(arg) >= MAX_FLOAT_BYTES or not _FLOAT.fullmatch(arg):
-        raise CommandError(error)
-    number = Decimal(arg.decode())
-    if number.is_finite() and number.copy_abs() > _MAX_FLOAT:
-        raise CommandError(error)
-    return number
-
-
-def add_floats(a: Decimal, b: Decimal) -> bytes:
-    """Returns a sum as Redis formats it: with up to 17 decimal places, without exponent or trailing zeros.
-
-    Raises CommandError if the sum is not finite.
-    """
-    total = _FLOAT_ARITHMETIC.add(a, b)
-    if not total.is_finite() or total.copy_abs() > _MAX_FLOAT:
-        raise CommandError("ERR increment would produce NaN or Infinity")
-    text = f"{total:.17f}".rstrip("0").removesuffix(".")
-    return b"0" if text == "-0" else text.encode()
 
 
 def parse_pairs(args: Sequence[bytes], command: str) -> dict[bytes, bytes]:

@@ -7,9 +7,7 @@ from gossip.redis import collection
 from gossip.redis.arguments import (
     OVERFLOW,
     SYNTAX_ERROR,
-    add_floats,
     is_int64,
-    parse_float,
     parse_integer,
     parse_pairs,
 )
@@ -125,6 +123,8 @@ def hincrby(database: Database, name: bytes, field: bytes, amount: bytes) -> int
 
 def hincrbyfloat(database: Database, name: bytes, field: bytes, amount: bytes) -> bytes:
     """HINCRBYFLOAT: adds a decimal number to a field's value, and returns the sum. A missing field counts as 0."""
+    from gossip.redis.floats import add_floats, parse_float
+
     added = parse_float(amount)
     if not added.is_finite():
         raise CommandError("ERR value is NaN or Infinity")

@@ -13,10 +13,8 @@ from gossip.redis.arguments import (
     NOT_INTEGER,
     OVERFLOW,
     SYNTAX_ERROR,
-    add_floats,
     is_int64,
     is_integer,
-    parse_float,
     parse_integer,
     parse_pairs,
 )
@@ -210,6 +208,8 @@ def setrange(database: Database, name: bytes, offset: bytes, part: bytes) -> int
 
 def incrbyfloat(database: Database, name: bytes, amount: bytes) -> bytes:
     """INCRBYFLOAT: adds a decimal number to the value, and returns the sum. A missing key counts as 0."""
+    from gossip.redis.floats import add_floats, parse_float
+
     return _edit(database, name, lambda old: add_floats(parse_float(b"0" if old is None else old), parse_float(amount)))
 
 
