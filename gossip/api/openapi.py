@@ -14,14 +14,12 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from gossip import __version__
-from gossip.api.encoding import JSON, json_response
+from gossip.api.encoding import JSON
 from gossip.api.flags import EVENTS_PATH, FLAGS_PATH
 from gossip.api.json_input import MAX_EXPIRY, MIN_EXPIRY
 from gossip.api.keys import DEFAULT_LIMIT, MAX_LIMIT
-from gossip.api.services import ApiServices
 from gossip.api.status import HTML
-from gossip.http.request import Request
-from gossip.http.response import OCTET_STREAM, TEXT, Response
+from gossip.http.response import OCTET_STREAM, TEXT
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES
 from gossip.settings import FALLBACK_CLIENT_PORT
 from gossip.store.rate_limits import MAX_WINDOW_SECONDS
@@ -128,11 +126,6 @@ ERRORS = {
 _COMMON_ERRORS = (401, 403, 421, 503)
 """The error statuses that every operation can return."""
 _BODY_ERRORS = (411, 413, 415, 507)
-
-
-def openapi_document(services: ApiServices, request: Request) -> Response:
-    """Returns the OpenAPI document of the client port as a JSON response."""
-    return json_response(document())
 
 
 def document() -> Spec:

@@ -9,6 +9,7 @@ from functools import partial
 from typing import NamedTuple
 
 from gossip.api.conditions import has_condition
+from gossip.api.encoding import json_response
 from gossip.api.exchange import answer_peer, exchange_limit, needs_worker_thread, token_hash
 from gossip.api.flags import (
     EVENTS_PATH,
@@ -23,7 +24,6 @@ from gossip.api.keys import delete_prefix, list_keys
 from gossip.api.map import delete_keys, delete_value, read_value, read_values, write_key, write_many, write_value
 from gossip.api.metrics import prometheus_metrics
 from gossip.api.negotiation import asks_for_json
-from gossip.api.openapi import openapi_document
 from gossip.api.parameters import has_parameter
 from gossip.api.pubsub import message_limit, publish, publisher_must_wait, subscribe
 from gossip.api.rate_limit import limit_rate
@@ -51,6 +51,13 @@ Other names are ignored, because some clients put a charset into that header.
 """
 
 _RANGE_FROM_START = re.compile(rb"bytes[ =](?:0-([0-9]{1,18})|\*)/([0-9]{1,18})", re.IGNORECASE)
+
+
+def openapi_document(services: ApiServices, request: Request) -> Response:
+    """Returns the OpenAPI document of the client port. Few nodes are ever asked for it, so it is imported only now."""
+    from gossip.api.openapi import document
+
+    return json_response(document())
 
 
 class Route(NamedTuple):
