@@ -17,7 +17,7 @@ from typing import NoReturn
 
 from gossip import __version__, logs
 from gossip.address import ALL_INTERFACES, Address
-from gossip.allocator import limit_arenas, release_free_memory
+from gossip.allocator import limit_arenas
 from gossip.net.limits import raise_open_files_limit
 from gossip.net.listen import PortUnavailable
 from gossip.net.server import Server
@@ -87,7 +87,6 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
         node.start()
     except RuntimeError as error:
         return _fail(errors, f"{error}: raise the limit for threads (ulimit -u, or pids in a container)", CANNOT_START)
-    release_free_memory()  # importing leaves much behind
     identity = {"origin": f"{node.store.node_id:016x}", "cluster": settings.cluster_name}
     log.info("node is up", extra={**identity, "version": __version__})
     _wait_for_signal(signals, handler)
