@@ -2,7 +2,6 @@
 
 import argparse
 import atexit
-import difflib
 import logging
 import os
 import re
@@ -37,6 +36,7 @@ from gossip.settings import (
     find_ignored_passwords,
     find_misspelled,
     load_settings,
+    most_similar,
 )
 from gossip.sync.discovery import DnsUnavailable
 
@@ -118,8 +118,8 @@ class _Parser(argparse.ArgumentParser):
                 raise SettingError(f"{match[0]} is not a setting; {USE_TOKEN_FILE}")
         if unknown:
             typed = unknown[0].partition("=")[0].lower().replace("_", "-")
-            similar = difflib.get_close_matches(typed, [setting.flag for setting in SETTINGS], n=1, cutoff=0.8)
-            hint = f"did you mean {similar[0]}?" if similar else "see --help"
+            similar = most_similar(typed, [setting.flag for setting in SETTINGS], cutoff=0.8)
+            hint = f"did you mean {similar}?" if similar else "see --help"
             raise SettingError(f"unrecognized arguments: {' '.join(unknown)}; {hint}")
         return vars(flags)
 

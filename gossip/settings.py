@@ -7,11 +7,11 @@ Invariants:
 """
 
 import argparse
-import difflib
 import ipaddress
 import re
 import socket
-from collections.abc import Callable, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, fields
 from importlib.util import find_spec
 from itertools import combinations
@@ -464,8 +464,19 @@ def find_misspelled(environ: Mapping[str, str]) -> dict[str, str]:
     absent = [setting.name for setting in SETTINGS if not environ.get(setting.name)]
     settings = {setting.name for setting in SETTINGS}
     others = sorted(name for name, value in environ.items() if name not in settings and not _SERVICE_LINK.match(value))
-    close = {name: difflib.get_close_matches(name.upper(), absent, n=1, cutoff=0.88) for name in others}
-    return {name: found[0] for name, found in close.items() if found}
+    return {name: found for name in others if (found := most_similar(name.upper(), absent, cutoff=0.88))}
+
+
+def most_similar(word: str, candidates: Iterable[str], cutoff: float) -> str | None:
+    """Returns the candidate that is most similar to `word`; None if none has the similarity `cutoff` (0 to 1)."""
+    # Shared letters bound the similarity from above. So most starts don't need `difflib`, which takes 0.2 MiB.
+    letters = Counter(word)
+    close = [each for each in candidates if 2 * (letters & Counter(each)).total() >= cutoff * (len(word) + len(each))]
+    if not close:
+        return None
+    import difflib
+
+    return next(iter(difflib.get_close_matches(word, close, n=1, cutoff=cutoff)), None)
 
 
 USE_TOKEN_FILE = "put the password into a file, and set CLIENT_TOKEN_FILE to its path"  # noqa: S105
