@@ -130,8 +130,8 @@ def _encode(reply: Reply, is_resp3: bool, max_bytes: float) -> bytes:
 
 
 def _log(is_warning: bool, text: bytes) -> None:
-    level = logging.WARNING if is_warning else logging.DEBUG
-    log.log(level, "a script has called redis.log", extra={"text": text.decode(errors="replace")})
+    write = log.warning if is_warning else log.debug
+    write("a script has called redis.log", extra={"text": text.decode(errors="replace")})
 
 
 def _refuse_attribute(*_: object) -> str:
