@@ -46,7 +46,10 @@ class Capacity:
         )
 
     def fill(self) -> float:
-        """Returns the fraction of the store that values take, by the tightest limit: bytes, entries or memory."""
+        """Returns the fraction of the store that values take, by the tightest limit: bytes, entries or memory.
+
+        Needs no lock.
+        """
         size, entries = self.live_usage()
         memory = self._estimate_memory(size, entries)
         return max(size / self._table.max_bytes, entries / self._table.max_entries, memory / self.max_memory)
