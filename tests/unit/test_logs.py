@@ -196,7 +196,8 @@ def test_repeated_info_is_always_written() -> None:
 
 def log_calls() -> Iterator[tuple[str, ast.Call]]:
     for path in sorted((ROOT / "gossip").rglob("*.py")):
-        for node in ast.walk(ast.parse(path.read_text())):
+        source = path.read_text()
+        for node in ast.walk(ast.parse(source)) if "log." in source else ():
             if isinstance(node, ast.Call) and re.match(r"\w*log\.", ast.unparse(node.func)):
                 yield f"{path.relative_to(ROOT)}:{node.lineno}", node
 

@@ -91,11 +91,13 @@ def test_only_the_doctor_command_loads_modules_of_the_node() -> None:
 
 
 def test_only_the_clock_reads_the_wall_clock() -> None:
+    names = "time.time", "time.time_ns", "datetime.now"
     readers = {
         module_of(path)
         for path in SOURCES
+        if any(name in path.read_text() for name in names)
         for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.Attribute) and ast.unparse(node) in ("time.time", "time.time_ns", "datetime.now")
+        if isinstance(node, ast.Attribute) and ast.unparse(node) in names
     }
     assert readers == {"gossip.clock"}
 

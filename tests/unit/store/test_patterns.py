@@ -1,12 +1,14 @@
 import random
 import time
 import tracemalloc
+from functools import cache
 
 import pytest
 
 from gossip.store.patterns import PatternIndex, compile_pattern
 
 
+@cache
 def matches(pattern: bytes, name: bytes) -> bool:
     return compile_pattern(pattern).fullmatch(name) is not None
 
