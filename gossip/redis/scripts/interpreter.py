@@ -70,7 +70,7 @@ class Interpreter:
             max_memory=2 * MAX_SCRIPT_MEMORY_BYTES,
         )
         sandbox, *libraries = (
-            files(__package__).joinpath(f"{name}.lua").read_bytes() for name in ("sandbox", "resp", "cjson")
+            files(__package__).joinpath(f"{name}.lua").read_bytes() for name in ("sandbox", "resp", "cjson", "bit")
         )
         functions = host.call_command, host.is_late, sha1hex, _log
         self._compile, self._run = self._lua.execute(

@@ -10,7 +10,7 @@
 -- - No stack overflow: library functions that recurse in C are bounded, because a node's threads have small stacks.
 
 -- The functions of `_Host` in interpreter.py; the most bytes in use when Python is called; and the other Lua files.
-local call_command, is_late, sha1hex, log, max_bytes, redis_version, resp_source, cjson_source = ...
+local call_command, is_late, sha1hex, log, max_bytes, redis_version, resp_source, cjson_source, bit_source = ...
 
 local find, format, gsub, match, sub = string.find, string.format, string.gsub, string.match, string.sub
 local rep, sort, getinfo, sethook, cpu_seconds = string.rep, table.sort, debug.getinfo, debug.sethook, os.clock
@@ -46,6 +46,7 @@ end
 
 local resp = assert(loadstring(resp_source, "=resp"))()
 local cjson = assert(loadstring(cjson_source, "=cjson"))(raise)
+local bit = assert(loadstring(bit_source, "=bit"))(raise)
 
 -- Limits
 
@@ -236,6 +237,7 @@ local function read_only(library) return { __index = library, __newindex = refus
 local LIBRARIES = {
   redis = read_only(redis),
   cjson = read_only(cjson),
+  bit = read_only(bit),
   string = read_only(safe_string),
   table = read_only(copy(table, { sort = bound_nesting(sort, 4) })),
   math = read_only(copy(math, { random = random, randomseed = randomseed })),
@@ -243,7 +245,7 @@ local LIBRARIES = {
 
 -- Globals that scripts have in Redis, but not here. Their error has a code that client libraries raise.
 local MISSING = {}
-for name in string.gmatch("bit cmsgpack struct coroutine collectgarbage gcinfo load loadstring", "%S+") do
+for name in string.gmatch("cmsgpack struct coroutine collectgarbage gcinfo load loadstring", "%S+") do
   MISSING[name] = "UNSUPPORTED Gossipcar's scripts have no '" .. name .. "'; use a Redis server for this"
 end
 

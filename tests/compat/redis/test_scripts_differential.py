@@ -175,6 +175,27 @@ def test_errors_have_the_same_text(servers: Servers, reference: Servers) -> None
     assert_same(servers, reference, [*scripts(ERRORS), second_line])
 
 
+def test_bit_behaves_alike(servers: Servers, reference: Servers) -> None:
+    generator = random.Random(1)
+    numbers = [0, 1, -1, 4, -4, 31, 32, 0.5, 1.5, 2.5, -1.5, 2**31 - 1, 2**31, 2**32, 2**40 + 5, "0x10"]
+    numbers += [generator.randrange(-(2**33), 2**33) for _ in range(8)]
+    script = """
+        local results = {}
+        for _, x in ipairs(ARGV) do for _, y in ipairs(ARGV) do
+            if KEYS[1] ~= 'tohex' or bit.tobit(y) ~= -2^31 then table.insert(results, bit[KEYS[1]](x, y)) end
+        end end
+        return results
+    """  # some versions of Redis crash if tohex is asked for -2^31 digits
+    names = ("tobit", "bnot", "band", "bor", "bxor", "lshift", "rshift", "arshift", "rol", "ror", "bswap", "tohex")
+    steps = [(0, [("EVAL", script, 1, name, *numbers)]) for name in names]
+    lines = """
+        return {bit.band(7), bit.bor(1, 2, 4), bit.bxor(1, 3, 7), bit.tohex(255)}
+        local x = bit.band(1, 'x')
+        local x = bit.lshift(1, false)
+    """
+    assert_same(servers, reference, steps + scripts(lines))
+
+
 def test_cjson_behaves_alike(servers: Servers, reference: Servers) -> None:
     texts = [*JSON_TEXTS.split(), "", " [ 1 ,\t2\r\n] ", "[1 2]", '"a\nb"']
     round_trips = [(0, [("EVAL", "return cjson.encode(cjson.decode(ARGV[1]))", 0, text)]) for text in texts]
