@@ -140,7 +140,11 @@ def run_delete(client: Client, args: Namespace) -> int:
 
 def run_take(client: Client, args: Namespace) -> int:
     """Runs `gossipcar take`: prints a key's value and deletes the key."""
-    return _print_value(client.take(args.key))
+    try:
+        return _print_value(client.take(args.key, wait=args.wait, wait_timeout=args.timeout))
+    except NotConfirmed as error:
+        write(error.value or b"")  # the key is deleted, so this is the only copy of its value
+        raise
 
 
 def run_keys(client: Client, args: Namespace) -> int:

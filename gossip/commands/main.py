@@ -158,9 +158,13 @@ def _parser(with_node_settings: bool) -> _Parser:
     _add_wait(delete)
 
     take = add_client(
-        "take", client_commands.run_take, "Print the value of a key, and delete the key.", "the key has no value"
+        "take",
+        client_commands.run_take,
+        "Print the value of a key, and delete the key. With --wait all or majority, only one pod gets the value.",
+        f"the key has no value, or {_TOO_FEW_PEERS}",
     )
     take.add_argument("key", metavar="KEY", type=_key)
+    _add_wait(take)
 
     keys = add_client("keys", client_commands.run_keys, "Print the keys in order, one on a line.")
     keys.add_argument("--prefix", type=_key, default="", help="only keys that begin with this text")

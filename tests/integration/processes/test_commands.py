@@ -77,6 +77,14 @@ def test_take_prints_and_deletes_a_value(run: Run) -> None:
     assert run("take", "token") == ABSENT
 
 
+def test_take_waits_for_peers_and_prints_the_value_even_with_too_few_acks(run: Run) -> None:
+    run("put", "token", "ann")
+    assert run("take", "token", "--wait", "all") == (0, "ann", "")
+    run("put", "token", "bob")
+    too_few = "gossipcar: written, but when the time was up 0 peers were known to hold it\n"
+    assert run("take", "token", "--wait", "1", "--timeout", "0.05") == (1, "bob", too_few)
+
+
 @pytest.mark.parametrize(
     ("arguments", "stdin", "value"),
     [
