@@ -40,6 +40,10 @@ class Port(NamedTuple):
         self.services.metrics.refused_commands.add(self.protocol, command)
         log.warning("command refused", extra={"protocol": self.protocol, "command": command, "error": reason})
 
+    def report_atomic_failure(self, command: str, reason: str) -> None:
+        """Logs an atomic command that could not reserve its keys or got too few acks. `AtomicCommands` counts it."""
+        log.warning("atomic command failed", extra={"protocol": self.protocol, "command": command, "error": reason})
+
     def report_missing_acks(self, writes: int, acks: int) -> None:
         """Logs and counts writes that fewer peers have acked than REDIS_WAIT or MEMCACHED_WAIT asks for.
 

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, cast
 
+from gossip.atomic.errors import AtomicFailed
 from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, Deferred, FastCommand
 from gossip.command_port.login import Login
 from gossip.command_port.memory import ClientMemory
@@ -204,6 +205,8 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         reply = error_reply(error)
         if reply == UNKNOWN and self._call.label == OTHER_METHOD:
             self._port.report_refusal(OTHER_METHOD, "the command is unknown")
+        elif isinstance(error, AtomicFailed):
+            self._port.report_atomic_failure(self._call.label, reply.decode())
         elif reply.startswith((b"SERVER_ERROR", NOT_UTF8)) and not isinstance(error, (StoreDraining, _NotBootstrapped)):
             self._port.report_refusal(self._call.label, reply.decode())
         return (reply, b"\r\n")

@@ -24,7 +24,7 @@ from gossip.redis.database import Database
 from gossip.redis.executor import Executor
 from gossip.redis.multi import TransactionRunner
 from gossip.redis.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
-from gossip.redis.replies import OK, CommandError, OverLimit, Reply, Unsupported, encode_messages
+from gossip.redis.replies import OK, AtomicFailure, CommandError, OverLimit, Reply, Unsupported, encode_messages
 from gossip.redis.scripts.call import run_script
 from gossip.redis.scripts.engine import ScriptEngine
 from gossip.redis.session import Session
@@ -144,6 +144,8 @@ class RedisConnection(CommandConnection[Request, Reply]):
 
     def _refusal(self, error: WriteRefused) -> Reply:
         refusal = self._executor.report(error, self._call.label)
+        if isinstance(refusal, AtomicFailure):
+            self._port.report_atomic_failure(self._call.label, str(refusal))
         self._transactions.on_refusal(self._call.label, refusal)
         return refusal
 

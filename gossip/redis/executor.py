@@ -13,7 +13,7 @@ from gossip.command_port.connection import Deferred
 from gossip.command_port.memory import Account
 from gossip.command_port.port import Port
 from gossip.net.connection import COALESCE_BYTES
-from gossip.redis.replies import CommandError, OverLimit, Reply, Unsupported, encode, error_for, size_of
+from gossip.redis.replies import AtomicFailure, CommandError, OverLimit, Reply, Unsupported, encode, error_for, size_of
 from gossip.redis.session import Session
 from gossip.redis.spec import Args, Atomicity, CommandSpec
 from gossip.service.keyspace import Keyspace
@@ -169,4 +169,4 @@ def _error_for_failure(failure: AtomicFailed) -> CommandError:
         return Unsupported(str(failure))
     # Some clients resend a command after TRYAGAIN, so that code is only for a command that has written nothing.
     code = "TRYAGAIN" if isinstance(failure, KeysBusy) else "NOREPLICAS"
-    return CommandError(f"{code} {failure}", 503, is_reported=True)
+    return AtomicFailure(f"{code} {failure}")

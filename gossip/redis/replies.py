@@ -49,6 +49,16 @@ class OverLimit(CommandError):
         super().__init__(f"ERR {message}", is_reported=True)
 
 
+class AtomicFailure(CommandError):
+    """The error reply for an atomic command that could not reserve its keys, or got too few acks.
+
+    It is logged, but not counted as a refusal, because atomic commands have their own metric and alert.
+    """
+
+    def __init__(self, text: str) -> None:
+        super().__init__(text, 503)
+
+
 class WrongType(CommandError):
     """The error reply for a command on a key whose value has another type, such as GET on a hash."""
 

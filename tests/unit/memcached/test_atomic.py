@@ -6,6 +6,7 @@ from gossip.atomic.errors import Unconfirmed
 from gossip.sync.acks import Acks
 from tests.support.atomic_stub import AtomicStub
 from tests.unit.api.api import Api
+from tests.unit.logged import logged
 from tests.unit.memcached.serving import replies_to
 
 
@@ -52,6 +53,14 @@ def test_failure_is_a_server_error_except_with_noreply() -> None:
     AtomicStub(api.services, Unconfirmed())
     replies = replies_to([b"add a 0 0 1 noreply\r\nx\r\nms a 1 ME\r\nx\r\nmn\r\n"], api=api, wait="all")
     assert replies == f"SERVER_ERROR {Unconfirmed()}\r\nMN\r\n".encode()
+
+
+def test_failure_is_logged_but_not_counted_as_a_refusal(caplog) -> None:
+    api = Api()
+    AtomicStub(api.services, Unconfirmed())
+    replies_to([b"add a 0 0 1\r\nx\r\n"], api=api, wait="all")
+    assert api.services.metrics.refused_commands.totals == {}
+    assert 'msg="atomic command failed" protocol=memcached command=add error="SERVER_ERROR ' in logged(caplog)[0]
 
 
 def test_win_without_all_acks_is_stored_and_counted() -> None:

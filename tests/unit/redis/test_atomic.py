@@ -84,8 +84,11 @@ def test_failure_has_a_code_that_clients_raise_and_is_reported(
         assert [line.split()[0] for line in replies] == [
             "+OK", f"-{code}", "$1", "1", "+OK", "+QUEUED", f"-{code}", "$1", "1",
         ]  # fmt: skip
-        assert redis.metrics.refused_commands.totals == {("redis", "setnx"): 1, ("redis", "exec"): 1}
-    assert f'command=setnx error="{code} ' in logged(caplog)[0]
+        is_refusal = code == "UNSUPPORTED"  # the other failures have their own metric and alert
+        counted = {("redis", "setnx"): 1, ("redis", "exec"): 1} if is_refusal else {}
+        assert redis.metrics.refused_commands.totals == counted
+    message = "command refused" if is_refusal else "atomic command failed"
+    assert f'msg="{message}" protocol=redis command=setnx error="{code} ' in logged(caplog)[0]
 
 
 def test_transaction_that_runs_again_publishes_and_selects_once() -> None:
