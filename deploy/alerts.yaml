@@ -1,5 +1,5 @@
-# Alerting rules for Prometheus. Each one links to its heading in docs/runbook.md, which says what to do. Replace OWNER by
-# the account that has the repository.
+# Alerting rules for Prometheus. Each `runbook_url` names the heading in docs/runbook.md that says what to do. To make
+# these paths links in your notifications, put the web address of your clone of the repository before `docs/`.
 groups:
   - name: gossipcar
     rules:
@@ -18,7 +18,7 @@ groups:
         annotations:
           summary: "The map of {{ $labels.job }} has only {{ $value }} keys left"
           description: More than nine tenths of its keys have gone from all nodes within an hour.
-          runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarmapemptied
+          runbook_url: docs/runbook.md#gossipcarmapemptied
       - alert: GossipcarNotAgreeing
         # During writes, healthy nodes may always differ a little. But each sync then exchanges all differences, which
         # counts as `complete`. If a value is too large for a peer, the alert names the nodes that have the value.
@@ -32,7 +32,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not get in sync with its peers"
           description: No sync has succeeded completely for 10 minutes, or a value is too large for a peer.
-          runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarnotagreeing
+          runbook_url: docs/runbook.md#gossipcarnotagreeing
       - alert: GossipcarNoPeers
         # Nodes sync once per GOSSIP_INTERVAL. If you set it to 30 s or more, raise the 60.
         expr: gossipcar_last_exchange_age_seconds > 60
@@ -42,7 +42,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} syncs with no peer"
           description: Writes to this node don't reach other nodes, and are lost if it stops.
-          runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarnopeers
+          runbook_url: docs/runbook.md#gossipcarnopeers
       - alert: GossipcarStoreNearlyFull
         expr: |
           (gossipcar_store_bytes - gossipcar_cache_bytes - (gossipcar_store_tombstone_bytes or 0 * gossipcar_store_bytes))
@@ -55,7 +55,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has reached {{ $value | humanizePercentage }} of its limit"
           description: At 100 percent, the node refuses writes with status 507.
-          runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarstorenearlyfull
+          runbook_url: docs/runbook.md#gossipcarstorenearlyfull
       - alert: GossipcarCacheTooSmall
         expr: |
           sum without (result) (rate(gossipcar_cache_reads_total{result="hit"}[30m]))
@@ -67,7 +67,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a hit rate of only {{ $value | humanizePercentage }}"
           description: It evicts values in LRU order. A higher MAX_STORE_BYTES would raise the hit rate.
-          runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcachetoosmall
+          runbook_url: docs/runbook.md#gossipcarcachetoosmall
       - alert: GossipcarSessionsDropped
         # A cache that evicts half of its values within an hour may still be good. But applications that keep sessions in
         # the map lose them, and no error tells them. If yours only caches, remove this alert.
@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} evicted {{ $value | humanize }} values within an hour"
           description: If clients of Redis or memcached keep sessions in the map, users are logged out.
-          runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarsessionsdropped
+          runbook_url: docs/runbook.md#gossipcarsessionsdropped
       - alert: GossipcarClockOff
         expr: gossipcar_clock_offset_seconds > gossipcar_clock_offset_limit_seconds / 2
         for: 5m
@@ -87,7 +87,7 @@ groups:
         annotations:
           summary: "The clocks of {{ $labels.instance }} and a peer differ by {{ $value | humanizeDuration }}"
           description: Beyond MAX_CLOCK_SKEW, the other nodes refuse the writes of the node that is ahead.
-          runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarclockoff
+          runbook_url: docs/runbook.md#gossipcarclockoff
       - alert: GossipcarCommandsRefused
         # A series appears at the first refusal, which `increase` doesn't see; `unless` finds new series. If a client
         # only probes for a command and works without it, silence the alert for that command.
@@ -101,7 +101,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} refuses the {{ $labels.protocol }} command {{ $labels.command }}"
           description: Client libraries may swallow the error, so a lock or a rate limit may not work.
-          runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcommandsrefused
+          runbook_url: docs/runbook.md#gossipcarcommandsrefused
       - alert: GossipcarAtomicCommandsFailing
         # A few failures are normal while a pod crashes or hangs, so the alert waits for failures that go on.
         expr: sum by (namespace, job, outcome) (increase(gossipcar_atomic_commands_total{outcome!="ok"}[5m])) > 0
@@ -111,4 +111,4 @@ groups:
         annotations:
           summary: "Atomic commands of {{ $labels.job }} keep failing with the outcome {{ $labels.outcome }}"
           description: Clients get errors for locks, conditional writes, hashes, sets, transactions or scripts.
-          runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcaratomiccommandsfailing
+          runbook_url: docs/runbook.md#gossipcaratomiccommandsfailing

@@ -36,12 +36,12 @@ tests:
             exp_annotations:
               summary: "The map of lost has only 3 keys left"
               description: More than nine tenths of its keys have gone from all nodes within an hour.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarmapemptied
+              runbook_url: docs/runbook.md#gossipcarmapemptied
           - exp_labels: {severity: critical, job: deleted, namespace: shop}
             exp_annotations:
               summary: "The map of deleted has only 0 keys left"
               description: More than nine tenths of its keys have gone from all nodes within an hour.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarmapemptied
+              runbook_url: docs/runbook.md#gossipcarmapemptied
   - name: a node whose exchanges always leave something out, one that agrees, one that is always written to, one alone
     interval: 1m
     input_series:
@@ -69,12 +69,12 @@ tests:
             exp_annotations:
               summary: stuck does not get in sync with its peers
               description: No sync has succeeded completely for 10 minutes, or a value is too large for a peer.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarnotagreeing
+              runbook_url: docs/runbook.md#gossipcarnotagreeing
           - exp_labels: {severity: warning, instance: withholds}
             exp_annotations:
               summary: withholds does not get in sync with its peers
               description: No sync has succeeded completely for 10 minutes, or a value is too large for a peer.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarnotagreeing
+              runbook_url: docs/runbook.md#gossipcarnotagreeing
   - name: a node that has met nobody, one that has lost everybody, one that was just started, and one that is well
     interval: 1m
     input_series:
@@ -91,12 +91,12 @@ tests:
             exp_annotations:
               summary: never syncs with no peer
               description: Writes to this node don't reach other nodes, and are lost if it stops.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarnopeers
+              runbook_url: docs/runbook.md#gossipcarnopeers
           - exp_labels: {severity: critical, instance: lost}
             exp_annotations:
               summary: lost syncs with no peer
               description: Writes to this node don't reach other nodes, and are lost if it stops.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarnopeers
+              runbook_url: docs/runbook.md#gossipcarnopeers
   - name: a node full of bytes, one full of small entries, one with room, and two full of cache entries and deleted keys
     interval: 1m
     input_series:
@@ -139,12 +139,12 @@ tests:
             exp_annotations:
               summary: bytes has reached 95% of its limit
               description: At 100 percent, the node refuses writes with status 507.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarstorenearlyfull
+              runbook_url: docs/runbook.md#gossipcarstorenearlyfull
           - exp_labels: {severity: warning, instance: entries}
             exp_annotations:
               summary: entries has reached 150% of its limit
               description: At 100 percent, the node refuses writes with status 507.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarstorenearlyfull
+              runbook_url: docs/runbook.md#gossipcarstorenearlyfull
   - name: a cache that is too small, one that evicts but mostly finds values, and one that is still empty
     interval: 5m
     input_series:
@@ -166,7 +166,7 @@ tests:
             exp_annotations:
               summary: small has a hit rate of only 40%
               description: It evicts values in LRU order. A higher MAX_STORE_BYTES would raise the hit rate.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcachetoosmall
+              runbook_url: docs/runbook.md#gossipcarcachetoosmall
   - name: nodes that drop most of their sessions within two hours, and within a week
     interval: 5m
     input_series:
@@ -184,7 +184,7 @@ tests:
             exp_annotations:
               summary: full evicted 600 values within an hour
               description: If clients of Redis or memcached keep sessions in the map, users are logged out.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarsessionsdropped
+              runbook_url: docs/runbook.md#gossipcarsessionsdropped
   - name: a node that sees a clock that is off, and one whose peers are a little apart
     interval: 1m
     input_series:
@@ -201,7 +201,7 @@ tests:
             exp_annotations:
               summary: The clocks of off and a peer differ by 45s
               description: Beyond MAX_CLOCK_SKEW, the other nodes refuse the writes of the node that is ahead.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarclockoff
+              runbook_url: docs/runbook.md#gossipcarclockoff
   - name: a command that two nodes keep refusing, one that is refused once, and one that was refused long ago
     interval: 1m
     input_series:
@@ -218,12 +218,12 @@ tests:
             exp_annotations:
               summary: shop refuses the redis command eval
               description: Client libraries may swallow the error, so a lock or a rate limit may not work.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcommandsrefused
+              runbook_url: docs/runbook.md#gossipcarcommandsrefused
           - exp_labels: {severity: warning, job: shop, protocol: redis, command: hset}
             exp_annotations:
               summary: shop refuses the redis command hset
               description: Client libraries may swallow the error, so a lock or a rate limit may not work.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcarcommandsrefused
+              runbook_url: docs/runbook.md#gossipcarcommandsrefused
       - {alertname: GossipcarCommandsRefused, eval_time: 55m, exp_alerts: [*eval]}
   - name: atomic commands that keep failing, and some that failed once
     interval: 1m
@@ -240,4 +240,4 @@ tests:
             exp_annotations:
               summary: Atomic commands of shop keep failing with the outcome busy
               description: Clients get errors for locks, conditional writes, hashes, sets, transactions or scripts.
-              runbook_url: https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md#gossipcaratomiccommandsfailing
+              runbook_url: docs/runbook.md#gossipcaratomiccommandsfailing

@@ -40,7 +40,7 @@ def test_every_alert_links_to_its_heading_in_the_runbook() -> None:
     headings = re.findall(r"^### (Gossipcar\w+)$", (ROOT / "docs" / "runbook.md").read_text(), re.MULTILINE)
     assert headings == [rule["alert"] for rule in rules()]
     links = [rule["annotations"]["runbook_url"] for rule in rules()]
-    page = "https://github.com/OWNER/gossipcar/blob/main/docs/runbook.md"
+    page = "docs/runbook.md"
     assert links == [f"{page}#{heading.lower()}" for heading in headings]
 
 
