@@ -37,7 +37,8 @@ MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.001, 0.02
 """Bounds of the longest random delay before a command asks again for keys that are reserved. It doubles each time."""
 
 RETRY_SECONDS = 0.05
-"""Seconds between two attempts to reach a majority."""
+"""Seconds before peers are asked again after a failure. This outlasts the probe that a link makes after a timeout,
+during which the link fails requests without sending them."""
 
 COMMIT_SECONDS = 3.0
 """Seconds that a commit waits for acks at most. A peer that hangs is usually reported as failed after one second."""
@@ -132,7 +133,8 @@ class Coordinator(Generic[T]):
         self._asked: set[Address | None] = set()
         """The participants that may hold a reservation for this command. None stands for this node."""
         self._differing: set[bytes] = set()
-        """Keys whose entries differed between participants. They are sent to all, so that what was read lasts."""
+        """Keys whose entries differed between participants. Later requests carry these entries, so that a value which
+        the command has read survives the loss of one node."""
         self._cluster_size = 1
         """Number of nodes that counted for a majority when the keys were reserved."""
         self._backoff = MIN_BACKOFF_SECONDS
@@ -140,7 +142,8 @@ class Coordinator(Generic[T]):
     def run(self) -> Steps[tuple[T, Acks]]:
         """Returns the command's result, and the peers' acks of its writes.
 
-        Raises WriteRefused, MoreKeysNeeded, or the command's own exception. Of these, only Unconfirmed follows a write.
+        Raises WriteRefused, MoreKeysNeeded, or the command's own exception. Nothing was written then, except with
+        Unconfirmed, a subclass of WriteRefused.
         """
         try:
             grants, result, written = yield from self._reserve_and_run()
@@ -161,14 +164,15 @@ class Coordinator(Generic[T]):
             try:
                 result = self._command(draft)
             finally:
-                # This also replaces the command's own error, which an outdated unreserved key may have caused.
+                # This also hides an error of the command, which may come from the outdated value of an unreserved key.
                 if draft.other_keys:
                     raise MoreKeysNeeded(draft.other_keys)
             if not draft.has_writes:
                 return grants, result, []
-            if not draft.is_outdated and self._node.now() < self._lease_end:
+            if self._node.now() < self._lease_end or (yield from self._renew(grants)):
                 with self._node.isolate(self._keys):
-                    return grants, result, draft.apply()
+                    if not draft.is_outdated:
+                        return grants, result, draft.apply()
 
     # Reserving
 
@@ -178,14 +182,17 @@ class Coordinator(Generic[T]):
         failure: type[AtomicFailed] = KeysBusy
         is_contested = has_retried = False
         while node.now() < self._deadline:
-            # Each command reserves at this node, too, so waiting for another command needs no messages.
-            if not self._asked and node.reservations.seconds_until_free(self._keys) > 0:
+            # The commands of all nodes reserve at this node, so its own table shows when the keys become free.
+            if not self._asked and node.reservations.is_reserved(self._keys):
                 yield WaitUntilFree(self._keys, self._deadline)
                 is_contested = True
             voters = self._voters()
-            # All waiting nodes wake up together. If each asked every peer, they would block each other again.
+            # All waiting nodes wake up together. If each asked every participant, they would block each other again.
+            # So they first race at one participant, the one with the lowest node ID.
             asks_one = is_contested and not self._asked and len(voters) > 1
-            replies = yield from self._ask_to_reserve([min(voters, key=self._node_id_of)] if asks_one else voters)
+            asked_now = [min(voters, key=self._node_id_of)] if asks_one else voters
+            self._ballot = node.store.issue_timestamp()
+            replies = yield from self._ask_to_reserve(asked_now, self._deadline)
             answers = [reply for reply in replies.values() if reply]
             if busy := [reply.node_id for reply in answers if not reply.vote.is_yes]:
                 yield from self._back_off(replies, lowest_busy=min(busy))
@@ -199,12 +206,22 @@ class Coordinator(Generic[T]):
             if self._needs_majority:
                 failure = NoMajority
                 yield from self._release(self._asked)
-                yield Sleep(RETRY_SECONDS)
             elif has_retried or not self._has_new_failure(replies):
+                # With `all`, a minority goes on. It asks twice, as a pause of this process can cause the first timeout.
                 return grants
-            # Without a majority, one timeout is too little to go on without a peer: this process may have been paused.
             has_retried = True
+            yield Sleep(RETRY_SECONDS)
         raise failure
+
+    def _renew(self, grants: set[int]) -> Steps[bool]:
+        """Renews a lease that has ended while the command ran, so that a slow command need not run again.
+
+        Returns whether all participants in `grants`, a set of node IDs, still held the keys for this command. One that
+        has given them to another command meanwhile reports a floor.
+        """
+        replies = yield from self._ask_to_reserve([*self._asked], self._node.now() + LEASE_SECONDS)
+        intact = {reply.node_id for reply in replies.values() if reply and reply.vote.is_yes and not reply.vote.floor}
+        return grants <= intact
 
     def _voters(self) -> list[Address | None]:
         """Returns the participants to ask. Peers whose latest request has failed are asked only for a majority."""
@@ -222,7 +239,7 @@ class Coordinator(Generic[T]):
         return 2 * len(nodes) > 1 + self._node.peers.size()
 
     def _has_new_failure(self, replies: Replies) -> bool:
-        """Whether a request has failed at a peer that may still run, and that had answered until then."""
+        """Whether any failure in `replies` is the first in a row at its peer, and that peer may still be running."""
         failed = [self._node.peers[address] for address, reply in replies.items() if address and not reply]
         return any(peer.is_awaited and peer.failures <= 1 for peer in failed)
 
@@ -230,17 +247,17 @@ class Coordinator(Generic[T]):
         """Returns a participant's node ID; for a peer whose ID is unknown, a number above all IDs."""
         return (self._node.peers[address].node_id or 2**64) if address else self._node.store.node_id
 
-    def _ask_to_reserve(self, voters: Sequence[Address | None]) -> Steps[Replies]:
-        """Asks the voters to reserve the keys with a new ballot. Returns their replies."""
+    def _ask_to_reserve(self, voters: Sequence[Address | None], deadline: float) -> Steps[Replies]:
+        """Asks the voters to reserve the keys. Returns the replies that come by `deadline` (monotonic seconds)."""
         node, store = self._node, self._node.store
-        self._ballot, self._lease_end = store.issue_timestamp(), node.now() + LEASE_SECONDS
+        self._lease_end = node.now() + LEASE_SECONDS
         request = Request(Step.RESERVE, self._command_id, self._ballot, self._keys, checksums(store, self._keys))
         self._asked.update(voters)
         replies: Replies = {}
         if None in voters:
             replies[None] = Reply(store.node_id, node.participant.vote(store.node_id, request), entries=[])
         if peers := [address for address in voters if address]:
-            replies |= yield Ask(request, entry_keys(store, self._differing), peers, (), self._deadline)
+            replies |= yield Ask(request, entry_keys(store, self._differing), peers, (), deadline)
         return replies
 
     def _back_off(self, replies: Replies, lowest_busy: int) -> Steps[None]:
@@ -295,7 +312,7 @@ class Coordinator(Generic[T]):
         others = {address for address in (*self._asked, *node.peers.push_targets()) if address} - awaited
         while (awaited or others) and node.now() < deadline:
             replies |= yield Ask(request, keys, awaited, others, deadline)
-            # A node that has joined meanwhile may have copied the map before this write.
+            # Repeat the commit for nodes that have joined meanwhile: they may have copied the map before this write.
             awaited, others = {*self._healthy_peers()} - replies.keys(), set()
 
         answers = [reply for reply in replies.values() if reply]
@@ -303,7 +320,7 @@ class Coordinator(Generic[T]):
             raise Unconfirmed
         stored = {reply.node_id for reply in answers if reply.has_stored}
         confirmed = stored & grants
-        # A participant that has not answered may have given the keys to another command, but not within the lease.
+        # Once the lease has ended, a participant that has not confirmed may have given the keys to another command.
         is_exclusive = confirmed == grants or node.now() < self._lease_end
         # Nodes that have joined since the reservation could not vote, so they don't raise the majority.
         is_majority = 2 * len(confirmed) > min(self._cluster_size, 1 + node.peers.size())

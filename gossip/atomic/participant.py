@@ -5,10 +5,15 @@ Invariants:
 - Entries before release: the writes in a request are merged before its keys are released, so the next holder sees them.
 - Seen or later: after a reserve, this node's timestamps are above the ballot. So a plain write here is either reported
   to the command, or wins over the command's write.
+- Seen or delayed: increments and TTL changes would not win over the command's write. So a client may check under the
+  keyspace's mutex that their keys are not reserved, and make them at once. The next vote then reports them.
 """
 
+import math
+import time
 from collections import deque
 from collections.abc import Iterable, Sequence
+from contextlib import AbstractContextManager
 from zlib import crc32
 
 from gossip.atomic.messages import NO, YES, Request, Step, Vote, decode_request, encode_vote
@@ -24,22 +29,29 @@ _MIXER = 0x9E37_79B9_7F4A_7C15
 
 
 class Participant:
-    """Votes on the requests of coordinators. Never blocks. Thread-safe."""
+    """Votes on the requests of coordinators. Never waits for a reservation. Thread-safe."""
 
-    def __init__(self, store: Store, reservations: Reservations, anti_entropy: AntiEntropy) -> None:
+    def __init__(
+        self, store: Store, reservations: Reservations, anti_entropy: AntiEntropy, mutex: AbstractContextManager[object]
+    ) -> None:
+        """`mutex` is the lock around each operation of this node's clients on the keyspace."""
         self._store = store
         self._reservations = reservations
         self._anti_entropy = anti_entropy
+        self._mutex = mutex
+        self.last_request = -math.inf
+        """When another node's request last arrived, in seconds on the monotonic clock."""
 
     def answer(self, node_id: int, encoded: bytes) -> tuple[bytes, Entries]:
         """Returns the encoded vote on a peer's request, and the entries to send with it. Raises MalformedMessage.
 
         The caller must first merge the entries that came with the request.
         """
-        request = decode_request(encoded)
+        request, self.last_request = decode_request(encoded), time.monotonic()
         vote, entries = self.vote(node_id, request), []
         if vote.is_yes and request.step is Step.RESERVE:
-            own = checksums(self._store, request.keys)
+            with self._mutex:
+                own = checksums(self._store, request.keys)
             if differing := [index for index, checksum in enumerate(own) if checksum != request.checksums[index]]:
                 queue = deque(entry_keys(self._store, (request.keys[index] for index in differing)))
                 entries = self._anti_entropy.push_message(queue).entries

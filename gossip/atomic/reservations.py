@@ -5,11 +5,13 @@ Invariants:
 - Exclusive: a key is reserved for one command at a time. A command gets all of its keys or none.
 - Lease: another command may take a key over after `LEASE_SECONDS`, so a dead or paused coordinator blocks no key for
   longer. The first command then fails at its release. No timer ever makes a command succeed.
+- Idempotent release: a link may send a release again after a reconnect. The repetition gets the same answer.
 - Floor: the write of a command that has lost its reservation may still arrive. So `floor` is at least its ballot, and
   later commands must use a higher ballot, which makes their writes win.
 """
 
 import threading
+from collections import deque
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 
@@ -20,6 +22,12 @@ LEASE_SECONDS = 2.0
 
 MAX_RESERVED_KEYS = 10 * MAX_KEYS
 """The most keys that are reserved at a time, which take about 10 MB. Further commands wait."""
+
+KEEP_SECONDS = 30.0
+"""Seconds for which an expired reservation is kept, if there is room, so that a slow command can renew its lease."""
+
+_REMEMBERED_RELEASES = 256
+"""Number of recent releases whose repetition is recognized. A link has at most 32 requests in flight."""
 
 
 class Holder(NamedTuple):
@@ -46,6 +54,7 @@ class Reservations:
         self._released = threading.Condition(self._lock)
         self._by_key: dict[int, _Reservation] = {}
         """The reservations by the hash of their key, so that long keys take no more memory than short ones."""
+        self._recently_released: deque[Holder] = deque(maxlen=_REMEMBERED_RELEASES)
         self._next_sweep = 0.0
         self.floor = 0
         """The highest ballot of a command that has lost its reservation here without releasing it."""
@@ -56,7 +65,8 @@ class Reservations:
         with self._lock:
             now = self._now()
             if now >= self._next_sweep:
-                self._sweep(now)
+                is_full = len(self._by_key) + len(hashes) > MAX_RESERVED_KEYS
+                self._sweep(now, keep_seconds=0.0 if is_full else KEEP_SECONDS)
             existing = [held for held in map(self._by_key.get, hashes) if held]
             if len(self._by_key) + len(hashes) - len(existing) > MAX_RESERVED_KEYS:
                 return False
@@ -78,7 +88,13 @@ class Reservations:
                 if held and _is_same_command(held.holder, holder) and held.holder.ballot <= holder.ballot:
                     del self._by_key[hashed]
             self._released.notify_all()
-        return is_intact
+            if is_intact:
+                self._recently_released.append(holder)
+            return is_intact or holder in self._recently_released
+
+    def is_reserved(self, keys: Collection[bytes]) -> bool:
+        """Whether a lease on any of these keys is running."""
+        return bool(self._by_key) and self.seconds_until_free(keys) > 0
 
     def seconds_until_free(self, keys: Collection[bytes]) -> float:
         """Returns the seconds until the last lease on these keys ends; 0 or less if no lease is running."""
@@ -91,11 +107,11 @@ class Reservations:
             while (seconds := min(self.seconds_until_free(keys), deadline - self._now())) > 0:
                 self._released.wait(seconds)
 
-    def _sweep(self, now: float) -> None:
-        """Forgets the reservations that were never released, a whole lease after their own has ended."""
+    def _sweep(self, now: float, keep_seconds: float) -> None:
+        """Forgets the unreleased reservations whose lease ended more than `keep_seconds` ago."""
         self._next_sweep = now + LEASE_SECONDS
         for hashed, held in [*self._by_key.items()]:
-            if held.expires_at + LEASE_SECONDS <= now:
+            if held.expires_at + keep_seconds < now:
                 self.floor = max(self.floor, held.holder.ballot)
                 del self._by_key[hashed]
 

@@ -64,6 +64,8 @@ class Executor:
             return Deferred(partial(self._run_blocking, command, args))
         if command.writes and (atomicity := command.atomicity(args)) is not Atomicity.NEVER:
             return self._run_conditional(command, args, atomicity, is_long=False)
+        if command.changes_in_place:
+            return self.change_in_place((self._session.database.key(args[0]),), partial(self.call, command, args))
         return self.call(command, args)
 
     def call(self, command: CommandSpec, args: Args) -> Reply | Deferred[Reply]:
@@ -76,6 +78,9 @@ class Executor:
         """Runs a command to completion on a worker thread, after waiting for bootstrap if the command needs it."""
         if command.needs_bootstrap(args):
             self.require_bootstrap()
+        if command.changes_in_place:
+            keys = (self._session.database.key(args[0]),)
+            return finished(self._atomic.run_when_unreserved(keys, partial(self.call, command, args)))
         if (atomicity := command.atomicity(args)) is Atomicity.NEVER:
             return finished(self.call(command, args))
         is_long = command.is_blocking or len(args) > command.max_nonblocking_args
@@ -112,6 +117,18 @@ class Executor:
         if atomicity is Atomicity.ALWAYS:
             return is_long or not self._atomic.is_alone
         return atomicity is Atomicity.IF_WAITING and self._atomic.decides(self._port.wait) and self._atomic.fits(keys)
+
+    def change_in_place(
+        self, keys: Collection[bytes], change: Callable[[], Reply | Deferred[Reply]]
+    ) -> Reply | Deferred[Reply]:
+        """Makes short increments or TTL changes on the local replica, and returns the reply of `change`.
+
+        While an atomic command holds one of the keys, returns a `Deferred` that waits for that command first.
+        """
+        with self._atomic.mutex:
+            if not self._atomic.is_reserved(keys):
+                return change()
+        return Deferred(lambda: finished(self._atomic.run_when_unreserved(keys, change)))
 
     def run_atomically(self, keys: Collection[bytes], command: Callable[[Keyspace], T]) -> T:
         """Returns the result of `command`, which gets a draft of the map while `keys` are reserved at all nodes.

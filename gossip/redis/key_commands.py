@@ -53,10 +53,15 @@ def _all_keys(run: Handler, min_args: int, max_args: int, writes: bool = False) 
 def _write(
     run: Handler, min_args: int, max_args: int, sizes: Sizes = no_sizes, names: slice = FIRST_ARG
 ) -> CommandSpec:
-    """Returns the row of a command such as DEL or INCR, which depends on existing values but needs no reservation."""
+    """Returns the row of a command such as DEL, which depends on existing values but needs no reservation."""
     return CommandSpec(
         run, min_args, max_args, is_on_database=True, keys=names, sizes=sizes, needs_bootstrap=always, writes=True
     )
+
+
+def _in_place(run: Handler, min_args: int, max_args: int, sizes: Sizes = no_sizes) -> CommandSpec:
+    """Returns the row of a command such as INCR or EXPIRE, which changes a value without replacing it."""
+    return _write(run, min_args, max_args, sizes)._replace(changes_in_place=True)
 
 
 def _overwrite(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
@@ -181,18 +186,18 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"PTTL": _read(expiry.pttl, 1, 1),
     b"EXPIRETIME": _read(expiry.expiretime, 1, 1),
     b"PEXPIRETIME": _read(expiry.pexpiretime, 1, 1),
-    b"EXPIRE": _write(expiry.expire, 2, ANY_NUMBER),
-    b"PEXPIRE": _write(partial(expiry.expire, unit=b"PX"), 2, ANY_NUMBER),
-    b"EXPIREAT": _write(partial(expiry.expire, unit=b"EXAT"), 2, ANY_NUMBER),
-    b"PEXPIREAT": _write(partial(expiry.expire, unit=b"PXAT"), 2, ANY_NUMBER),
-    b"PERSIST": _write(expiry.persist, 1, 1),
+    b"EXPIRE": _in_place(expiry.expire, 2, ANY_NUMBER),
+    b"PEXPIRE": _in_place(partial(expiry.expire, unit=b"PX"), 2, ANY_NUMBER),
+    b"EXPIREAT": _in_place(partial(expiry.expire, unit=b"EXAT"), 2, ANY_NUMBER),
+    b"PEXPIREAT": _in_place(partial(expiry.expire, unit=b"PXAT"), 2, ANY_NUMBER),
+    b"PERSIST": _in_place(expiry.persist, 1, 1),
     b"TIME": CommandSpec(expiry.time, 0, 0, is_on_database=True),
     # Strings
     b"GET": _read(strings.get, 1, 1),
     b"MGET": _read(strings.mget, 1, ANY_NUMBER, ALL_ARGS),
     b"STRLEN": _read(strings.strlen, 1, 1),
     b"GETRANGE": _read(strings.getrange, 3, 3),
-    b"GETEX": _write(strings.getex, 1, ANY_NUMBER),
+    b"GETEX": _in_place(strings.getex, 1, ANY_NUMBER),
     b"GETDEL": _atomic(strings.getdel, 1, 1),
     b"SET": _write(strings.set_, 2, ANY_NUMBER, _argument(1))._replace(
         needs_bootstrap=_reads_old_value, atomicity=_atomicity_of_set
@@ -205,10 +210,10 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"GETSET": _conditional(strings.getset, 2, 2, _argument(1)),
     b"APPEND": _conditional(strings.append, 2, 2, _appended),
     b"SETRANGE": _atomic(strings.setrange, 3, 3, _overwritten_range),
-    b"INCR": _write(partial(strings.add, amount=1), 1, 1, _shard),
-    b"DECR": _write(partial(strings.add, amount=-1), 1, 1, _shard),
-    b"INCRBY": _write(strings.incrby, 2, 2, _shard),
-    b"DECRBY": _write(strings.decrby, 2, 2, _shard),
+    b"INCR": _in_place(partial(strings.add, amount=1), 1, 1, _shard),
+    b"DECR": _in_place(partial(strings.add, amount=-1), 1, 1, _shard),
+    b"INCRBY": _in_place(strings.incrby, 2, 2, _shard),
+    b"DECRBY": _in_place(strings.decrby, 2, 2, _shard),
     b"INCRBYFLOAT": _atomic(strings.incrbyfloat, 2, 2, _at_most(MAX_FLOAT_BYTES)),
     # Hashes
     b"HGET": _read(hashes.hget, 2, 2),

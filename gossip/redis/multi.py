@@ -151,6 +151,11 @@ class TransactionRunner:
             return Deferred(lambda: finished(self._run(transaction, is_long=True)))
         if self._executor.needs_reservation(plan.atomicity, plan.keys, is_long):
             return Deferred(partial(self._run_atomically, transaction, plan))
+        if not is_long and any(command.changes_in_place for command, _ in transaction.commands):
+            return self._executor.change_in_place(plan.keys, partial(self._run_locally, transaction, plan, is_long))
+        return self._run_locally(transaction, plan, is_long)
+
+    def _run_locally(self, transaction: Transaction, plan: Plan, is_long: bool) -> Reply:
         with self._keyspace.transaction(None if plan.uses_all_keys else plan.keys, plan.sizes, is_long):
             if self._watched.have_changed(self._keyspace):
                 return self._conflict()
@@ -165,7 +170,7 @@ class TransactionRunner:
         return self._conflict() if steps is None else self._finish(transaction, steps)
 
     def _run_on_draft(self, transaction: Transaction, draft: Keyspace) -> Iterator[_Step]:
-        """Runs the transaction's commands on keys, and yields for each command the step that follows the commit."""
+        """Runs the commands that use keys on the draft. Yields one step for each command, to run after the commit."""
         database, budget, reply_bytes = self._session.database.on(draft), Budget(), 0
         for command, args in transaction.commands:
             if command is SELECT:

@@ -85,6 +85,8 @@ class CommandSpec(NamedTuple):
     """Tells from the arguments when the command must reserve its keys at all nodes."""
     writes: bool = False
     """Whether the command may change a key."""
+    changes_in_place: bool = False
+    """Whether the command adds to a value or changes its TTL, so that it must wait while its key is reserved."""
     is_blocking: bool = False
     """Whether the command may be slow, so that it always runs on a worker thread instead of the event loop."""
     is_slow: Callable[[Database, Args], bool] = _never_slow

@@ -15,7 +15,7 @@ from gossip.atomic.errors import KeysBusy, NoMajority, TooManyKeys, Unconfirmed
 from gossip.atomic.local_queue import LocalQueue
 from gossip.atomic.messages import MAX_KEYS, MAX_KEYS_BYTES
 from gossip.atomic.participant import Participant
-from gossip.atomic.reservations import Reservations
+from gossip.atomic.reservations import LEASE_SECONDS, Reservations
 from gossip.atomic.runner import Runner, Send
 from gossip.metrics import Metrics
 from gossip.service.draft_keyspace import DraftKeyspace
@@ -28,13 +28,17 @@ from gossip.store.store import Store
 from gossip.sync.acks import Acks
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.bootstrap import Bootstrap
-from gossip.sync.membership import Membership
+from gossip.sync.membership import DNS_LAG_SECONDS, Membership
 
 T = TypeVar("T")
 
 RESERVE_SECONDS = 4.0
 """Seconds that a command waits for its keys. This outlasts the lease of a coordinator that has died, and is
 below the 5 s after which many clients give up."""
+
+MIN_TURN_SECONDS = 0.5
+"""A command that is still queued behind this node's other commands fails this many seconds before its deadline.
+Otherwise, under overload, each command would get its turn too late to reserve its keys, and none would succeed."""
 
 MAX_RUNS = 10
 """How often a command may run again because it has used further keys."""
@@ -57,7 +61,7 @@ class AtomicCommands:
     ) -> None:
         """`locks` are those of the node's keyspace, and `send` carries requests to the peers."""
         reservations = Reservations(time.monotonic)
-        self.participant = Participant(store, reservations, anti_entropy)
+        self.participant = Participant(store, reservations, anti_entropy, locks.mutex)
         """Votes on the atomic commands of all nodes."""
         self._node = LocalNode(
             store=store,
@@ -70,15 +74,22 @@ class AtomicCommands:
         )
         self._runner = Runner(anti_entropy, reservations, send)
         self._locks = locks
+        self.mutex = locks.mutex
+        """The lock around each operation on the keyspace. No atomic command reads its keys here while it is held."""
         self._bootstrap = bootstrap
         self._metrics = metrics
         self._queue = LocalQueue()
 
     @property
     def is_alone(self) -> bool:
-        """Whether a short operation on the ordinary keyspace is atomic without `run`: the node has no peers, and no
-        other atomic command is running."""
-        return self._queue.is_empty and self._node.peers.is_alone()
+        """Whether a short operation on the ordinary keyspace is atomic without `run`.
+
+        That is so if no atomic command is running here, and the node has no peers. A node that has lately reserved keys
+        here counts as a peer, even if discovery doesn't list it.
+        """
+        if not (self._queue.is_empty and self._node.peers.is_alone()):
+            return False
+        return time.monotonic() > self.participant.last_request + DNS_LAG_SECONDS
 
     def decides(self, wait: str | None) -> bool:
         """Whether a conditional write with this wait setting goes through `run`, rather than to the local replica."""
@@ -87,6 +98,26 @@ class AtomicCommands:
     def fits(self, keys: Collection[bytes]) -> bool:
         """Whether one reservation can hold these keys. Otherwise `run` raises TooManyKeys."""
         return len(keys) <= MAX_KEYS and sum(map(len, keys)) <= MAX_KEYS_BYTES
+
+    def is_reserved(self, keys: Collection[bytes]) -> bool:
+        """Whether an atomic command of any node holds one of the keys.
+
+        That command may replace the key's value, and so undo an increment or a TTL change that is made meanwhile. Such
+        a change is safe if the caller holds `mutex` from a False result until the change is made.
+        """
+        return self._node.reservations.is_reserved(keys)
+
+    def run_when_unreserved(self, keys: Collection[bytes], operation: Callable[[], T]) -> T:
+        """Returns the result of `operation`, a short increment or TTL change on the ordinary keyspace.
+
+        Blocks until no atomic command holds one of the keys, but at most for the length of one lease.
+        """
+        reservations, deadline = self._node.reservations, time.monotonic() + LEASE_SECONDS
+        while True:
+            reservations.wait_until_free(keys, deadline)
+            with self._locks.lock(keys):
+                if not reservations.is_reserved(keys) or time.monotonic() >= deadline:
+                    return operation()
 
     def run(
         self,
@@ -146,14 +177,14 @@ class AtomicCommands:
                 raise StoreDraining
             coordinator = Coordinator(self._node, reserved, on_draft, needs_majority, deadline)
             try:
-                with self._queue.turn(reserved, deadline), self._isolate_if_alone(reserved):
+                with self._queue.turn(reserved, deadline - MIN_TURN_SECONDS), self._isolate_if_alone(reserved):
                     return (*self._runner.run(coordinator.run()), reserved)
             except MoreKeysNeeded as needed:
                 reserved = [*reserved, *needed.keys]
         raise TooManyKeys("the command uses other keys each time that it runs; pass all its keys as arguments")
 
     def _isolate_if_alone(self, keys: Collection[bytes]) -> AbstractContextManager[None]:
-        """On a node without peers, keeps out the operations that have just seen `is_alone`, and so bypass `run`."""
+        """On a node without peers, locks the keys against operations that bypass `run` because `is_alone` was true."""
         if not self._node.peers.is_alone():
             return nullcontext()
         return self._locks.reserve(keys)

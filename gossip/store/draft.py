@@ -5,8 +5,8 @@ Invariants:
 - Snapshot: the command reads each key as it was when the draft began, plus its own writes.
 - One timestamp: each value and tombstone gets the draft's timestamp. A write with a later timestamp wins over it, as if
   it had been made right after the command.
-- Increments and TTL changes stay what they are: on a key that the command doesn't overwrite, they are replayed on the
-  store instead of becoming a write. So they lose no concurrent increment, and undo no concurrent delete.
+- Replay: increments and TTL changes of a key that the command doesn't overwrite are repeated on the store, instead of
+  being stored as a new value. So they lose no concurrent increment, and undo no concurrent delete.
 """
 
 from collections.abc import Callable, Iterable
@@ -123,7 +123,7 @@ class Draft:
             raise OutOfRange
         state.entry = old._replace(value=b"%d" % (number + amount))
         if not state.is_overwritten:
-            state.replays.append(partial(self._store.add, key, amount, attributes))
+            state.replays.append(partial(self._replay_increment, key, amount, attributes))
         return number + amount
 
     def change_attributes(
@@ -179,10 +179,16 @@ class Draft:
             return not is_overwritten and (entry is not None or not state.had_value)
 
         first, *rest = state.replays
-        with suppress(ConditionFailed, NotAnInteger):
+        with suppress(ConditionFailed, NotAnInteger, OutOfRange):
             first(is_same_value)
             for replay in rest:
                 replay(_exists)
+
+    def _replay_increment(self, key: bytes, amount: int, attributes: bytes, condition: Condition) -> None:
+        """Adds to the stored counter if `condition` holds for its entry; otherwise raises as `Store.add` does."""
+        # The counter may expire between the store's check of `condition` and its addition, which would then begin a new
+        # counter without a TTL. `accepts` is called after the addition is planned, so it checks again.
+        self._store.add(key, amount, attributes, condition, accepts=lambda _: condition(self._store.get(key)))
 
 
 def _exists(entry: Entry | None) -> bool:

@@ -5,6 +5,8 @@ Invariants:
 - One callback: each push gets exactly one call of its `on_ack`, from `poll`, on the replicator thread.
 - No blocking: only connecting and the TLS handshake may block, so each runs on a short-lived thread.
 - Bounded: at most `MAX_LINKS` sockets are open, and a slow peer's queue is limited. Gossip repairs dropped pushes.
+  Requests of atomic commands are never dropped, because their coordinator would go on without the peer. Each comes from
+  a client that waits for it, which limits their number.
 - Idempotent retries: if a peer closes a link that has worked, the unacked pushes are sent again on a new socket.
 """
 
@@ -95,7 +97,7 @@ class Links:
         is_full = link.queued_bytes >= MAX_QUEUED_BYTES or len(link.unsent) + len(link.unacked) >= MAX_QUEUED_PUSHES
         for message in messages:
             push = Push(message, timeout, on_ack)
-            if is_full:
+            if is_full and not messages[-1].atomic:
                 self._client.metrics.own_pushes_dropped.add()
                 self._client.faults.report("peer too slow", f"{address} lags behind, so it gets some writes late")
                 self._failed.append(push)

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from gossip.atomic.coordinator import Coordinator
-from gossip.atomic.errors import NoMajority
+from gossip.atomic.errors import KeysBusy, NoMajority
 from gossip.atomic.reservations import Reservations
 from gossip.store.draft import Draft
 from gossip.store.entry import NO_EVICT
@@ -220,6 +220,33 @@ def test_last_node_goes_on_at_once_with_all():
     outcome = last.submit([b"job"], partial(set_if_absent, b"job"), "all")
     world.run(0.1)
     assert outcome.result is True
+
+
+def slow_append(world, meanwhile):
+    """Returns the outcome of an append that takes 10 s and calls `meanwhile` after 3 s, and the final list."""
+
+    def command(draft):
+        append([b"list"], b"slow", draft)
+        world.later(3, meanwhile)
+        world.run(10)
+
+    outcome = next(iter(world.nodes.values())).submit([b"list"], command, "all")
+    world.heal()
+    return outcome, world.pick().store.get(b"list").value
+
+
+def test_command_that_outlasts_its_lease_succeeds_if_nobody_has_taken_its_keys():
+    world = World(seed=1)
+    *_, other = world.nodes.values()
+    outcome, tokens = slow_append(world, partial(other.submit, [b"job"], partial(set_if_absent, b"job"), "all"))
+    assert (outcome.is_acked, tokens) == (True, b"slow ")
+
+
+def test_command_that_outlasts_its_lease_writes_nothing_if_another_has_taken_its_keys():
+    world = World(seed=1)
+    *_, other = world.nodes.values()
+    outcome, tokens = slow_append(world, partial(other.submit, [b"list"], partial(append, [b"list"], b"fast"), "all"))
+    assert (type(outcome.error), tokens) == (KeysBusy, b"fast ")
 
 
 def tokens_lost_to_a_late_write(seed):

@@ -10,6 +10,9 @@ import pytest
 
 from gossip.address import Address
 from gossip.api.routes import PEER_ROUTES
+from gossip.atomic.coordinator import Ask
+from gossip.atomic.messages import Request, Step
+from gossip.atomic.runner import messages_for, reply_from
 from gossip.http.server import HttpServer
 from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
@@ -183,6 +186,17 @@ def test_queue_of_a_peer_that_reads_nothing_is_bounded(monkeypatch):
         for _ in range(18):
             assert node.write(value=bytes(2**20), wanted="1") == (1, True)
         assert node.metrics.own_pushes_dropped.total == 2
+
+
+def test_request_of_an_atomic_command_is_not_dropped_behind_a_full_queue(monkeypatch):
+    """Its coordinator would take the peer for failed, and go on without it."""
+    monkeypatch.setattr(links, "MAX_QUEUED_BYTES", 0)
+    acks = []
+    with peer_ports(1) as ([peer], _), Writer([peer]) as node:
+        ask = Ask(Request(Step.RESERVE, 1, ballot=1, keys=[b"k"], checksums=[0]), [], [peer], [], deadline=0)
+        node.replicator.send(messages_for(ask, make_anti_entropy(node.store)), {peer: acks.append})
+        wait_until(lambda: acks)
+    assert reply_from(ask, acks).vote.is_yes
 
 
 def test_pushes_for_a_slow_peer_are_coalesced_instead_of_dropped(monkeypatch):

@@ -152,7 +152,7 @@ class Node:
         self.anti_entropy = make_anti_entropy(self.store, now=self.now)
         self.client = PeerClient(self.peers, None, FaultReporter(), Metrics(), self.now)
         reservations = Reservations(self.now)
-        participant = Participant(self.store, reservations, self.anti_entropy)
+        participant = Participant(self.store, reservations, self.anti_entropy, mutex=nullcontext())
         bootstrap, replicator = SimpleNamespace(is_ready=True), SimpleNamespace(relay=lambda message: None)
         self.receiver = Receiver(self.anti_entropy, self.client, bootstrap, replicator, participant.answer)
         self._local = LocalNode(

@@ -113,6 +113,21 @@ def test_counter_that_expires_during_a_command_starts_again_with_a_ttl():
     assert expiry_of(api.store.get(b"hits").attributes) == NOON + 60 * MICROS
 
 
+@pytest.mark.parametrize("readings", range(12))
+def test_counter_keeps_a_ttl_whenever_it_expires_during_the_commit(readings):
+    api, calls = Api(), itertools.count()
+    api.store.write(b"hits", b"5", encode_attributes(NOON + MICROS, flags=0))
+
+    def limit(draft):
+        if draft.add(b"hits", 1, NO_EVICT) == 1:
+            draft.change_attributes(b"hits", lambda _: encode_attributes(NOON + 60 * MICROS, flags=0))
+        api.store.clock.wall = lambda: NOON + (2 * MICROS if next(calls) >= readings else 0)
+
+    run(api, [b"hits"], limit)
+    api.store.clock.wall = lambda: NOON + 61 * MICROS
+    assert api.store.get(b"hits") is None
+
+
 def test_commands_on_a_key_take_turns_in_order_and_others_pass():
     queue, order, far = LocalQueue(), [], time.monotonic() + 20
 

@@ -1,0 +1,121 @@
+"""A chosen step of a peer's atomic command meets another event. The nodes call each other's receivers directly."""
+
+import threading
+import time
+from functools import partial
+
+import pytest
+
+from gossip.address import Address
+from gossip.atomic.errors import KeysBusy
+from gossip.atomic.messages import Step, decode_request
+from gossip.service import atomic
+from gossip.sync.wire import codec
+from tests.unit.api.api import Api
+from tests.unit.redis.serving import serving
+
+FIRST, SECOND = Address("10.0.0.1", 1), Address("10.0.0.2", 1)
+
+
+class Pair:
+    """A coordinator and its only peer. Unless `is_known`, the peer doesn't have the coordinator as a member."""
+
+    def __init__(self, is_known=True) -> None:
+        self.coordinator = Api(node_id=1, peers=[SECOND])
+        self.peer = Api(node_id=2, peers=[FIRST] if is_known else [])
+        self.peer.bootstrap.serves_reads = True
+        self.coordinator.services.peers.succeeded(SECOND, 2)
+        self.coordinator.services.atomic._runner._send = self._send
+        self.transmit = lambda step, deliver: deliver()
+        """Returns the ack of a request, or None. Each call of `deliver` passes the request to the peer."""
+
+    def _send(self, messages, callbacks) -> None:
+        (message,) = messages
+        deliver = partial(self.peer.services.receiver.answer, message.encoded, "127.0.0.1")
+        ack = self.transmit(decode_request(message.atomic).step, deliver)
+        callbacks[SECOND](ack and codec.decode(ack))
+
+    def run(self, command):
+        return self.coordinator.services.atomic.run([b"k"], command, wait="all")
+
+
+def overwrite(draft):
+    draft.put(b"k", b"100")
+
+
+@pytest.mark.parametrize(
+    ("commands", "query", "expected"),
+    [
+        (["EXPIRE k 60"], "TTL k", 60),
+        (["GETEX k EX 60"], "TTL k", 60),
+        (["INCR k"], "GET k", b"101"),
+        (["MULTI", "INCRBY k 2", "EXEC"], "GET k", b"102"),
+    ],
+)
+def test_ttl_change_or_increment_between_vote_and_commit_is_not_lost(commands, query, expected):
+    pair = Pair()
+    pair.peer.store.put(b"k", b"5")
+    with serving(api=pair.peer) as redis, redis.client() as client:
+        thread = threading.Thread(target=client.pipeline, args=([command.split() for command in commands],))
+
+        def command(draft):
+            if not thread.ident:
+                thread.start()
+                thread.join(0.02)
+            overwrite(draft)
+
+        pair.run(command)
+        thread.join()
+        assert client.ask(*query.split()) == expected
+
+
+def test_node_without_known_peers_respects_the_reservation_of_an_unknown_one():
+    pair, replies = Pair(is_known=False), []
+    with serving(api=pair.peer, wait="all") as redis, redis.client() as client:
+        thread = threading.Thread(target=lambda: replies.append(client.ask("SETNX", "k", "second")))
+        pair.run(lambda draft: (thread.start(), thread.join(0.02), overwrite(draft)))
+        thread.join()
+    assert replies == [0]
+
+
+def test_commit_that_a_reconnect_sends_twice_succeeds():
+    pair = Pair()
+    pair.transmit = lambda step, deliver: deliver() and deliver()
+    pair.run(overwrite)
+    assert pair.peer.store.get(b"k").value == b"100"
+
+
+def test_peer_gets_a_second_chance_after_the_probe_that_follows_a_timeout():
+    """While a link probes its peer, which takes a round trip, it fails all requests without sending them."""
+    pair, timeouts = Pair(), []
+    pair.peer.store.put(b"k", b"taken")
+
+    def transmit(step, deliver):
+        timeouts.append(time.monotonic())
+        return deliver() if timeouts[-1] > timeouts[0] + 0.02 else None
+
+    pair.transmit = transmit
+    assert pair.run(lambda draft: draft.get(b"k")).value == b"taken"
+
+
+def test_command_at_the_end_of_a_long_queue_fails_before_it_disturbs_the_peers(monkeypatch):
+    """Otherwise, under overload, each command would get its turn with too little time left, and none would succeed."""
+    monkeypatch.setattr(atomic, "RESERVE_SECONDS", 20)
+    monkeypatch.setattr(atomic, "MIN_TURN_SECONDS", 20)
+    pair, steps, errors = Pair(), [], []
+
+    def second():
+        try:
+            pair.run(overwrite)
+        except KeysBusy as error:
+            errors.append(error)
+
+    def first(draft):
+        thread = threading.Thread(target=second)
+        thread.start()
+        thread.join(10)
+        return thread
+
+    pair.transmit = lambda step, deliver: steps.append(step) or deliver()
+    pair.run(first).join()
+    assert (len(errors), steps) == (1, [Step.RESERVE, Step.RELEASE])
