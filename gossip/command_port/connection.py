@@ -205,9 +205,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 return
             self._feed(packet)
         elif self._replies.held and self._replies.can_release:
-            self._replies.release_acked((self.no_majority_error,))
-            self._release_acked_input()
-            self.deadline = self._replies.deadline
+            self._release_acked()
         else:
             self._receive()
         self._run_commands()
@@ -414,12 +412,28 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 self._block(self._await_acks)
             now = time.monotonic()
             if now > started + TURN_SECONDS and self._may_block:
-                self._send_writes()  # so that the writes' ack timeout runs while the pipeline continues
+                self._send_progress()
                 started = now
             elif now > started + TURN_SECONDS:
                 if now > started + 2 * TURN_SECONDS and self._parser.unread_bytes:
                     raise NeedsThread  # this client's commands are slow, so a worker thread runs its pipeline
                 return  # this client's time slice on the event loop is over; `flush` schedules its next one
+
+    def _send_progress(self) -> None:
+        """Sends the writes and replies of a pipeline that a worker thread is still running. Raises OSError.
+
+        So the writes' ack timeout runs while the pipeline continues, and the client's read timeout doesn't expire.
+        """
+        self._send_writes()
+        if self._replies.can_release:
+            self._release_acked()
+        self._send()
+
+    def _release_acked(self) -> None:
+        """Passes the replies whose wait for acks has ended to the send buffer."""
+        self._replies.release_acked((self.no_majority_error,))
+        self._release_acked_input()
+        self.deadline = self._replies.deadline
 
     def _run_next(self, now: float) -> bool:
         """Parses and runs the next command. Returns False if no complete command has arrived, or parsing has failed."""

@@ -1,5 +1,7 @@
 """Which commands and transactions reserve their keys at all nodes, and what a client sees if that fails."""
 
+import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -89,6 +91,26 @@ def test_failure_has_a_code_that_clients_raise_and_is_reported(
         assert redis.metrics.refused_commands.totals == counted
     message = "command refused" if is_refusal else "atomic command failed"
     assert f'msg="{message}" protocol=redis command=setnx error="{code} ' in logged(caplog)[0]
+
+
+def test_slow_pipeline_gets_replies_before_its_end() -> None:
+    """Otherwise a client's read timeout ends a long pipeline, and the client's retry runs the commands twice."""
+    with serving() as redis, redis.client() as client:
+        atomic, run, has_read = redis.api.services.atomic, redis.api.services.atomic.run, threading.Event()
+        was_in_time = []
+
+        def slow_run(keys, command, **options):
+            time.sleep(0.003)
+            if keys == {b"last"}:
+                was_in_time.append(has_read.wait(5))
+            return run(keys, command, **options)
+
+        atomic.run = slow_run
+        client.send([("SADD", key, "member") for key in ("a", "b", "c", "last")])
+        assert client.read() == 1
+        has_read.set()
+        assert [client.read(), client.read(), client.read()] == [1, 1, 1]
+        assert was_in_time == [True]
 
 
 def test_transaction_that_runs_again_publishes_and_selects_once() -> None:
