@@ -13,6 +13,7 @@ from typing import Any
 from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, Deferred, FastCommand
 from gossip.command_port.login import Login
 from gossip.command_port.memory import ClientMemory
+from gossip.command_port.output import SHARED_BYTES
 from gossip.command_port.port import Port, open_command_port
 from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.errors import ClientGone
@@ -191,10 +192,13 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return CommandError(f"ERR {message}", status)
 
     def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
-        if type(reply) is bytes:  # a bulk string, the reply to GET, needs no check for errors or size limits
-            return (b"$%d\r\n" % len(reply), reply, b"\r\n"), 200
+        # The replies to GET, SET and INCR need no check for errors or size limits.
+        if type(reply) is bytes and len(reply) < SHARED_BYTES:
+            return (b"$%d\r\n%b\r\n" % (len(reply), reply),), 200
         if reply is OK:
             return _ENCODED_OK, 200
+        if type(reply) is int:
+            return (b":%d\r\n" % reply,), 200
         status = reply.status if isinstance(reply, CommandError) else 200
         return self._executor.encode(reply, self._call.label), status
 

@@ -28,6 +28,8 @@ Handler = Callable[..., Reply]
 
 _FIRST_TWO_ARGS, _LATER_ARGS = slice(2), slice(1, None)
 _MAX_INTEGER_BYTES = 20
+_OPTIONS_THAT_READ = frozenset((b"NX", b"XX", b"GET", b"KEEPTTL"))
+"""The options of SET that make it depend on the key's current value."""
 
 # Kinds of rows. Each takes the command's handler, and the least and the most arguments of the command.
 
@@ -114,7 +116,7 @@ def _combine_and_store(operation: sets.Operation) -> CommandSpec:
 
 def _reads_old_value(args: Args) -> bool:
     """Whether the arguments of SET include an option that depends on the key's current value."""
-    return any(option.upper() in (b"NX", b"XX", b"GET", b"KEEPTTL") for option in args[2:])
+    return not _OPTIONS_THAT_READ.isdisjoint(map(bytes.upper, args[2:]))
 
 
 def _atomicity_of_set(args: Args) -> Atomicity:

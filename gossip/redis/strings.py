@@ -103,7 +103,10 @@ def _string(entry: Entry | None) -> bytes | None:
 
 def set_(database: Database, name: bytes, value: bytes, *args: bytes) -> Reply:
     """SET: stores a value. Returns OK, None if NX or XX prevented the write, or with GET the old value."""
-    options, expires_at = _parse_set(database, args) if args else ({}, 0)
+    if not args:
+        database.keyspace.put(database.key(name), value, NO_EVICT)
+        return OK
+    options, expires_at = _parse_set(database, args)
     condition, returns_old = options.get("condition"), "result" in options
     keeps_ttl = options.get("expiry") == b"KEEPTTL"
     if not (condition or returns_old or keeps_ttl):
