@@ -46,7 +46,7 @@ _START_SECONDS = 30.0
 
 @dataclass(frozen=True)
 class PrivateNode:
-    """A node started for a test, which only this machine can reach. It unpacks as `url, client`."""
+    """A node started for a test, which only this machine can reach. It also acts as the tuple `(url, client)`."""
 
     url: str
     """The base URL of the node's HTTP API, to pass to the application under test."""
@@ -56,6 +56,9 @@ class PrivateNode:
 
     def __iter__(self) -> Iterator[Any]:
         return iter((self.url, self.client))
+
+    def __getitem__(self, index: int) -> Any:
+        return (self.url, self.client)[index]
 
 
 @contextmanager

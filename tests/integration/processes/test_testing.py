@@ -31,5 +31,6 @@ def test_cluster_shares_one_map_over_redis_and_http() -> None:
         database.set("colour", "blue")
         wait_until(lambda: third.client.get("colour"))
         url, client = third
+        assert (third[0], third[1]) == (url, client)
         assert (url, client.get("colour")) == (third.url, b"blue")
         assert second.client.put("shape", "round", wait="all", wait_timeout=30).confirmed == 2
