@@ -12,8 +12,8 @@ Invariants:
 - Typed by attributes: the entry's content type says that it is a hash or a set, so no string can be mistaken for one.
   Nodes of earlier releases keep the content type, and so do export and import.
 - Never empty: a key is deleted with the last field of its collection.
-- Any bytes are safe: an HTTP client can write any value with any content type. Without a matching header the value is a
-  string. Other damage raises DamagedCollection when the whole collection is decoded.
+- Any bytes are safe: a node of an earlier release lets HTTP clients write any value with these content types. Without a
+  matching header the value is a string. Other damage raises DamagedCollection when the whole collection is decoded.
 """
 
 import base64
@@ -131,7 +131,7 @@ class Fields:
         return cls._join(len(fields), _FIELD.join([b"", *map(_VALUE.join, pairs)]))
 
     @classmethod
-    def _join(cls, count: int, *parts: bytes) -> "Fields":
+    def _join(cls, count: int, *parts: bytes | memoryview) -> "Fields":
         return cls(b"".join((_HEADER.pack(_VERSION, count, sum(map(len, parts))), *parts)))
 
     def __len__(self) -> int:
@@ -185,7 +185,7 @@ class Fields:
 
     def _splice(self, field: bytes, replacement: bytes) -> "Fields":
         """Replaces a field and its value by encoded bytes, which are appended if the field is missing."""
-        encoded, found = self.encoded, self._locate(field)
+        encoded, found = memoryview(self.encoded), self._locate(field)  # slices of a view are no copies
         if not (found or replacement):
             return self
         start, _, end = found or (len(encoded),) * 3
