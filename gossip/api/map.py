@@ -79,7 +79,7 @@ def _lines(request: Request, found: Sequence[tuple[bytes, Entry]]) -> list[bytes
 
 
 def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None:
-    """Gets a worker thread and memory for the JSON of the hashes and sets among the entries, if they are large.
+    """Moves the request to a worker thread and reserves memory, if the entries have large hashes or sets to convert.
 
     Raises HttpError 422 if they are too large for one response.
     """

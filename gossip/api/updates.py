@@ -102,7 +102,10 @@ def _response_bytes(entry: Entry | None) -> int:
 
 
 def take_value(services: ApiServices, request: Request) -> Response:
-    """Deletes one key and returns its value, or 404 if it has none. Of concurrent requests, one gets the value."""
+    """Deletes one key and returns its value, or 404 if it has none.
+
+    Of concurrent requests at this node, one gets the value; with `wait=all` or `wait=majority`, one among all nodes.
+    """
     _refuse_body(request)
     keys, parameters = parse_query(request.head.query)
     write, condition = Write(services, parameters), write_condition(request.head.headers)

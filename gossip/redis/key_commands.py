@@ -155,7 +155,10 @@ def _copied(args: Args, stored: Callable[[bytes], int]) -> list[tuple[bytes, int
 
 
 def _more_fields(number_bytes: int = 0) -> Sizes:
-    """`number_bytes` is the length of the longest number that the command may compute as a field's value."""
+    """Returns the size bound of a command such as HSET, which adds its arguments to a collection.
+
+    `number_bytes` is the length of the longest number that the command may compute as a field's value.
+    """
     return lambda args, stored: [(args[0], stored(args[0]) + encoded_bytes(args[1:]) + number_bytes)]
 
 

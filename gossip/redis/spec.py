@@ -56,7 +56,7 @@ def never(_: Args) -> bool:
 
 
 def no_sizes(_args: Args, _stored: Callable[[bytes], int]) -> Iterable[tuple[bytes, int]]:
-    """The sizes of a command that makes no value larger."""
+    """Returns no size bounds, for a command such as DEL that makes no value larger."""
     return ()
 
 

@@ -25,7 +25,7 @@ from gossip.service.keyspace import Keyspace
 from gossip.store.errors import WriteRefused
 
 _WITHOUT_EFFECT = ("ping", "echo", "info")
-"""The commands of a session that scripts may call unchanged."""
+"""The commands that use no keys, but that scripts may call because they change nothing."""
 
 
 def run_script(port: Port, session: Session, executor: Executor, command: CommandSpec, args: Args) -> Deferred[Reply]:
@@ -57,7 +57,7 @@ class ScriptCall:
         self._is_read_only = False
         self._publications: list[Args] = []
         self._refusals: dict[str, CommandError] = {}
-        """For each name of a command that Redis would have run for the script, the last error that it got instead."""
+        """The last error of each of the script's commands that was refused although Redis runs it, by command name."""
         self._encoded_reply = b""
 
     def run(self, command: CommandSpec, args: Args) -> None:
