@@ -7,6 +7,7 @@
 import json
 from collections.abc import Iterable
 from os.path import commonprefix
+from typing import cast
 
 from gossip.http.response import HttpError
 from gossip.store.collection import MAX_JSON_GROWTH, ValueType, collection_attributes, to_json, type_of
@@ -16,7 +17,7 @@ _MARKERS = {
     content_type_of(collection_attributes(value_type, expiry=0)) for value_type in (ValueType.HASH, ValueType.SET)
 }
 """The stored content types that mark a value as a hash or a set."""
-_MARKER_PREFIX = commonprefix([*_MARKERS])  # noqa: RUF071 (these are not paths)
+_MARKER_PREFIX = cast(bytes, commonprefix([*_MARKERS]))  # noqa: RUF071 (these are not paths)
 
 
 def is_collection(entry: Entry) -> bool:
