@@ -43,6 +43,7 @@ _PLAIN_WORD = re.compile(r"[!#-<>-\[\]-~]+")
 
 log = logging.getLogger("gossipcar.node")
 faults_log = logging.getLogger("gossipcar.faults")
+"""The logger for faults of peers. Repeats of its lines are suppressed at every level, because peers retry often."""
 
 
 def log_recovery(message: str, **fields: object) -> None:
@@ -156,12 +157,12 @@ class LogHandler(logging.Handler):
         return self.format(logging.makeLogRecord(event)) + "\n"
 
     def _is_repeat(self, record: logging.LogRecord) -> bool:
-        """Returns whether `record` repeats an earlier one's logger, message, exception type and any rejected command.
+        """Returns whether `record` repeats an earlier one's logger, level, message, exception type and command.
 
         If so, counts `record` as suppressed.
         """
         error = _exception_of(record)
-        kind = (record.name, str(record.msg), type(error), self._rejection_key(record))
+        kind = (record.name, record.levelno, str(record.msg), type(error), self._rejection_key(record))
         if kind not in self._repeats:
             self._repeats[kind] = None
             return False
@@ -231,11 +232,15 @@ class FaultReporter:
         self._lock = threading.Lock()
         self._counts: Counter[str] = Counter()
 
-    def report(self, kind: str, detail: str, count: int = 1) -> None:
-        """Counts `count` peer or network faults under the fixed phrase `kind`, and logs it with the error `detail`."""
+    def report(self, kind: str, detail: str, count: int = 1, is_expected: bool = False) -> None:
+        """Counts `count` peer or network faults under the fixed phrase `kind`, and logs it with the error `detail`.
+
+        A fault that `is_expected` during a rollout is logged as information, and any other as a warning.
+        """
         with self._lock:
             self._counts[kind] += count
-        faults_log.warning(kind, extra={"error": detail} if count == 1 else {"error": detail, "count": count})
+        write = faults_log.info if is_expected else faults_log.warning
+        write(kind, extra={"error": detail} if count == 1 else {"error": detail, "count": count})
 
     def report_all(self, faults: Iterable[tuple[str, str, int]]) -> None:
         """Counts and logs several peer or network faults, each given as (fixed log message, error text, count)."""

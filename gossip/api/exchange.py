@@ -118,7 +118,8 @@ def _admit(services: ApiServices, request: Request) -> str:
     if not host and request.may_block:
         host = admission.admit(source, _claim(request), partial(_node_id, request))
     if not host:
-        services.faults.report(STRANGER_REFUSED, f"from {source}: {NOT_ADMITTED}")
+        is_expected = admission.may_be_new_pod(_claim(request))
+        services.faults.report(STRANGER_REFUSED, f"from {source}: {NOT_ADMITTED}", is_expected=is_expected)
         raise HttpError(503, NOT_ADMITTED, (("Retry-After", "1"),))
     return host
 

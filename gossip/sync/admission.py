@@ -27,7 +27,7 @@ from http.client import HTTPConnection, HTTPException
 from gossip.address import Address
 from gossip.bounded import BoundedDict
 from gossip.sync.discovery import AnyDiscovery
-from gossip.sync.membership import Membership
+from gossip.sync.membership import DNS_LAG_SECONDS, Membership
 
 TOKEN_HASH_PATH = "/token-hash"  # noqa: S105
 
@@ -113,6 +113,8 @@ class Admission:
         self._callbacks: BoundedDict[Address, tuple[str | None, float]] = BoundedDict(_MAX_HOSTS)
         """For each peer: the token hash last fetched from it to verify a sender, and the monotonic time of the
         fetch."""
+        self._first_refused: BoundedDict[str, float] = BoundedDict(_MAX_HOSTS)
+        """The monotonic time at which a request was first refused, by the hash of its sender header."""
         self._callback_locks: BoundedDict[Address, threading.Lock] = BoundedDict(_MAX_HOSTS)
 
     def known_host(self, source: str, claim: str) -> str | None:
@@ -144,6 +146,18 @@ class Admission:
         for discovery in self._discoveries:
             discovery.refresh_now(_LOOKUP_SECONDS)
         return self._identify(source, claim, read_node_id)
+
+    def may_be_new_pod(self, claim: str) -> bool:
+        """Notes a refused request, and returns whether its sender may be a new pod that DNS doesn't list yet.
+
+        `claim` is the request's header that identifies a node, or empty. A node gets `DNS_LAG_SECONDS` to appear.
+        """
+        if not claim:
+            return False
+        digest = _hash(claim)  # bounds the memory that a long header takes
+        if digest not in self._first_refused:
+            self._first_refused[digest] = self._now()
+        return self._now() - self._first_refused.get(digest, -math.inf) < DNS_LAG_SECONDS
 
     def _identify(self, source: str, claim: str, read_node_id: Callable[[], int | None]) -> str | None:
         if host := self.known_host(source, claim):

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from gossip.address import Address
 from gossip.bounded import BoundedDict
 from gossip.clock import wall_micros
-from gossip.logs import FaultReporter
+from gossip.logs import FaultReporter, faults_log
 from gossip.metrics import Metrics
 from gossip.sync.member import Member
 from gossip.sync.membership import DNS_LAG_SECONDS, Membership
@@ -182,7 +182,10 @@ class PeerClient:
         has_left = _has_left(peer, fault)
         self.peers.failed(address, State.LEFT if has_left else fault.state, fault.refusal)
         if has_left or _may_be_starting(peer, fault):
-            log.debug("peer is starting or has left", extra={"error": str(fault)})
+            if isinstance(fault, NotAdmitted):
+                faults_log.info("peer does not admit this node yet", extra={"error": str(fault)})
+            else:
+                log.debug("peer is starting or has left", extra={"error": str(fault)})
             return False
         self.faults.report(fault.kind, str(fault))
         return True

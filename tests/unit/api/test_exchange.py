@@ -100,6 +100,17 @@ def test_permissive_node_accepts_no_signature_but_refuses_a_wrong_one() -> None:
     assert api.services.faults.counts["stranger refused"] == 1
 
 
+def test_node_that_dns_does_not_list_is_a_warning_only_after_a_minute(caplog) -> None:
+    caplog.set_level("INFO")
+    api, body = PeerApi(), codec.encode(opening())
+    api.services.admission = Admission(api.services.peers, (), "10.0.0.1", now=api.clock)
+    assert api.send(body, Gossip_Sender="10.0.0.9 token").status == 503
+    assert api.send(body).status == 503
+    api.clock.now += 60
+    assert api.send(body, Gossip_Sender="10.0.0.9 token").status == 503
+    assert [record.levelname for record in caplog.records] == ["INFO", "WARNING", "WARNING"]
+
+
 def test_message_over_the_limit_is_refused(api: PeerApi) -> None:
     response = api.request("POST", "/exchange", Content_Length="2098153")
     assert outcome(response) == (
