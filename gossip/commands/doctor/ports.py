@@ -64,11 +64,15 @@ class PortCheck:
         """The statistics of the node that listens on the client port; empty if the doctor got none."""
         self._serves_clients = False
         """Whether a node listens on the client port."""
+        self.has_other_settings = False
+        """Whether the node on the client port was started with other settings than the doctor's."""
 
     def check(self) -> Iterator[Finding]:
         """Yields the doctor's diagnoses of the client ports, the peer port and, if no node runs, HEALTH_PORT."""
         yield from self._check_client_port()
         yield self._check_peer_port()
+        if self.has_other_settings:
+            return
         node_runs = self.node_id is not None or self._serves_clients
         if "HEALTH_PORT" in self._settings.ports and not node_runs:
             yield self._try_port("HEALTH_PORT")
@@ -147,6 +151,8 @@ class PortCheck:
                     return wrong(subject, f"{problem}: {self._peers.explain(address, fault)}")
         finding = self._try_port("PEER_PORT")
         if self._serves_clients and finding.level == OK:
+            # With PEER_PORT=0, the doctor can't know the node's port even if the settings are the same.
+            self.has_other_settings = port != 0
             return warning(
                 subject, "no node uses this port, but a node runs here: run the doctor with that node's settings"
             )

@@ -73,6 +73,8 @@ def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
         return
     ports = PortCheck(settings, peers)
     yield from ports.check()
+    if ports.has_other_settings:
+        return  # further findings about the doctor's own settings would contradict the running node
     yield from check_scripts(settings)
     if open_port := open_peer_port_warning(settings):
         yield warning("security", f"{open_port}: see docs/security.md#lock-it-down")

@@ -77,6 +77,7 @@ def test_other_settings_than_those_of_the_running_node(pair: list[RunningNode]) 
         f"warning PEER_PORT {port}: no node uses this port, but a node runs here: run the doctor with that node's "
         "settings"
     ]
+    assert report.about("names") == report.about("REDIS_PORT") == []
     report = doctor(f"--peer-port={pair[0].peer_port}", "--cluster-name=mine")
     assert report.status == 1
     assert report.about(f"PEER_PORT {pair[0].peer_port}")[0].startswith(
