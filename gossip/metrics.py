@@ -226,7 +226,7 @@ class Metrics:
         name is counted as `unknown`."""
         self.unacked_writes = LabelledCounter("http", "redis", "memcached")
         """Number of writes whose wait for replication ended with too few acks from peers, by protocol."""
-        self.atomic_commands = LabelledCounter("ok", "busy", "no_majority", "unconfirmed")
+        self.atomic_commands = LabelledCounter("ok", "busy", "no_majority", "unconfirmed", "entry_refused")
         """Number of atomic commands that this node ran for its clients, by outcome. Each outcome but `ok` stands for an
         exception of `gossip/atomic/errors.py`."""
         self.atomic_seconds = DurationHistogram()

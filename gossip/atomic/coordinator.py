@@ -133,8 +133,11 @@ class Coordinator(Generic[T]):
         self._asked: set[Address | None] = set()
         """The participants that may hold a reservation for this command. None stands for this node."""
         self._differing: set[bytes] = set()
-        """Keys whose entries differed between participants. Later requests carry these entries, so that a value which
+        """Keys whose entries differed between participants. The release carries these entries, so that a value which
         the command has read survives the loss of one node."""
+        self._repairs: list[bytes] = []
+        """The keys of the entries that the next reserve carries: those that differed for the first time, and those that
+        came with the latest votes. A peer with older entries would otherwise fill each vote with the same ones."""
         self._cluster_size = 1
         """Number of nodes that counted for a majority when the keys were reserved."""
         self._backoff = MIN_BACKOFF_SECONDS
@@ -257,7 +260,7 @@ class Coordinator(Generic[T]):
         if None in voters:
             replies[None] = Reply(store.node_id, node.participant.vote(store.node_id, request), entries=[])
         if peers := [address for address in voters if address]:
-            replies |= yield Ask(request, entry_keys(store, self._differing), peers, (), deadline)
+            replies |= yield Ask(request, self._repairs, peers, (), deadline)
         return replies
 
     def _back_off(self, replies: Replies, lowest_busy: int) -> Steps[None]:
@@ -273,13 +276,18 @@ class Coordinator(Generic[T]):
         """Merges the entries of the participants. Returns False if the command must reserve again, because entries are
         missing or the ballot is too low. Raises EntriesRefused."""
         store, is_complete = self._node.store, True
+        repairs: list[bytes] = []
         for _, vote, entries, _ in answers:
-            self._differing.update(self._keys[index] for index in vote.differing)
+            if vote.differing:
+                new = [self._keys[index] for index in vote.differing if self._keys[index] not in self._differing]
+                self._differing.update(new)
+                repairs += entry_keys(store, new) + [key for key, _ in entries]
             if entries and store.merge(entries).refused:
                 raise EntriesRefused
             # A floor beyond the allowed clock skew is ignored, because this node refuses writes with such a timestamp.
             if (vote.floor and store.observe_time(vote.floor)) or vote.is_truncated:
                 is_complete = False
+        self._repairs = [*dict.fromkeys(repairs)]
         return is_complete
 
     # Releasing

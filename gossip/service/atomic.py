@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import TypeVar
 
 from gossip.atomic.coordinator import Coordinator, LocalNode, MoreKeysNeeded
-from gossip.atomic.errors import KeysBusy, NoMajority, TooManyKeys, Unconfirmed
+from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority, TooManyKeys, Unconfirmed
 from gossip.atomic.local_queue import LocalQueue
 from gossip.atomic.messages import MAX_KEYS, MAX_KEYS_BYTES
 from gossip.atomic.participant import Participant
@@ -43,7 +43,7 @@ Otherwise, under overload, each command would get its turn too late to reserve i
 MAX_RUNS = 10
 """How often a command may run again because it has used further keys."""
 
-_OUTCOMES = {KeysBusy: "busy", NoMajority: "no_majority", Unconfirmed: "unconfirmed"}
+_OUTCOMES = {KeysBusy: "busy", NoMajority: "no_majority", Unconfirmed: "unconfirmed", EntriesRefused: "entry_refused"}
 
 
 class AtomicCommands:
@@ -141,7 +141,7 @@ class AtomicCommands:
         started, outcome = time.monotonic(), "ok"
         try:
             result, acks, keys = self._run_with_all_keys(keys, command, wait == "majority", started + RESERVE_SECONDS)
-        except (KeysBusy, NoMajority, Unconfirmed) as error:
+        except (KeysBusy, NoMajority, Unconfirmed, EntriesRefused) as error:
             outcome = _OUTCOMES[type(error)]
             raise
         finally:

@@ -18,6 +18,7 @@ _ATOMIC_FAILURES = {
     "busy": "other commands held their keys for too long: look for a hot key, a slow script or a paused pod",
     "no_majority": "the node could not reach a majority of the pods: check the peers and the network",
     "unconfirmed": "too few peers acked the write in time: check the peers, their CPU limits and the network",
+    "entry_refused": "the node could not store a peer's newer value: compare the pods' clocks and size limits",
 }
 """The cause and the advice for each outcome in the statistic `failedAtomicCommands`."""
 

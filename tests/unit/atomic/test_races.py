@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from gossip.address import Address
-from gossip.atomic.errors import KeysBusy
+from gossip.atomic.errors import EntriesRefused, KeysBusy
 from gossip.atomic.messages import Step, decode_request
 from gossip.service import atomic
 from gossip.sync.wire import codec
@@ -30,13 +30,13 @@ class Pair:
         """Returns the ack of a request, or None. Each call of `deliver` passes the request to the peer."""
 
     def _send(self, messages, callbacks) -> None:
-        (message,) = messages
-        deliver = partial(self.peer.services.receiver.answer, message.encoded, "127.0.0.1")
-        ack = self.transmit(decode_request(message.atomic).step, deliver)
-        callbacks[SECOND](ack and codec.decode(ack))
+        for message in messages:
+            deliver = partial(self.peer.services.receiver.answer, message.encoded, "127.0.0.1")
+            ack = self.transmit(decode_request(messages[-1].atomic).step, deliver)
+            callbacks[SECOND](ack and codec.decode(ack))
 
-    def run(self, command):
-        return self.coordinator.services.atomic.run([b"k"], command, wait="all")
+    def run(self, command, keys=(b"k",)):
+        return self.coordinator.services.atomic.run(keys, command, wait="all")
 
 
 def overwrite(draft):
@@ -83,6 +83,27 @@ def test_commit_that_a_reconnect_sends_twice_succeeds():
     pair.transmit = lambda step, deliver: deliver() and deliver()
     pair.run(overwrite)
     assert pair.peer.store.get(b"k").value == b"100"
+
+
+@pytest.mark.parametrize("newer", ["peer", "coordinator"])
+def test_large_values_that_differ_travel_a_few_times_each(newer):
+    pair, keys, requests = Pair(), [b"%d" % number for number in range(10)], []
+    getattr(pair, newer).wall.now += 1000
+    for key in keys:
+        pair.peer.store.put(key, b"p" * 600_000)
+        pair.coordinator.store.put(key, b"c" * 600_000)
+    pair.transmit = lambda step, deliver: requests.append(step) or deliver()
+    assert pair.run(lambda draft: {draft.get(key).value[:1] for key in keys}, keys) == {newer[:1].encode()}
+    assert len(requests) <= 30
+
+
+def test_entry_that_the_node_cannot_store_counts_as_a_failure():
+    pair = Pair()
+    pair.peer.wall.now += 10**12
+    pair.peer.store.put(b"k", b"from the future")
+    with pytest.raises(EntriesRefused):
+        pair.run(overwrite)
+    assert pair.coordinator.services.metrics.atomic_commands.totals["entry_refused"] == 1
 
 
 def test_peer_gets_a_second_chance_after_the_probe_that_follows_a_timeout():
