@@ -65,7 +65,10 @@ class Executor:
         if command.writes and (atomicity := command.atomicity(args)) is not Atomicity.NEVER:
             return self._run_conditional(command, args, atomicity, is_long=False)
         if command.changes_in_place:
-            return self.change_in_place((self._session.database.key(args[0]),), partial(self.call, command, args))
+            with self._atomic.mutex:
+                if not self._atomic.is_reserved((self._session.database.key(args[0]),)):
+                    return self.call(command, args)
+            return Deferred(partial(self._run_blocking, command, args))
         return self.call(command, args)
 
     def call(self, command: CommandSpec, args: Args) -> Reply | Deferred[Reply]:
@@ -121,7 +124,7 @@ class Executor:
     def change_in_place(
         self, keys: Collection[bytes], change: Callable[[], Reply | Deferred[Reply]]
     ) -> Reply | Deferred[Reply]:
-        """Makes short increments or TTL changes on the local replica, and returns the reply of `change`.
+        """Runs `change`, a short transaction with increments or TTL changes, on the local replica. Returns its reply.
 
         While an atomic command holds one of the keys, returns a `Deferred` that waits for that command first.
         """
