@@ -469,7 +469,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._is_closing = True
             reply = self._error(500, "the node failed to process the command; see its log")
         if isinstance(reply, Deferred):
-            self._block(partial(self._run_and_reply, reply.finish))
+            self._block(partial(self._finish, reply))
             return
         self._before_reply()
         chunks, status = self._encode(reply)
@@ -478,6 +478,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._reserved_until_acked, self._reserved = self._reserved, 0
         elif self._reserved:
             self._release_input()
+
+    def _finish(self, rest: Deferred[Reply]) -> None:
+        """Runs the blocking rest of the current command on a worker thread, and queues the reply."""
+        self._run_and_reply(rest.finish)
 
     def _block(self, step: Callable[[], None]) -> None:
         """Calls `step`, which may block. On the event loop, saves it for a worker thread and raises NeedsThread."""

@@ -15,14 +15,16 @@ from gossip.command_port.login import Login
 from gossip.command_port.memory import ClientMemory
 from gossip.command_port.output import SHARED_BYTES
 from gossip.command_port.port import Port, open_command_port
+from gossip.command_port.replies import Call
 from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.errors import ClientGone
 from gossip.net.server import Server
 from gossip.redis import strings
 from gossip.redis.arguments import parse_integer
+from gossip.redis.batch import Batcher
 from gossip.redis.commands import COMMANDS, RUNS_SCRIPT, keys_of
 from gossip.redis.database import Database
-from gossip.redis.executor import Executor
+from gossip.redis.executor import AtomicCall, Executor
 from gossip.redis.multi import TransactionRunner
 from gossip.redis.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
 from gossip.redis.replies import OK, AtomicFailure, CommandError, OverLimit, Reply, Unsupported, encode_messages
@@ -54,6 +56,8 @@ _COMMANDS_BY_SPELLING = {spelling: spec for name, spec in COMMANDS.items() for s
 class RedisConnection(CommandConnection[Request, Reply]):
     """One Redis client's connection: dispatches its commands, and sends it pub/sub messages."""
 
+    _parser: RedisParser
+
     disconnected = "Redis client disconnected"
     no_majority_error = f"-NOREPLICAS {NO_MAJORITY}\r\n".encode()
     backlog_error = f"-BACKLOG {BACKLOG}\r\n".encode()
@@ -75,6 +79,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         self._session = Session(port, next(client_ids), database, login, self._subscriber, scripts)
         self._executor = Executor(port, self._session, self._keyspace, self._account, self._wait_for_bootstrap)
         self._transactions = TransactionRunner(port, self._session, self._keyspace, self._executor)
+        self._batcher = Batcher(port, self._session, self._keyspace, self._executor)
 
     # Dispatching
 
@@ -89,6 +94,18 @@ class RedisConnection(CommandConnection[Request, Reply]):
         if command.label in _TRANSACTION_COMMANDS:
             return _TRANSACTION_COMMANDS[command.label](self._transactions, *args)
         return _CONNECTION_COMMANDS[command.label](self, *args)
+
+    def _finish(self, rest: Deferred[Reply]) -> None:
+        """Also runs and answers the pipeline's next commands, if they can share an atomic command's reservation."""
+        if not (isinstance(rest, AtomicCall) and self._parser.has_upcoming and self._login.is_valid()):
+            self._run_and_reply(rest.finish)
+            return
+        self._run_and_reply(self._batcher.run, rest, self._parser.upcoming())
+        for name, *args in itertools.islice(self._parser.upcoming(), len(self._batcher.replies)):
+            self._parser.next_request()
+            command = COMMANDS[name.upper()]
+            self._call = Call(self._call.started, command.label, args[command.keys])
+            self._run_and_reply(self._batcher.next_reply)
 
     def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
         if self._transactions.open or self._subscriber.subscriptions or len(packet) > self._keyspace.max_value_bytes:

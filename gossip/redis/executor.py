@@ -28,6 +28,18 @@ def finished(reply: Reply | Deferred[Reply]) -> Reply:
     return reply.finish() if isinstance(reply, Deferred) else reply
 
 
+class AtomicCall(Deferred[Reply]):
+    """A single command that is about to reserve its keys at all nodes. It may run in a batch instead (`batch.py`)."""
+
+    __slots__ = ("args", "command", "keys")
+
+    def __init__(self, finish: Callable[[], Reply], command: CommandSpec, args: Args, keys: set[bytes]) -> None:
+        self.finish = finish
+        self.command = command
+        self.args = args
+        self.keys = keys
+
+
 class Executor:
     """Runs the commands of one connection, and encodes and reports their results."""
 
@@ -102,7 +114,7 @@ class Executor:
             def run_on(draft: Keyspace) -> Reply:
                 return finished(handler(database.on(draft), *args))
 
-            return Deferred(partial(self.run_atomically, keys, run_on))
+            return AtomicCall(partial(self.run_atomically, keys, run_on), command, args, keys)
         if atomicity is Atomicity.IF_WAITING:
             return handler(database, *args)
         with self._keyspace.transaction(keys, sizes={}, is_long=False):
@@ -143,7 +155,7 @@ class Executor:
                 keys, command, wait=self._port.wait, on_acks=self._on_acks, on_unacked=self._keyspace.note_unacked
             )
         except AtomicFailed as failure:
-            raise _error_for_failure(failure) from None
+            raise error_for_failure(failure) from None
 
     def _on_acks(self, acks: Acks) -> None:
         if not acks.is_enough:
@@ -183,7 +195,7 @@ class Executor:
         return OverLimit(f"the command has run, but its reply is too large (limit {limit} bytes); read less at once")
 
 
-def _error_for_failure(failure: AtomicFailed) -> CommandError:
+def error_for_failure(failure: AtomicFailed) -> CommandError:
     """Returns the error reply for a failed atomic command. No code is ERR, which phpredis would turn into `false`."""
     if isinstance(failure, TooManyKeys):
         return Unsupported(str(failure))

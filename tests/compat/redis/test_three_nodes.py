@@ -400,3 +400,19 @@ def test_readers_in_the_same_pod_never_see_half_of_a_write(
             finally:
                 is_done.set()
             assert [(first, last) for first, last in seen.result() if first != last] == [], f"{size} keys"
+
+
+def test_concurrent_pipelines_of_atomic_commands_lose_nothing(pods: list[redis.Redis]) -> None:
+    def send(pod: redis.Redis) -> list[object]:
+        pipeline = pod.pipeline(transaction=False)
+        for number in range(200):
+            pipeline.hincrby("hash", "count", 1).expire("hash", 600).set(f"lock:{number}", "x", nx=True)
+        return pipeline.execute()
+
+    with ThreadPoolExecutor(len(pods)) as pool:
+        replies = [*pool.map(send, pods)]
+    counts = [each[::3] for each in replies]
+    assert counts == [*map(sorted, counts)]
+    assert sorted(count for each in counts for count in each) == [*range(1, 601)]
+    assert [winners.count(True) for winners in zip(*(each[2::3] for each in replies), strict=True)] == [1] * 200
+    assert [(pod.hget("hash", "count"), pod.ttl("hash") > 0) for pod in pods] == [(b"600", True)] * 3

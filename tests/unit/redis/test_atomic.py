@@ -101,15 +101,15 @@ def test_slow_pipeline_gets_replies_before_its_end() -> None:
 
         def slow_run(keys, command, **options):
             time.sleep(0.003)
-            if keys == {b"last"}:
+            if b"last" in keys:
                 was_in_time.append(has_read.wait(5))
             return run(keys, command, **options)
 
         atomic.run = slow_run
-        client.send([("SADD", key, "member") for key in ("a", "b", "c", "last")])
+        client.send([*[("SADD", "first", member) for member in range(300)], ("SADD", "last", "member")])
         assert client.read() == 1
         has_read.set()
-        assert [client.read(), client.read(), client.read()] == [1, 1, 1]
+        assert [client.read() for _ in range(300)] == [1] * 300
         assert was_in_time == [True]
 
 
