@@ -116,11 +116,13 @@ class Race:
         self.go_on()
 
     def cut_off(self, rng):
-        """Isolates one pod until the others have done 400 operations without it."""
+        """Isolates one pod until the others have done 400 operations without it, and it has refused one."""
         lone = rng.choice(self.pods)
         others = [f"-s {self.network.address(pod.host)}" for pod in self.pods if pod is not lone]
         self.network.drop(lone.host, *others)
+        since = len(self.replies)
         self.go_on(400)
+        wait_until(lambda: any("NOREPLICAS" in str(reply) for _, reply in self.replies[since:]), 60, "a refusal")
         self.network.drop(lone.host)
         self.go_on()
 

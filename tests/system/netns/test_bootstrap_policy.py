@@ -45,7 +45,7 @@ def test_new_node_retries_a_peer_that_a_network_policy_opens_late(network: Netwo
     old = [network.node(host, {"MY_POD_IP": network.address(host)}) for host in (0, 1)]
     wait_until(lambda: all(node.is_ready() for node in old), what="nodes that are ready")
     network.drop(1, f"-s {network.address(2)} -p tcp --dport {PEER_PORT}")
-    new = network.node(2, {"MY_POD_IP": network.address(2)})
+    new = network.node(2, {"MY_POD_IP": network.address(2), "LOG_LEVEL": "debug"})
     wait_until(lambda: f"{network.address(1)}:{PEER_PORT} is not reachable" in new.log, what="a failed connection")
     network.drop(1)
     wait_until(new.is_ready, what="a node that is ready")

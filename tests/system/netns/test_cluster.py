@@ -70,7 +70,9 @@ def test_line_of_resolv_conf_that_others_tolerate_does_not_hide_peers(
 
 def test_log_says_when_a_peer_is_found_that_was_not_reachable(network: Network) -> None:
     network.dns.run(hosts=network.records(0, 1))
-    first = network.node(0)
+    peer, first = network.node(1), network.node(0)
+    wait_until(lambda: first.put_everywhere("key", b"value") == 1, what="an ack of the peer")
+    peer.kill()  # an address that has never answered gets no warning at first
     wait_until(lambda: first.last_level(1) == "warning", what="a warning")
     network.node(1)
     wait_until(lambda: first.last_level(1) == "info", what="the end of the problem")

@@ -30,7 +30,7 @@ def test_default_does_not_replace_the_value_of_the_cluster(network: Network, sil
     network.dns.hosts(*network.records(*((2, 8) if silent else (2,))))  # pods that have gone
     if silent:
         network.drop(2, "-i eth0")
-    new = network.node(1, cluster)
+    new = network.node(1, {**cluster, "LOG_LEVEL": "debug"})  # failures at the start are no warnings
     wait_until(lambda: "is not reachable" in new.log, what="a try at an old address")
     network.dns.hosts(*network.records(0, 1))
     assert write_default(network, new) == 412
