@@ -15,7 +15,7 @@ from tests.packaging.manifests.manifest import load
 from tests.support.nodes import wait_until
 
 BUILD, RUN, STOP = [e.command for e in examples(GUIDE) if e.program == "docker"][:3]
-REQUESTS = [example for example in examples() if example.program == "curl" and "localhost:8080" in example.command]
+REQUESTS = [example for example in examples() if example.program == "curl" and "/map?k=" in example.command]
 
 HARDENED = RUN.replace(" --rm ", " --rm --read-only --cap-drop ALL --security-opt no-new-privileges ")
 
@@ -41,9 +41,9 @@ def test_both_builders_can_build_the_image(engine: Engine, image: str, buildkit:
 
 
 def test_published_port_serves_the_map(engine: Engine, container: str) -> None:
-    assert len(REQUESTS) == 2
+    assert len(REQUESTS) == 3
     for example in REQUESTS:
-        printed = engine.run(example.command)
+        printed = engine.run(example.command.replace(":8081/", ":8080/"))  # the README has two nodes
         assert example.matches(printed), printed
 
 
