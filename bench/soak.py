@@ -19,7 +19,7 @@ from statistics import median
 from typing import NamedTuple
 
 from bench.common import argument_parser
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.probes import MIB, resident
 

@@ -12,7 +12,7 @@ from functools import partial
 
 import requests
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.cluster import peers_flag
 from tests.support.nodes import RunningNode, wait_until
 

@@ -4,7 +4,7 @@ from contextlib import ExitStack
 
 import requests
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.authority import Authority
 from tests.support.cluster import authentication_failures, peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until

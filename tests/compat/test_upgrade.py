@@ -14,7 +14,7 @@ import pytest
 import requests
 from pymemcache.client.base import Client
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.cluster import are_in_sync, authentication_failures, peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.releases import check_out, releases_to_test

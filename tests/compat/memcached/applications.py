@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.compat.applications import DJANGO, FLASK, SERVE, running
 from tests.packaging.docs.markdown import DOCS
 from tests.support.nodes import RunningNode

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.programs import program, run
 

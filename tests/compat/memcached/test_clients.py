@@ -12,7 +12,7 @@ from pymemcache import serde
 from pymemcache.client.base import Client
 from pymemcache.exceptions import MemcacheServerError
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.programs import program, run
 

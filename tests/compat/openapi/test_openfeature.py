@@ -13,7 +13,7 @@ import pytest
 from openfeature import api
 from openfeature.contrib.provider.ofrep import OFREPProvider
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.integration.page.browser import Browser
 from tests.packaging.docs.test_recipes import Application
 from tests.support.nodes import ROOT, RunningNode, wait_until

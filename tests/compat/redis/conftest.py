@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.compat.applications import is_listening
 from tests.support.cluster import cluster
 from tests.support.nodes import ROOT, RunningNode, wait_until

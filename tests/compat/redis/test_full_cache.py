@@ -14,7 +14,7 @@ from itertools import count
 import pytest
 import requests
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.compat.applications import DJANGO, SERVE, log_in, running
 from tests.compat.redis.applications import settings
 from tests.support.cluster import peers_flag

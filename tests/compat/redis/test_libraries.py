@@ -20,7 +20,7 @@ from flask import Flask
 from flask_limiter import Limiter
 from redis.exceptions import LockNotOwnedError
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.compat.applications import listening
 from tests.compat.redis.comparison import empty
 from tests.support.programs import program

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.cluster import are_in_sync, peers_flag
 from tests.support.dns_server import Dnsmasq
 from tests.support.nodes import RunningNode, wait_until

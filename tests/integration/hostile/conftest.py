@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.hostile.attack import SERVED, Attack, send
 from tests.support.hostile.ports import PORTS
 from tests.support.nodes import RunningNode, wait_until

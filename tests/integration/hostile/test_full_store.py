@@ -6,7 +6,7 @@ import time
 
 import requests
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.hostile import messages
 from tests.support.hostile.attack import memory_mib, status_of
 from tests.support.hostile.ports import post

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 import requests
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.fakes import TinyServer, receive_request
 from tests.support.hostile import messages
 from tests.support.hostile.attack import SERVED, Attack

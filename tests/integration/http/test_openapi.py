@@ -18,7 +18,7 @@ from jsonschema import Draft202012Validator
 from openapi_spec_validator import OpenAPIV31SpecValidator
 
 import gossip
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.nodes import RunningNode, wait_until
 
 SECONDS = int(os.environ.get("OPENAPI_SECONDS", "10"))

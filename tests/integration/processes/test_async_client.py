@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from gossip.client import AsyncClient, Client, ConditionFailed, NotReachable
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.integration.processes.test_client import copying_node, stop
 from tests.support.nodes import RunningNode
 

@@ -10,7 +10,7 @@ import pytest
 import requests
 
 from gossip.client import Client, ConditionFailed, RequestRefused
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.cluster import peers_flag
 from tests.support.nodes import RunningNode
 from tests.support.timeouts import BOOTSTRAP_TIMEOUTS, ENDLESS, endless

@@ -17,7 +17,7 @@ import requests
 
 from gossip.client import Client, NotConfirmed, NotReachable, RequestRefused, Watch, background, connections
 from gossip.client.operations import Operations
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.cluster import peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.commands import COMMAND, run_command, started_command
 from tests.support.commands import run as run_in_process
 from tests.support.nodes import ROOT, RunningNode, wait_until

@@ -12,7 +12,7 @@ import pytest
 import requests
 
 from gossip.client import AsyncClient, Client, GossipcarError, Message, RequestRefused
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.compat.test_upgrade import start
 from tests.support.cluster import cluster, peers_flag
 from tests.support.fakes import receive_all

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 import pytest
 import requests
 
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.cluster import peers_flag
 from tests.support.fakes import receive_all
 from tests.support.nodes import ROOT, RunningNode, wait_until

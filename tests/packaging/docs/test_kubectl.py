@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from gossip.client import Client
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.packaging.docs.kubernetes_api import KubernetesApi
 from tests.packaging.docs.markdown import RUNBOOK, SECURITY, Example, examples
 from tests.packaging.manifests.manifest import Document, kubectl_or_skip, load, only, parse

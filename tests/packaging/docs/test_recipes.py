@@ -17,7 +17,7 @@ import pytest
 from websockets.sync.client import ClientConnection, connect
 
 from gossip.client import Client
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.compat.applications import Pods
 from tests.packaging.docs.markdown import GUIDE
 from tests.support.cluster import cluster

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from gossip.client import AsyncClient, Client, NotReachable, RequestRefused, connections
-from gossip.commands.demo.nodes import free_ports
+from gossip.client.ports import free_ports
 from tests.support.fakes import TinyServer
 from tests.support.nodes import wait_until
 from tests.support.scripted_node import response, scripted_node
