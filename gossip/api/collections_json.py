@@ -6,24 +6,28 @@
 
 import json
 from collections.abc import Iterable
-from os.path import commonprefix
-from typing import cast
 
 from gossip.http.response import HttpError
-from gossip.store.collection import MAX_JSON_GROWTH, ValueType, collection_attributes, to_json, type_of
+from gossip.store.collection import (
+    CONTENT_TYPE_PREFIX,
+    MAX_JSON_GROWTH,
+    ValueType,
+    collection_attributes,
+    to_json,
+    type_of,
+)
 from gossip.store.entry import Entry, content_type_of
 
 _MARKERS = {
     content_type_of(collection_attributes(value_type, expiry=0)) for value_type in (ValueType.HASH, ValueType.SET)
 }
 """The stored content types that mark a value as a hash or a set."""
-_MARKER_PREFIX = cast(bytes, commonprefix([*_MARKERS]))  # noqa: RUF071 (these are not paths)
 
 
 def is_collection(entry: Entry) -> bool:
     """Returns whether an entry's value is a hash or a set."""
     # Each read asks this, and searching the attributes is faster than decoding their content type.
-    return entry.attributes.find(_MARKER_PREFIX) >= 0 and type_of(entry) is not ValueType.STRING
+    return entry.attributes.find(CONTENT_TYPE_PREFIX) >= 0 and type_of(entry) is not ValueType.STRING
 
 
 def refuse_marker(content_type: bytes) -> None:

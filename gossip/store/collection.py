@@ -38,7 +38,9 @@ class DamagedCollection(WriteRefused):
     """A value has the content type and the header of a hash or set, but its fields don't match the header."""
 
 
-_CONTENT_TYPES = {ValueType.HASH: b"application/x-gossipcar-hash", ValueType.SET: b"application/x-gossipcar-set"}
+CONTENT_TYPE_PREFIX = b"application/x-gossipcar-"
+"""The start of the content types that mark a value as a hash or a set."""
+_CONTENT_TYPES = {ValueType.HASH: CONTENT_TYPE_PREFIX + b"hash", ValueType.SET: CONTENT_TYPE_PREFIX + b"set"}
 _VALUE_TYPES = {content_type: value_type for value_type, content_type in _CONTENT_TYPES.items()}
 
 MIN_ATTRIBUTES_BYTES = len(encode_attributes(content_type=min(_VALUE_TYPES, key=len)))
