@@ -33,7 +33,7 @@ def fill(node: RunningNode, entry_bytes: int) -> int:
 
 def main(arguments: list[str]) -> None:
     parser = argument_parser("full-map", __doc__)
-    parser.add_argument("--mebibytes", type=int, nargs="+", default=[16, 64, 256], help="default 16 64 256")
+    parser.add_argument("--mebibytes", type=int, nargs="+", default=[16, 64], help="default 16 64")
     parser.add_argument("--entry-bytes", type=int, default=111, help="size of key and value; default 111")
     options = parser.parse_args(arguments)
     print("| `MAX_STORE_BYTES` | entries when full | memory when full | memory at most |\n| ---: | --- | ---: | ---: |")

@@ -1,9 +1,8 @@
-"""Draws the pictures in the docs, as SVG files in `docs/pictures/`. The charts show the tables of `docs/sizing.md`.
+"""Draws the pictures in the docs, as SVG files in `docs/pictures/`.
 
 Each picture has a background of its own, and uses other colours in dark mode.
 """
 
-import re
 from pathlib import Path
 
 from bench.common import argument_parser
@@ -14,13 +13,11 @@ STYLE = """
 text { font: 14px system-ui, sans-serif; fill: #1f2328 }
 .small { font-size: 12px } .strong { font-weight: 600 } .middle { text-anchor: middle } .end { text-anchor: end }
 .page { fill: #ffffff } .box { fill: #f0f3f6; stroke: #8b949e } .line { stroke: #57606a; stroke-width: 1.5; fill: none }
-.grid { stroke: #d0d7de } .a { fill: #0969da } .b { fill: #9a6700 } .c { fill: #656d76 } .bad { fill: #cf222e }
-.curve { fill: none; stroke-width: 2.5 } .curve.a { stroke: #0969da } .curve.b { stroke: #9a6700 }
-.curve.c { stroke: #656d76 } .on { fill: #ffffff }
+.a { fill: #0969da } .b { fill: #9a6700 } .c { fill: #656d76 } .bad { fill: #cf222e }
+.on { fill: #ffffff }
 @media (prefers-color-scheme: dark) {
 text { fill: #e6edf3 } .page { fill: #0d1117 } .box { fill: #161b22; stroke: #6e7681 } .line { stroke: #9198a1 }
-.grid { stroke: #30363d } .a { fill: #4493f8 } .b { fill: #d29922 } .c { fill: #7d8590 } .bad { fill: #f85149 }
-.curve { fill: none } .curve.a { stroke: #4493f8 } .curve.b { stroke: #d29922 } .curve.c { stroke: #7d8590 }
+.a { fill: #4493f8 } .b { fill: #d29922 } .c { fill: #7d8590 } .bad { fill: #f85149 }
 .on { fill: #0d1117 }
 }"""
 """The CSS of all pictures. The classes `a`, `b` and `c` colour data, and `on` colours text on top of those colours."""
@@ -132,72 +129,10 @@ def partition() -> Picture:
     return picture
 
 
-def rows(first_column: str) -> list[list[float]]:
-    """Returns the rows of the table in `docs/sizing.md` with this first heading. Cells without a number are omitted."""
-    table = (DOCS / "sizing.md").read_text().partition(f"| {first_column} |")[2].partition("\n\n")[0]
-    found = []
-    for line in table.splitlines()[2:]:
-        numbers = [re.match(r"[\d,.]+", cell.strip()) for cell in line.strip("|").split("|")]
-        found.append([float(number[0].replace(",", "")) for number in numbers if number])
-    return found
-
-
-def memory() -> Picture:
-    """Returns the line chart of a node's memory by MAX_STORE_BYTES, from the table in `docs/sizing.md`."""
-    picture = Picture(760, 300, "Memory of a node by the size of its map")
-    max_x, max_y = 256, 2000
-
-    def place(size: float, mebibytes: float) -> tuple[float, float]:
-        return 70 + 480 * size / max_x, 250 - 215 * mebibytes / max_y
-
-    for mebibytes in range(0, max_y + 1, 500):
-        _, y = place(0, mebibytes)
-        picture.line((70, y), (550, y), kind="grid")
-        picture.text(62, y + 4, f"{mebibytes:,}", "end small")
-    table = rows("`MAX_STORE_BYTES`")
-    for size, *_ in table:
-        picture.text(place(size, 0)[0], 268, f"{size:g}", "middle small")
-    picture.text(310, 290, "MAX_STORE_BYTES, in MiB", "middle small")
-    picture.text(62, 22, "MiB", "end small")
-    curves = (
-        ("a", "a full map", [(size, full) for size, _, full, *_ in table]),
-        ("b", "after a network partition", [(size, most) for size, _, _, most, *_ in table]),
-        ("c", "recommended limit", [(size, 64 + 7 * size) for size, *_ in table]),
-    )
-    for kind, name, points in curves:
-        picture.line(*(place(*point) for point in points), kind=f"curve {kind}")
-        picture.text(560, place(*points[-1])[1] + 5, name, "small")
-    return picture
-
-
-def processor() -> Picture:
-    """Returns the bar chart of each pod's CPU by write throughput, from the table in `docs/sizing.md`."""
-    picture = Picture(760, 280, "CPU of each pod by writes per second")
-    for percent in (0, 5, 10, 15):
-        y = 220 - 12 * percent
-        picture.line((70, y), (740, y), kind="grid")
-        picture.text(62, y + 4, f"{percent} %", "end small")
-    for group, (writes, *percents) in enumerate(rows("writes per second in all")):
-        x = 95 + 165 * group
-        for at, (kind, pods) in enumerate((("a", "10"), ("b", "100"), ("c", "1,000"))):
-            left = x + 46 * at
-            if at < len(percents):
-                picture.box(left, 220 - 12 * percents[at], 38, 12 * percents[at], kind)
-                picture.text(left + 19, 214 - 12 * percents[at], f"{percents[at]:g}", "middle small")
-            elif at == len(percents):
-                picture.text(left + 42, 214, "too many", "middle small bad")
-            picture.text(left + 19, 236, pods, "middle small")
-        picture.text(x + 65, 258, f"{writes:,.0f} writes/s", "middle strong small")
-    picture.text(62, 236, "pods", "end small")
-    return picture
-
-
 PICTURES = {
     "pod": pod,
     "update": update,
     "partition": partition,
-    "memory": memory,
-    "processor": processor,
 }
 """The function that draws each picture, by the picture's file name without `.svg`."""
 

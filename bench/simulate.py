@@ -2,7 +2,7 @@
 
 Up to 10,000 nodes run the real code, on one thread in virtual time. Their messages are encoded, and the bytes counted
 without HTTP, which adds about 370 bytes per request. A lean model of the same algorithms (`bench/lean.py`) covers
-larger clusters. Where both run, both results are printed. This takes about eight minutes, or 90 s with 1,000 nodes.
+larger clusters. Where both run, both results are printed. From 1,000 nodes on, each row can take minutes.
 
 In the tables, a round is one `GOSSIP_INTERVAL`, `lost` is the fraction of messages that are lost, and `copies` is how
 often a node receives the write. TCP retransmits lost packets, so a message is lost only if a machine fails, the network

@@ -12,7 +12,7 @@ Rule = Callable[[Manifest], Iterator[str]]
 
 _EMPTY_NODE_BYTES = 30 * 2**20
 _MOST_ENTRIES = 2_418_000
-"""The largest map in the table of docs/sizing.md."""
+"""The number of entries of 111 bytes that fill a map of 256 MiB."""
 _SLOW_ENTRIES_PER_SECOND = 10_000
 """A tenth of the usual speed."""
 _QUANTITY = re.compile(r"(\d+(?:\.\d+)?)(m|Ki|Mi|Gi|)")
