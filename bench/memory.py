@@ -13,6 +13,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -41,8 +42,9 @@ from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.probes import MIB, resident
 
 IDLE_SECONDS = 20
-SETTLE_SECONDS = 2
-"""Wait between a node's readiness and reading its memory, so that it has had gossip rounds."""
+SETTLE_SECONDS = 12
+"""Wait between a node's readiness and reading its memory. A node first returns free memory to the system after 10 s."""
+STARTS = 3
 CONNECTIONS = 512
 BATCH = 10_000
 
@@ -138,12 +140,13 @@ def idle_mebibytes(root: Path, nodes: int, flags: Sequence[str]) -> float:
 
 def compare_idle_nodes(version: str) -> None:
     """Prints the resident memory of an idle node of this checkout, and of another git revision or folder."""
-    with tempfile.TemporaryDirectory() as scratch:
+    with tempfile.TemporaryDirectory() as scratch, ThreadPoolExecutor(2 * STARTS) as pool:
         roots = ROOT, find_code(version, Path(scratch))
         print_table_head(["idle node"], ["MiB", version, "difference"])
         for nodes, cluster_name in ((1, "alone"), (3, "one of three")):
             for flags, ports_name in (((), "HTTP only"), (("--redis-port=0",), "with the Redis port")):
-                this, other = (median(idle_mebibytes(root, nodes, flags) for _ in range(3)) for root in roots)
+                starts = [[pool.submit(idle_mebibytes, root, nodes, flags) for _ in range(STARTS)] for root in roots]
+                this, other = (median(start.result() for start in of_root) for of_root in starts)
                 print_cells(f"{cluster_name}, {ports_name}", f"{this:.1f}", f"{other:.1f}", f"{this - other:+.1f}")
 
 
