@@ -96,14 +96,16 @@ def test_running_peers_of_older_releases_are_a_warning() -> None:
 
 
 @pytest.mark.parametrize(
-    ("environ", "start"),
+    ("environ", "has_lupa", "start"),
     [
-        ({}, "ok       scripts: the Redis port runs Lua scripts"),
-        ({"REDIS_SCRIPTS": "off"}, "ok       scripts: scripts are turned off; set REDIS_SCRIPTS=on"),
-        ({"CLIENT_HOST": "::"}, "warning  scripts: scripts are off, because this port is open beyond localhost"),
+        ({}, True, "ok       scripts: the Redis port runs Lua scripts"),
+        ({}, False, "warning  scripts: scripts need"),
+        ({"REDIS_SCRIPTS": "off"}, True, "ok       scripts: scripts are turned off; set REDIS_SCRIPTS=on"),
+        ({"CLIENT_HOST": "::"}, True, "warning  scripts: scripts are off, because this port is open beyond localhost"),
     ],
 )
-def test_doctor_says_whether_the_redis_port_runs_scripts(environ: dict[str, str], start: str) -> None:
+def test_doctor_says_whether_the_redis_port_runs_scripts(environ, has_lupa, start, monkeypatch) -> None:
+    monkeypatch.setattr("gossip.settings.find_spec", lambda name: has_lupa)  # the quick tests run without lupa, too
     (finding,) = check_scripts(load_settings({}, {"REDIS_PORT": "6379", **environ}))
     assert str(finding).startswith(start)
     assert [*check_scripts(load_settings({}, environ))] == []

@@ -46,10 +46,10 @@ def test_random_sections_are_safe(sections: list[tuple[int, bytes]]) -> None:
 @given(messages, st.data())
 def test_mutated_messages_are_safe(message: Message, data: st.DataObject) -> None:
     raw = bytearray(codec.encode(message))
-    for _ in range(data.draw(st.integers(1, 4), "mutations")):
-        at = data.draw(st.integers(0, len(raw) - 1), "place")
-        cut = data.draw(st.integers(0, 3), "bytes taken out")
-        raw[at : at + cut] = data.draw(st.binary(max_size=3), "bytes put in")
+    for _ in range(data.draw(st.integers(1, 4), label="mutations")):
+        at = data.draw(st.integers(0, len(raw) - 1), label="place")
+        cut = data.draw(st.integers(0, 3), label="bytes taken out")
+        raw[at : at + cut] = data.draw(st.binary(max_size=3), label="bytes put in")
         if not raw:
             break
     decoded(bytes(raw))
@@ -58,7 +58,7 @@ def test_mutated_messages_are_safe(message: Message, data: st.DataObject) -> Non
 @given(messages, st.data())
 def test_incomplete_message_is_refused_or_lacks_whole_sections(message: Message, data: st.DataObject) -> None:
     raw = codec.encode(message)
-    part = decoded(raw[: data.draw(st.integers(0, len(raw) - 1), "length")])
+    part = decoded(raw[: data.draw(st.integers(0, len(raw) - 1), label="length")])
     if isinstance(part, Message):
         without_sections = message.sender._replace(
             sync_window=SyncWindow(0, 0), gc_watermark=None, eviction_watermark=None, name="", version="", host=""
@@ -83,10 +83,10 @@ def section_starts(raw: bytes) -> list[int]:
     return starts
 
 
-@given(messages, st.integers(13, 255), st.binary(max_size=50), st.data())
+@given(messages, st.integers(14, 255), st.binary(max_size=50), st.data())
 def test_unknown_section_is_skipped_anywhere(message: Message, tag: int, content: bytes, data: st.DataObject) -> None:
     raw = codec.encode(message)
-    at = data.draw(st.sampled_from(section_starts(raw)), "place")
+    at = data.draw(st.sampled_from(section_starts(raw)), label="place")
     assert codec.decode(raw[:at] + struct.pack(">BI", tag, len(content)) + content + raw[at:]) == message
 
 
