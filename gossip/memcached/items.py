@@ -25,11 +25,13 @@ from gossip.service.services import Services
 from gossip.store.collection import MIN_ATTRIBUTES_BYTES, ValueType, type_of
 from gossip.store.entry import (
     MAX_TTL_SECONDS,
+    NO_EVICT,
     Entry,
     content_type_of,
     encode_attributes,
     expiry_of,
     flags_of,
+    has_no_evict,
     last_use,
     lease_flags_of,
     replace_expiry,
@@ -351,6 +353,8 @@ def _with_value(old: Entry, value: bytes, expires_at: int, lease_flags: int = 0)
     recomputed by a client.
     """
     attributes = encode_attributes(expires_at, content_type_of(old.attributes), flags_of(old.attributes))
+    if has_no_evict(old.attributes):  # a Redis client wrote the value, so FLUSHDB must still delete it
+        attributes += NO_EVICT
     return Item(value, replace_lease_flags(attributes, lease_flags) if lease_flags else attributes)
 
 
