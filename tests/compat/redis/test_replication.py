@@ -64,13 +64,22 @@ def test_each_entry_travels_to_each_peer_once(is_pipeline):
     with cluster([["--redis-port=0", "--gossip-interval=3600"]] * 3, in_sync=False, fast_gossip=False) as nodes:
         client = client_of(nodes[0])
         wait_until(lambda: client.set("first", 1) and client.execute_command("WAIT", 2, 100) == 2)
-        before = sum(metric(node, "gossipcar_entries_sent_total") for node in nodes)
-        target = client.pipeline(transaction=False) if is_pipeline else client
-        for number in range(1000):
-            target.setex(f"k{number}", 600, b"v" * 300)
-        if is_pipeline:
-            target.execute()
-        client.publish("news", "the outbox is pushed before this")
-        wait_until(lambda: nodes[1].stats()["fingerprint"] == nodes[0].stats()["fingerprint"])
-        sent = sum(metric(node, "gossipcar_entries_sent_total") for node in nodes) - before
+        wait_until(lambda: all(requests.get(f"{node.peer_url}/readyz", timeout=10).ok for node in nodes))
+
+        def total(name):
+            return sum(metric(node, name) for node in nodes)
+
+        # The last gossip round of a node's start may still come, and would send entries, too. Then measure again.
+        for attempt in range(4):
+            rounds, before = total("gossipcar_exchanges_answered_total"), total("gossipcar_entries_sent_total")
+            target = client.pipeline(transaction=False) if is_pipeline else client
+            for number in range(1000):
+                target.setex(f"k{attempt}-{number}", 600, b"v" * 300)
+            if is_pipeline:
+                target.execute()
+            client.publish("news", "the outbox is pushed before this")
+            wait_until(lambda: len({node.stats()["fingerprint"] for node in nodes}) == 1)
+            sent = total("gossipcar_entries_sent_total") - before
+            if total("gossipcar_exchanges_answered_total") == rounds:
+                break
         assert 2000 <= sent <= 2100, "a thread switch between a write and its claim can send a few twice"
