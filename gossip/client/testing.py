@@ -21,9 +21,8 @@ import time
 import uuid
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import NamedTuple
 
 from .client import Client
 from .ports import free_ports
@@ -44,21 +43,18 @@ that the test's environment cannot change the node's settings."""
 _START_SECONDS = 30.0
 
 
-@dataclass(frozen=True)
-class PrivateNode:
-    """A node started for a test, which only this machine can reach. It also acts as the tuple `(url, client)`."""
-
+class _UrlAndClient(NamedTuple):
     url: str
     """The base URL of the node's HTTP API, to pass to the application under test."""
     client: Client
+
+
+class PrivateNode(_UrlAndClient):
+    """A node started for a test, which only this machine can reach. It is the named tuple `(url, client)`."""
+
+    # Not a field of the tuple, because tests unpack the tuple into two names.
     redis_url: str = ""
     """The URL of the node's Redis port, for the application's REDIS_URL; empty if a flag has turned the port off."""
-
-    def __iter__(self) -> Iterator[Any]:
-        return iter((self.url, self.client))
-
-    def __getitem__(self, index: int) -> Any:
-        return (self.url, self.client)[index]
 
 
 @contextmanager
@@ -69,7 +65,9 @@ def running_node(*flags: str) -> Iterator[PrivateNode]:
     RuntimeError if the node doesn't start.
     """
     with _running_process(*flags) as urls, Client(urls["clients"]) as client:
-        yield PrivateNode(urls["clients"], client, urls.get("redis", ""))
+        node = PrivateNode(urls["clients"], client)
+        node.redis_url = urls.get("redis", "")
+        yield node
 
 
 @contextmanager

@@ -34,3 +34,10 @@ def test_cluster_shares_one_map_over_redis_and_http() -> None:
         assert (third[0], third[1]) == (url, client)
         assert (url, client.get("colour")) == (third.url, b"blue")
         assert second.client.put("shape", "round", wait="all", wait_timeout=30).confirmed == 2
+
+
+def test_private_node_is_the_named_tuple_of_url_and_client() -> None:
+    with running_node() as node:
+        assert (len(node), node._fields) == (2, ("url", "client"))
+        assert node == (node.url, node.client)
+        assert node._replace(url="other")._asdict() == {"url": "other", "client": node.client}
