@@ -14,6 +14,7 @@ RELEASES = {
     "0.3.0": "d72afa135f86441daf2cec26b5fd97e693e45169",
     "0.4.0": "68b2d8b2e8b90016275ee4db0223fe9a20ebaf1e",
     "0.5.0": "ab8c14e1ec938df4a2a84ccf71e65af3930e791c",
+    "0.6.0": "15c9269460689165c2e84ddc1ec204930b7f22dc",
 }
 """The git commit of each earlier release, by version. Two different builds of 0.3.0 are in use, so both are listed."""
 
