@@ -24,9 +24,9 @@ def wait_until(
     condition: Callable[[], object], seconds: float = 30.0, what: str = "the condition", pause: float = 0.02
 ) -> None:
     """Poll until the condition is true, with pauses. Fail after this many seconds."""
-    deadline = time.monotonic() + seconds
+    deadline = time.perf_counter() + seconds  # tests may replace `time.monotonic`
     while not condition():
-        assert time.monotonic() < deadline, f"waited {seconds:g} s for {what}"
+        assert time.perf_counter() < deadline, f"waited {seconds:g} s for {what}"
         time.sleep(pause)
 
 

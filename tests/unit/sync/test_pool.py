@@ -2,17 +2,15 @@
 
 import socket
 from collections.abc import Callable
-from types import SimpleNamespace
 
 import pytest
 
 from gossip.address import Address
 from gossip.security.signing import Signer
-from gossip.sync.wire import pool
 from gossip.sync.wire.dialer import RoundTrips
 from gossip.sync.wire.messages import PeerFault
 from gossip.sync.wire.transport import Transport
-from tests.support.fakes import FakeMonotonicClock, TinyServer, receive_request
+from tests.support.fakes import TinyServer, receive_request
 
 PEER = Address("10.0.0.1", 1)
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nanswer"
@@ -90,15 +88,13 @@ def test_old_and_idle_connections_are_not_used_again(limit: str, monkeypatch: py
         assert peer.connections == 3
 
 
-def test_connection_is_used_for_ten_seconds_at_most(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connection_is_used_for_ten_seconds_at_most(process_clock) -> None:
     """So a node soon notices that another one has the address, however often it sends messages."""
-    clock = FakeMonotonicClock()
-    monkeypatch.setattr(pool, "time", SimpleNamespace(monotonic=clock))
     transport = Transport(1000)
     with TinyServer(answering_each()) as peer:
         for _ in range(4):
             post(transport, peer)
-            clock.now += 3
+            process_clock.now += 3
         assert peer.connections == 1
         post(transport, peer)
         assert peer.connections == 2
