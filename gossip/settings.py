@@ -18,6 +18,7 @@ from itertools import combinations
 from typing import Any, NamedTuple
 
 from gossip.address import ALL_INTERFACES, Address, is_ip, is_reachable, parse_address
+from gossip.pod import pod_ip
 from gossip.units import to_bytes, to_integer, to_seconds
 
 DEFAULT_PEER_PORT = 46747
@@ -227,6 +228,7 @@ _BOOTSTRAP_POLICY = _mode_type("policy", "best-effort", "strict")
 
 _ON, _OFF = ("on", "true", "yes", "enabled", "1"), ("off", "false", "no", "disabled", "0")
 _SWITCH = dict.fromkeys(_ON, True) | dict.fromkeys(_OFF, False)
+_ON_OR_OFF = _choice_type("mode", "on or off", _SWITCH)
 _ACCESS_LOG = _choice_type("mode", "on, off or without-keys", {**_SWITCH, WITHOUT_KEYS: WITHOUT_KEYS})
 _SCRIPTS = _choice_type("mode", "on, off or auto", {**_SWITCH, "auto": "auto"})
 
@@ -350,6 +352,8 @@ class Settings:
         "Timeout for each step of a client's request: sending headers, sending the body, reading the response")
     stop_seconds: float = _setting("25", _duration_type(1, 3600),
         "Timeout of the graceful shutdown, in which the node hands its entries over to a peer")
+    wait_for_successor: bool = _setting("off", _ON_OR_OFF,
+        "Whether the last node that stops waits up to STOP_SECONDS for a new node to take the map over")
     thread_stack_bytes: int = _setting(str(256 * 1024), _size_type(128 * 1024, 64 * _MIB), "Stack size of each thread")
     log_level: str = _setting("info", _LEVEL, "Minimum level of logged events")
     log_format: str = _setting("logfmt", _FORMAT, "Log format: logfmt for people, json for log collectors")
@@ -530,6 +534,7 @@ def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -
     default_port = values["peer_port"] or DEFAULT_PEER_PORT
     values["peers"] = tuple(Address(host, port or default_port) for host, port in values["peers"])
     values["my_pod_name"] = values["my_pod_name"] or socket.gethostname()
+    values["my_pod_ip"] = values["my_pod_ip"] or pod_ip(socket.gethostname())
     values["cluster_name"] = values["cluster_name"] or values["service_dns_name"] or "gossipcar"
     settings = Settings(**values, sources=sources, ignored=ignored)
     _check_limits(settings)

@@ -36,6 +36,7 @@ function showNode(stats, peers) {
   showTraffic(now);
   showFacts(stats);
   showNotice('not-ready', 'Not ready', stats.get('notReadyBecause'));
+  showNotice('incomplete', 'The map may be incomplete', stats.get('incompleteBecause'));
   showNotice('older-peers', 'Mixed releases', olderPeersWarning(peers));
   showNotice('open-port', 'Warning', stats.get('peerPortWarning'));
 }

@@ -14,12 +14,16 @@ the map as soon as one of these conditions holds:
 
 Invariants:
 
-- Strict policy: with BOOTSTRAP_POLICY=strict, conditions 2 and 3 don't apply while discovery can't tell whether peers
-  exist, or a running peer refuses this node. The map probably exists then, and continuing a rollout would destroy it.
+- Strict policy: with BOOTSTRAP_POLICY=strict, the node has not copied the map while discovery can't tell whether peers
+  exist, a peer with a map refuses this node, or a peer has entries that this node can't store. Continuing a rollout
+  would destroy data then. A peer that is starting itself blocks nothing, or new nodes could wait for each other.
 - No timeout during progress: while the map keeps growing, the bootstrap has no time limit.
 - Acked writes are readable: a write that `wait=all` has acked must be present once the node serves reads, but peers
   don't wait for a node that is still copying. So after the copy, the node *joins* its peers, whose writes wait for it
   from then on. Then it syncs with one of them once more, which brings the writes from before the join.
+- New nodes meet: a peer that stays names new nodes to each other. Without such a peer, they meet through discovery. So
+  a node that has the map from a leaving peer waits until discovery lists it: of two nodes that are each listed in their
+  own DNS answer, one finds the other.
 - Bounded hold: a node whose process was paused may have missed acked writes, too. So it *holds* reads while it catches
   up, for at most `CATCH_UP_SECONDS`, and then serves the entries that it has. During a hold, the node stays ready for
   its readiness probe and its peers. So the client ports use `serves_reads`, `read_delay_reason` and `wait`, and all
@@ -31,6 +35,7 @@ import math
 import threading
 import time
 from collections.abc import Callable, Collection, Sequence
+from itertools import takewhile
 
 from gossip.address import Address
 from gossip.sync.discovery import AnyDiscovery
@@ -79,6 +84,9 @@ again, and would otherwise block most reads."""
 REPORT_SECONDS = 2.0
 """If the bootstrap takes longer than this, the node logs why it is not ready."""
 
+_LIMIT_OF_REFUSAL = {"future": "MAX_CLOCK_SKEW", "large": "MAX_VALUE_BYTES", "full": "MAX_STORE_BYTES"}
+"""The setting behind each reason for which the store refuses a peer's entry."""
+
 FAST_RETRY_SECONDS = 0.02
 """Delay between gossip rounds during the bootstrap, while there are peers that have not failed or discovery has found
 none yet."""
@@ -99,11 +107,15 @@ class Bootstrap:
         now: Callable[[], float] = time.monotonic,
         on_copied: Callable[[], object] = lambda: None,
         strict: bool = False,
+        max_value_bytes: float = math.inf,
+        is_starting: Callable[[Address], bool] = lambda _: False,
     ) -> None:
         """`on_copied` is called once the map is copied, before any client reads it. It may be called several times.
-        With `strict`, the bootstrap doesn't give up while discovery can't tell whether peers exist, or while a running
-        peer refuses this node."""
+        `strict` selects the strict policy. `max_value_bytes` is this node's limit for values. `is_starting` asks a peer
+        that refuses this node whether it is still bootstrapping, and may block."""
         self._strict = strict
+        self._max_value_bytes = max_value_bytes
+        self._is_starting = is_starting
         self.serves_reads = False
         """Whether clients' reads could be served when the bootstrap was last checked. A plain attribute, because it is
         read for each request."""
@@ -181,6 +193,14 @@ class Bootstrap:
         """Whether another node of the cluster has answered."""
         self._synced_with_ready_peer = False
         """Whether this node has all entries of a peer that has finished its own bootstrap."""
+        self._synced_with_staying_peer = False
+        """Whether this node has all entries of a peer that has finished its own bootstrap, and is not leaving."""
+        self._synced_with_leaving_peer = False
+        self._starting_refusers: set[Address] = set()
+        """The peers that refuse this node, but have no map, because they are still bootstrapping."""
+        self._shortfalls: dict[Address, str] = {}
+        """For each peer whose entries this node could not copy: the reason. Replaced as a whole, so that other threads
+        can read it."""
         self._copied_at = math.inf
         """When this node finished copying the map from its peers, in monotonic seconds; infinite until then."""
         self._join_deadline = -math.inf
@@ -188,13 +208,14 @@ class Bootstrap:
         writes, even after `JOIN_SECONDS`. Set when a peer rejects its requests, as DNS may not list it there yet."""
         self._joined: set[Address] = set()
         """The peers that have agreed to make their `wait=all` writes wait for this node's ack, too."""
-        self._needs_sync_after_join = False
-        """Whether a peer has added this node to its `wait=all` writes since this node's last complete sync. Writes
-        between that sync and the addition succeeded without this node, so one more sync must fetch them."""
+        self._unsynced: set[Address] = set()
+        """The joined peers whose writes this node may lack. Writes between this node's last sync and its join succeeded
+        without it, so one more sync must fetch them."""
         self._logged_reason: str | None = None
         """The last logged reason why this node's bootstrap has not finished; None if there is none."""
         self._timeout_reason: str | None = None
         """Why this starting node was still waiting for a copy of the map when it gave up; None if it didn't give up."""
+        self._has_logged_end = False
         with self._changed:
             self._is_ready = False
             self._update_serves_reads()
@@ -233,13 +254,12 @@ class Bootstrap:
             self._on_copied()
             self._copied_at = self._now()
         joining_seconds = self._now() - self._copied_at
-        if joining_seconds < DNS_LAG_SECONDS and (reason := self._refusal_reason()):
-            # A peer that rejects this node's requests may not see it in DNS yet. Moving the deadline leaves this node
-            # `JOIN_SECONDS` to join that peer once the rejections end.
+        if joining_seconds < DNS_LAG_SECONDS and (reason := self._refusal_reason() or self._unlisted_reason()):
+            # Both last until DNS lists this node. Moving the deadline leaves `JOIN_SECONDS` to join the peers then.
             self._join_deadline = self._now() + JOIN_SECONDS
             return reason
         is_in_time = joining_seconds < JOIN_SECONDS or self._now() < self._join_deadline
-        if is_in_time and (self._needs_sync_after_join or self._unjoined_peers()):
+        if is_in_time and (self._unsynced or self._unjoined_peers()):
             return "this node has copied the map, and is joining its peers"
         with self._changed:
             self._is_ready = True
@@ -251,12 +271,18 @@ class Bootstrap:
         """Whether this node has finished copying the map. It may still be announcing itself to its peers."""
         return self._copied_at < math.inf
 
+    @property
+    def incomplete_reason(self) -> str | None:
+        """Why this ready node may lack entries of the peers that it knew at its start; None if it has copied their map,
+        at the start or later."""
+        return next(iter(self._shortfalls.values()), None) if self.is_ready else None
+
     def _copy_pending_reason(self) -> str | None:
         """Returns a human-readable reason why this node must go on copying the map from its peers; None if it has the
         whole map or has given up waiting."""
         if self._synced_with_ready_peer:
             return None
-        if reason := self._blind_reason() or self._refusal_reason():
+        if reason := self._blind_reason() or self._refusal_reason() or self._shortfall_reason():
             # The timeouts start only once BOOTSTRAP_POLICY=strict stops blocking the bootstrap, so that the peers are
             # asked before the node gives up.
             self._last_progress = self._now()
@@ -266,10 +292,10 @@ class Bootstrap:
         # The peers that may still have entries are listed after computing how long to wait for discovery. In the other
         # order, a DNS lookup that finishes in between could end the bootstrap although it has just found a peer.
         if candidates := self._candidates():
-            if self._has_met_peer and all(self._peers[address].state is State.UNREACHABLE for address in candidates):
-                # Only unreachable addresses are left to ask. If they outnumber this node and the peers already copied
-                # from, they may be older pods that have the map, but that a network policy doesn't let this pod reach
-                # yet. So this node waits longer.
+            if self._has_met_peer and all(map(self._cannot_be_asked, candidates)):
+                # If these addresses outnumber this node and the peers already copied from, they may be older pods that
+                # have the map, but that a network policy doesn't let this pod reach yet. So this node waits longer.
+                # That also lets the larger group start first, if two groups of new nodes refuse each other.
                 may_be_blocked = len(candidates) > len(self._exhausted) + 1
                 timeout = STALL_TIMEOUT_SECONDS if may_be_blocked else UNREACHABLE_TIMEOUT_SECONDS
                 reason = "some of the known addresses do not answer, but a node there may have the map"
@@ -291,9 +317,20 @@ class Bootstrap:
         else:
             reason = "this node has just started and is still looking for peers"
         if idle_seconds < timeout:
-            return reason
-        self._timeout_reason = reason if timeout else None
+            return self._describe_refusal(self._starting_refusers) or reason
+        if timeout:
+            self._timeout_reason = reason
+            self._shortfalls = self._shortfalls | {
+                address: f"the peer at {address} did not give this node its map"
+                for address in self._peers.known()
+                if address not in self._exhausted
+                and address not in self._starting_refusers
+                and self._peers[address].state is not State.LEFT
+            }
         return None
+
+    def _cannot_be_asked(self, address: Address) -> bool:
+        return self._peers[address].state is State.UNREACHABLE or address in self._starting_refusers
 
     def _blind_reason(self) -> str | None:
         """Returns why discovery can't tell whether peers exist, which blocks the bootstrap with
@@ -304,31 +341,61 @@ class Bootstrap:
         return None
 
     def _refusal_reason(self) -> str | None:
-        """Returns why a bootstrap with BOOTSTRAP_POLICY=strict waits for a peer that refuses this node; None if there
-        is no such peer, or the policy is best-effort."""
-        if not (self._strict and (refusals := self._peers.refusals())):
+        """Returns why a bootstrap with BOOTSTRAP_POLICY=strict waits for a peer that has a map and refuses this node;
+        None if there is no such peer, or the policy is best-effort."""
+        refusers = self._peers.refusals().keys() - self._starting_refusers
+        refusal = self._describe_refusal(refusers) if self._strict else None
+        return refusal and f"{refusal} (BOOTSTRAP_POLICY=strict)"
+
+    def _describe_refusal(self, refusers: set[Address]) -> str | None:
+        """Returns which of these peers refuses this node, and why; None if none does."""
+        refusals = self._peers.refusals()
+        address = min(refusers & refusals.keys(), default=None)
+        return address and f"the peer at {address} refuses this node: {refusals[address]}"
+
+    def check_refusers(self) -> None:
+        """Asks the peers that refuse this starting node whether they have a map, until one has. Blocks meanwhile."""
+        if self._strict and not self.is_ready:
+            self._starting_refusers = {*takewhile(self._is_starting, sorted(self._peers.refusals()))}
+
+    def _shortfall_reason(self) -> str | None:
+        """Returns why a bootstrap with BOOTSTRAP_POLICY=strict waits for a running peer whose entries this node can't
+        all store; None if there is no such peer, or the policy is best-effort."""
+        for address, reason in self._shortfalls.items() if self._strict else ():
+            if address in self._peers and self._peers[address].is_awaited:
+                return f"{reason} (BOOTSTRAP_POLICY=strict)"
+        return None
+
+    def _unlisted_reason(self) -> str | None:
+        """Returns why a node that has the map only from leaving peers waits for discovery to list it; else None."""
+        if self._synced_with_staying_peer or not self._synced_with_leaving_peer:
             return None
-        address = min(refusals)
-        return f"the peer at {address} refuses this node: {refusals[address]} (BOOTSTRAP_POLICY=strict)"
+        if self._now() - self._copied_at >= self._search_seconds(self._peers.includes_self()):
+            return None
+        return "this node has copied the map from a stopping peer, and is looking for other new nodes"
 
     def log_progress(self) -> None:
-        """Logs why the node is not ready if the bootstrap takes long, and how such a bootstrap ended. Logs only
-        changes."""
-        reason = self.not_ready_reason()
-        if reason == self._logged_reason or (reason and self._now() - self._started_at < REPORT_SECONDS):
-            return
-        if reason:
-            log.info("not ready yet", extra={"because": reason})
-        elif self._timeout_reason:
-            log.warning("ready, but the map may be incomplete", extra={"because": self._timeout_reason})
-        else:
-            log.info("ready")
-        self._logged_reason = reason
+        """Logs why the node is not ready if the bootstrap takes long, and how it ended if it took long or the map may
+        be incomplete. Logs only changes."""
+        if reason := self.not_ready_reason():
+            if reason != self._logged_reason and self._now() - self._started_at >= REPORT_SECONDS:
+                log.info("not ready yet", extra={"because": reason})
+                self._logged_reason = reason
+        elif not self._has_logged_end:
+            self._has_logged_end = True
+            if cause := (self._logged_reason and self._timeout_reason) or self.incomplete_reason:
+                log.warning("ready, but the map may be incomplete", extra={"because": cause})
+            elif self._logged_reason:
+                log.info("ready")
 
     def is_searching(self) -> bool:
-        """Returns whether the bootstrap is still looking for the cluster: no peer has answered, and discovery doesn't
-        list this node either."""
-        return not self.is_ready and not self._any_node_answers()
+        """Returns whether discovery's answers may predate this node, and so lack the nodes that started with it.
+
+        That is so until discovery lists this node. It may never do so, so a ready node stops expecting it after
+        `DNS_LAG_SECONDS`.
+        """
+        is_new = not self.is_ready or self._now() - self._started_at < DNS_LAG_SECONDS
+        return is_new and not self._peers.includes_self()
 
     def wait(self) -> str | None:
         """Blocks until reads can be served, for at most `REQUEST_SECONDS`. Returns None if the read may proceed, and
@@ -349,7 +416,7 @@ class Bootstrap:
         if self.not_ready_reason() is None:
             return None
         if self.has_copied:
-            return next((address for address in self._peers.best_first() if address in self._joined), None)
+            return next((address for address in self._peers.best_first() if address in self._unsynced), None)
         return next(iter(self._candidates()), None)
 
     def retry_delay(self) -> float | None:
@@ -357,9 +424,8 @@ class Bootstrap:
         applies."""
         if self.not_ready_reason() is None:
             return None
-        unjoined = self.peers_to_join()
-        if unjoined and all(map(self._peers.failed_recently, unjoined)):
-            return JOIN_RETRY_SECONDS
+        if unjoined := self.peers_to_join():
+            return JOIN_RETRY_SECONDS if all(map(self._peers.failed_recently, unjoined)) else FAST_RETRY_SECONDS
         address = self.next_peer()
         is_first_try = not (self._peers.failed_recently(address) if address else self._peers.known())
         return FAST_RETRY_SECONDS if is_first_try else None
@@ -384,14 +450,37 @@ class Bootstrap:
         """Records a successful exchange that this node began, which may complete the bootstrap's copy of the map or
         show that the peer has no more entries."""
         self._has_met_peer = True
-        has_everything = result.in_sync or result.complete
-        is_complete = has_everything and result.peer is not None and not result.peer.starting
-        if is_complete or (has_everything and not self._synced_with_ready_peer):
-            self._needs_sync_after_join = False
-        if is_complete:
-            self._synced_with_ready_peer = True
-        elif has_everything or not result.merged.applied:
+        peer, has_everything = result.peer, result.in_sync or result.complete
+        ready_peer = peer if peer and not peer.starting else None
+        if ready_peer and (shortfall := self._shortfall(address, ready_peer, result)):
+            if not self.has_copied:
+                self._shortfalls = self._shortfalls | {address: shortfall}
+                has_everything &= not self._strict
+        elif has_everything and (address in self._shortfalls or (ready_peer and not self.has_copied)):
+            self._shortfalls = {}
+        if peer and has_everything:
+            # A ready peer that stays has the writes of all peers. Any other peer vouches only for its own.
+            if (ready_peer and not ready_peer.leaving) or not self._synced_with_ready_peer:
+                self._unsynced.clear()
+            self._unsynced.discard(address)
+            self._on_synced(peer)
+        if has_everything or not result.merged.applied:
             self._exhausted.add(address)
+
+    def _shortfall(self, address: Address, peer: NodeMeta, result: SyncResult) -> str | None:
+        """Returns why an exchange left entries of the peer uncopied, and which setting to check; None if it didn't."""
+        if result.in_sync:
+            return None
+        if result.merged.refused:
+            settings = " and ".join(_LIMIT_OF_REFUSAL[reason] for reason in result.merged.refused)
+            return f"this node had to refuse entries of the peer at {address}; compare {settings} on both nodes"
+        # A peer doesn't say that it withholds a value, so any remaining difference may be one.
+        if result.complete and peer.max_value_bytes > self._max_value_bytes:
+            return (
+                f"the peer at {address} may withhold values that are too large for this node; "
+                f"set MAX_VALUE_BYTES={peer.max_value_bytes}, as it is there"
+            )
+        return None
 
     def on_message(self, peer: NodeMeta, in_sync: bool) -> None:
         """Records a peer's request, after its entries were merged. `in_sync` says whether both maps are now equal.
@@ -400,8 +489,15 @@ class Bootstrap:
         included in `wait=all` writes (`joining`) is not ready. It sends `starting=False` only because releases up to
         0.4.0 would not include it otherwise.
         """
-        if in_sync and not (peer.starting or peer.joining):
-            self._synced_with_ready_peer = True
+        if in_sync:
+            self._on_synced(peer)
+
+    def _on_synced(self, peer: NodeMeta) -> None:
+        """Records that this node has all entries of a peer."""
+        is_ready = not (peer.starting or peer.joining)
+        self._synced_with_ready_peer |= is_ready
+        self._synced_with_staying_peer |= is_ready and not peer.leaving
+        self._synced_with_leaving_peer |= peer.leaving
 
     def peers_to_join(self) -> list[Address]:
         """Returns the peers that this node must still ask to include it in their `wait=all` writes; an empty list
@@ -411,7 +507,7 @@ class Bootstrap:
     def on_joined(self, peers: Collection[Address]) -> None:
         """Records that these peers have answered this node's request to include it in their `wait=all` writes."""
         self._joined.update(peers)
-        self._needs_sync_after_join |= bool(peers)
+        self._unsynced.update(peers)
 
     def _unjoined_peers(self) -> list[Address]:
         peers = [*self._peers.awaited().values()]
@@ -419,7 +515,8 @@ class Bootstrap:
             peers += self._peers.refusals()
         if self._synced_with_ready_peer and self._now() - self._copied_at < UNREACHABLE_JOIN_SECONDS:
             peers += self._peers.unreachable()
-        unjoined = [address for address in dict.fromkeys(peers) if address not in self._joined]
+        skipped = self._joined | self._starting_refusers
+        unjoined = [address for address in dict.fromkeys(peers) if address not in skipped]
         return unjoined[: max(0, MAX_ANNOUNCED_PEERS - len(self._joined))]
 
     def _search_seconds(self, any_node_answers: bool) -> float:

@@ -13,6 +13,7 @@ SOURCES = [*sorted((ROOT / "gossip").rglob("*.py")), ROOT / "gossipcar.py"]
 LAYERS = [
     ["allocator", "bounded", "clock", "output", "units"],
     ["address", "logs", "metrics", "client"],
+    ["pod"],
     ["settings", "store"],
     ["pubsub"],
     ["net", "security"],

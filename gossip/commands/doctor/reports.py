@@ -40,13 +40,17 @@ def check_memory(stats: Mapping[str, str], max_store_bytes: int) -> Iterator[Fin
 
 
 def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:
-    """Yields an error or a warning for the doctor's report if the running node's `stats` say that it is not ready.
+    """Yields an error or a warning for the doctor's report if the running node's `stats` say that it is not ready,
+    or that it has started without the map.
 
     It is an error if BOOTSTRAP_POLICY=strict keeps the node from starting without its peers' data.
     """
     if reason := stats.get("notReadyBecause"):
         finding = wrong if "BOOTSTRAP_POLICY" in reason else warning
         yield finding("readiness", f"the node here is not ready: {reason}")
+    if reason := stats.get("incompleteBecause"):
+        advice = "see docs/runbook.md#gossipcarstartedwithoutmap"
+        yield warning("readiness", f"the node here may have started without the whole map: {reason}; {advice}")
 
 
 def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:

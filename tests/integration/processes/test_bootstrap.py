@@ -12,7 +12,7 @@ import requests
 from gossip.client import Client, ConditionFailed, RequestRefused
 from gossip.client.ports import free_ports
 from tests.support.cluster import peers_flag
-from tests.support.nodes import RunningNode
+from tests.support.nodes import RunningNode, wait_until
 from tests.support.timeouts import BOOTSTRAP_TIMEOUTS, ENDLESS, endless
 
 
@@ -139,3 +139,22 @@ def test_nodes_that_start_together_do_not_wait_for_each_other() -> None:
     finally:
         for node in nodes:
             node.kill()
+
+
+@pytest.mark.parametrize(
+    ("limit", "advice"),
+    [("--max-store-bytes=1Mi", "compare MAX_STORE_BYTES"), ("--max-value-bytes=1Ki", "set MAX_VALUE_BYTES=1048576")],
+    ids=["refused", "withheld"],
+)
+def test_node_that_cannot_store_the_map_names_the_setting(limit: str, advice: str) -> None:
+    with RunningNode() as peer:
+        for number in range(60):
+            assert peer.put(f"key-{number}", bytes(100_000)) == 201
+        flags = [peers_flag([peer.peer_port]), limit]
+        with RunningNode(*flags) as lenient, RunningNode(*flags, "--bootstrap-policy=strict") as strict:
+            wait_until(lambda: "ready, but the map may be incomplete" in lenient.log)
+            assert advice in lenient.stats()["incompleteBecause"]
+            wait_until(lambda: any(advice in line for line in strict.log.splitlines() if "not ready yet" in line))
+            assert requests.get(f"{strict.peer_url}/readyz", timeout=5).status_code == 503
+            peer.kill()
+            wait_until(lambda: requests.get(f"{strict.peer_url}/readyz", timeout=5).status_code == 200)

@@ -326,6 +326,20 @@ def test_node_that_the_strict_policy_holds_back(pair: list[RunningNode], tmp_pat
     ]
 
 
+def test_node_that_has_started_without_the_whole_map() -> None:
+    with RunningNode() as peer:
+        assert peer.put("large", bytes(2000)) == 201
+        flags = [f"--peers=127.0.0.1:{peer.peer_port}", "--max-value-bytes=1000"]
+        with RunningNode(*flags) as node:
+            wait_until(lambda: node.stats()["incompleteBecause"])
+            report = doctor(*flags_of(node), *flags)
+    assert report.about("readiness") == [
+        "warning readiness: the node here may have started without the whole map: the peer at "
+        f"127.0.0.1:{peer.peer_port} may withhold values that are too large for this node; set "
+        "MAX_VALUE_BYTES=1048576, as it is there; see docs/runbook.md#gossipcarstartedwithoutmap"
+    ]
+
+
 def serve_page(connection: socket.socket) -> None:
     if connection.recv(1, socket.MSG_PEEK):  # the doctor first opens a connection without a request
         answering(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\n<html>")(connection)

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import requests
 
+from gossip.client.ports import free_ports
 from tests.support.cluster import cluster, peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
 
@@ -89,6 +90,35 @@ def test_second_signal_exits_at_once(busy_node: RunningNode) -> None:
     wait_until(lambda: busy_node.put("a", b"1") == 503)
     busy_node.process.terminate()
     assert busy_node.process.wait(timeout=10) == 128 + signal.SIGTERM
+
+
+def test_last_node_keeps_the_map_for_a_successor_that_starts_later() -> None:
+    ports = free_ports(2)
+    with RunningNode(peers_flag(ports), "--wait-for-successor=on", "--stop-seconds=120", peer_port=ports[0]) as last:
+        assert last.put("session", b"ann") == 201
+        last.process.terminate()
+        wait_until(lambda: "waiting for a successor" in last.log)
+        with RunningNode(peers_flag(ports), peer_port=ports[1]) as successor:
+            assert last.process.wait(timeout=30) == 0
+            wait_until(lambda: successor.get("session") == b"session=ann\n")
+        assert 'msg="handed over"' in last.log
+
+
+def test_wait_for_a_successor_ends_with_stop_seconds() -> None:
+    with RunningNode("--wait-for-successor=on", "--stop-seconds=1") as last:
+        assert last.put("session", b"ann") == 201
+        last.process.terminate()
+        assert last.process.wait(timeout=10) == 0
+        assert "no successor took the map over in time" in last.log
+
+
+def test_wait_for_a_successor_ends_with_a_second_signal() -> None:
+    with RunningNode("--wait-for-successor=on", "--stop-seconds=120") as last:
+        assert last.put("session", b"ann") == 201
+        last.process.terminate()
+        wait_until(lambda: "waiting for a successor" in last.log)
+        last.process.terminate()
+        assert last.process.wait(timeout=10) == 128 + signal.SIGTERM
 
 
 def test_stopping_node_serves_reads_and_refuses_writes(busy_node: RunningNode, paused_peer: RunningNode) -> None:

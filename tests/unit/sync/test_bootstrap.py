@@ -15,19 +15,22 @@ from gossip.sync.wire.messages import (
     PeerFault,
     PeerNoResponse,
     PeerUnreachable,
+    State,
     SyncResult,
 )
 from tests.support.fakes import NOON, FakeMonotonicClock
 from tests.unit.logged import logged
 
-A, B, C = (Address(f"10.0.0.{number}", 1) for number in (1, 2, 3))
+A, B, C, OWN = (Address(f"10.0.0.{number}", 1) for number in (1, 2, 3, 9))
 ESTABLISHED = NodeMeta("test", 2, NOON, NOON, 5, 9, leaving=False)
 STARTING = ESTABLISHED._replace(starting=True)
+LEAVING = ESTABLISHED._replace(leaving=True)
 NO_ANSWER = PeerFault("no answer")
 REFUSED = PeerDead("refused")
 WAITS_FOR_AN_ANSWER = "this node needs a copy of the map, but its peers have not answered yet"
 WAITS_FOR_THE_MAP = "this node is still copying the map from its peers"
 JOINS = "this node has copied the map, and is joining its peers"
+LOOKS_FOR_NEW_NODES = "this node has copied the map from a stopping peer, and is looking for other new nodes"
 ASKS = "this node is asking its peers for the map"
 WAITS_FOR_SILENT_PEERS = "some of the known addresses do not answer, but a node there may have the map"
 WAITS_FOR_OTHER_ADDRESSES = (
@@ -46,7 +49,7 @@ class Case:
         self.search_seconds = search_seconds
         self.bytes = 0
         """The size of the node's map."""
-        self.pool = Membership(lambda: self.found, set(), random.Random(1), self.clock)
+        self.pool = Membership(lambda: self.found, {OWN}, random.Random(1), self.clock)
         discovery = SimpleNamespace(search_seconds=lambda answers: 0.0 if answers else self.search_seconds)
         self.sync = Bootstrap(self.pool, [discovery], self.clock)
         self.started = self.clock.now
@@ -220,7 +223,54 @@ def test_node_looks_for_more_peers_if_no_node_answers_at_the_known_addresses() -
     case.found = [B]
     assert (case.missing_after(39.9), case.sync.next_peer()) == (WAITS_FOR_AN_ANSWER, B)
     case.exchange(B, SyncResult(ESTABLISHED, complete=True))
-    assert (case.sync.read_delay_reason(), case.sync.is_searching()) == (None, False)
+    assert case.sync.read_delay_reason() is None
+
+
+def test_lookups_stay_frequent_until_discovery_lists_the_node_or_for_a_minute() -> None:
+    listed, unlisted = Case(A), Case(A)
+    for case in (listed, unlisted):
+        case.exchange(A, SyncResult(ESTABLISHED, in_sync=True))
+        assert (case.missing_after(59), case.sync.is_searching()) == (None, True)
+    listed.found = [A, OWN]
+    unlisted.missing_after(60)
+    assert (listed.sync.is_searching(), unlisted.sync.is_searching()) == (False, False)
+
+
+def test_node_that_copies_from_a_leaving_peer_meets_the_other_new_nodes_before_it_is_ready() -> None:
+    case = Case(A, search_seconds=40)
+    case.pool.failed(A, State.LEFT)
+    case.exchange(A, SyncResult(LEAVING, in_sync=True))
+    assert case.missing_after(30) == LOOKS_FOR_NEW_NODES
+    case.found = [A, B, OWN]
+    assert (case.missing_after(31), case.sync.peers_to_join()) == (JOINS, [B])
+    case.exchange(B, SyncResult(STARTING, in_sync=True))
+    assert (case.sync.read_delay_reason(), case.sync.incomplete_reason) == (None, None)
+
+
+def test_node_that_copies_from_a_leaving_peer_starts_although_discovery_never_lists_it() -> None:
+    case = Case(A, search_seconds=40)
+    case.pool.failed(A, State.LEFT)
+    case.exchange(A, SyncResult(LEAVING, in_sync=True))
+    assert (case.missing_after(39.9), case.missing_after(40)) == (LOOKS_FOR_NEW_NODES, None)
+
+
+@pytest.mark.parametrize("fault", [PeerNoResponse("dropped"), REFUSED], ids=["dropped", "rejected"])
+def test_node_that_starts_beside_peers_that_it_cannot_reach_says_so_until_it_has_their_map(fault) -> None:
+    case = Case(A, B, OWN, search_seconds=40)
+    case.fail(A, fault)
+    case.fail(B, fault)
+    assert case.sync.incomplete_reason is None
+    assert case.missing_after(40) is None
+    assert case.sync.incomplete_reason == "the peer at 10.0.0.1:1 did not give this node its map"
+    case.exchange(C, SyncResult(ESTABLISHED, in_sync=True))  # a later pod, which has copied from this one
+    assert case.sync.incomplete_reason
+    case.exchange(B, SyncResult(ESTABLISHED, complete=True))
+    assert case.sync.incomplete_reason is None
+
+
+def test_first_node_of_a_cluster_lacks_nothing() -> None:
+    case = Case(search_seconds=10)
+    assert (case.missing_after(10), case.sync.incomplete_reason) == (None, None)
 
 
 def test_search_for_peers_ends() -> None:

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from gossip.address import Address
+from gossip.store.merge import MergeResult
 from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.discovery import DnsDiscovery
 from gossip.sync.membership import Membership
@@ -32,7 +33,10 @@ class Case:
         self.clock = FakeMonotonicClock()
         self.dns = DnsDiscovery("peers", 46747, 1.0, resolver=lambda: None)
         self.peers = Membership(lambda: self.dns.addresses, {OWN}, random.Random(1), self.clock)
-        self.bootstrap = Bootstrap(self.peers, [self.dns], self.clock, strict=True)
+        self.starting: set[Address] = set()
+        self.bootstrap = Bootstrap(
+            self.peers, [self.dns], self.clock, strict=True, max_value_bytes=1, is_starting=self.starting.__contains__
+        )
 
     def dns_lists(self, *addresses: Address) -> None:
         self.dns._look_up = lambda record_type: addresses
@@ -40,6 +44,7 @@ class Case:
 
     def fail(self, address: Address, fault: type[PeerFault]) -> None:
         self.peers.failed(address, fault.state, fault.refusal)
+        self.bootstrap.check_refusers()
 
     def reason_after(self, seconds: float) -> str | None:
         self.clock.now += seconds
@@ -73,6 +78,58 @@ def test_node_waits_for_a_refusing_peer_until_that_has_stopped(fault: type[PeerF
     assert case.reason_after(3600).startswith("the peer at 10.0.0.2:46747 refuses this node")
     case.fail(A, PeerDead)
     assert case.reason_after(11) is None
+
+
+@pytest.mark.parametrize("fault", [NotAdmitted, SignatureRejected, TlsFailed])
+def test_only_a_refusing_peer_that_has_a_map_blocks_the_start(fault: type[PeerFault]) -> None:
+    case = Case()
+    case.dns_lists(OWN, A, B)
+    case.starting.add(A)
+    case.fail(A, fault)
+    case.fail(B, fault)
+    assert case.reason_after(3600).startswith("the peer at 10.0.0.3:46747 refuses this node")
+    case.starting.add(B)
+    case.fail(B, fault)
+    assert (case.reason_after(41), case.bootstrap.incomplete_reason) == (None, None)
+
+
+def test_larger_group_of_new_nodes_starts_first() -> None:
+    case = Case()
+    case.dns_lists(OWN, A, B)
+    case.starting.add(A)
+    case.fail(A, SignatureRejected)
+    case.bootstrap.on_exchange(B, SyncResult(IN_SYNC.peer._replace(starting=True), in_sync=True))
+    assert case.reason_after(4).startswith("the peer at 10.0.0.2:46747 refuses this node")
+    assert case.reason_after(2) == "this node has copied the map, and is joining its peers"
+
+
+@pytest.mark.parametrize(
+    ("refused", "peers_limit", "advice"),
+    [
+        ({"full": 3}, 1, "compare MAX_STORE_BYTES on both nodes"),
+        ({"future": 1}, 1, "compare MAX_CLOCK_SKEW on both nodes"),
+        ({}, 2048, "set MAX_VALUE_BYTES=2048, as it is there"),
+    ],
+)
+def test_node_that_cannot_store_the_map_waits_while_the_peer_has_it(refused, peers_limit, advice) -> None:
+    case = Case()
+    case.dns_lists(OWN, A)
+    peer = IN_SYNC.peer._replace(max_value_bytes=peers_limit)
+    case.bootstrap.on_exchange(A, SyncResult(peer, complete=True, merged=MergeResult(refused=refused)))
+    assert case.reason_after(3600).endswith(f"{advice} (BOOTSTRAP_POLICY=strict)")
+    case.fail(A, PeerDead)
+    assert case.reason_after(11) is None
+    assert case.bootstrap.incomplete_reason.endswith(advice)
+
+
+def test_peer_with_a_higher_limit_blocks_nothing_once_both_are_in_sync() -> None:
+    case = Case()
+    case.dns_lists(OWN, A)
+    peer = IN_SYNC.peer._replace(max_value_bytes=2048)
+    case.bootstrap.on_exchange(A, SyncResult(peer, complete=True))
+    case.bootstrap.on_exchange(A, SyncResult(peer, in_sync=True))
+    assert case.reason_after(0) == "this node has copied the map, and is joining its peers"
+    assert (case.reason_after(11), case.bootstrap.incomplete_reason) == (None, None)
 
 
 def test_node_does_not_wait_for_another_cluster() -> None:
