@@ -13,8 +13,17 @@ Invariants:
 import time
 from collections.abc import Callable
 
+UnixMicros = int
+"""A point in time, in microseconds since the Unix epoch: a timestamp, an expiry, or a reading of the wall clock."""
+
+MonotonicMicros = int
+"""A reading of the monotonic clock, in microseconds. Its origin is arbitrary, so use it only for intervals."""
+
+MonotonicSeconds = float
+"""A reading of the monotonic clock, in seconds, as `time.monotonic` returns it."""
+
 MICROS = 1_000_000
-"""Microseconds in a second. Timestamps are whole microseconds since the Unix epoch."""
+"""Microseconds in a second."""
 
 STEP_SETTLE_MICROS = 5 * MICROS
 """Microseconds for which a backward step of the wall clock must last before the node trusts the new time, and corrects
@@ -25,36 +34,37 @@ _ROUNDING_MICROS = MICROS // 10
 """The measured size of a backward step of the wall clock is rounded down to a multiple of this (0.1 s)."""
 
 
-def wall_micros() -> int:
-    """Returns the machine's wall clock time, in microseconds since the Unix epoch."""
+def wall_micros() -> UnixMicros:
+    """Returns the machine's wall clock time."""
     return time.time_ns() // 1000
 
 
-def monotonic_micros() -> int:
-    """Returns the monotonic clock in microseconds. Its origin is arbitrary, so use it only for intervals."""
+def monotonic_micros() -> MonotonicMicros:
+    """Returns the machine's monotonic time."""
     return time.monotonic_ns() // 1000
 
 
 class HybridClock:
     """Issues strictly increasing timestamps, even if the wall clock is set back or a peer's clock runs ahead."""
 
-    def __init__(self, wall: Callable[[], int] = wall_micros, monotonic: Callable[[], int] = monotonic_micros) -> None:
+    def __init__(
+        self, wall: Callable[[], UnixMicros] = wall_micros, monotonic: Callable[[], MonotonicMicros] = monotonic_micros
+    ) -> None:
         self.wall = wall
         self.monotonic = monotonic
-        self.latest = 0
-        """The greatest timestamp issued or observed so far, in microseconds since the Unix epoch; 0 before the
-        first."""
+        self.latest: UnixMicros = 0
+        """The greatest timestamp issued or observed so far; 0 before the first."""
         self._checkpoint = self.monotonic(), wall()
         """Readings of (monotonic clock, wall clock) from the last time that no timestamp issued or observed was far
         ahead of the wall clock. `backward_step_micros` compares them with new readings to measure a backward step of
         the wall clock."""
 
-    def issue(self) -> int:
+    def issue(self) -> UnixMicros:
         """Returns a new timestamp: the greater of the wall clock time and the latest timestamp plus 1 microsecond."""
         self.latest = max(self.wall(), self.latest + 1)
         return self.latest
 
-    def observe(self, time: int) -> None:
+    def observe(self, time: UnixMicros) -> None:
         """Records a timestamp from another node, so that every timestamp issued here afterwards is greater."""
         if time > self.latest:
             self.latest = time
