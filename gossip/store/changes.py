@@ -1,4 +1,4 @@
-"""The change log, read by watchers: clients that stream the changes of keys.
+"""The log of changed keys that watchers read.
 
 Invariants:
 
@@ -35,21 +35,21 @@ class Changes:
     def __init__(self, lock: threading.Lock) -> None:
         """Creates an empty log that is guarded by `lock`, the store's lock."""
         self.recording = False
-        """Whether changes of keys are logged for the clients that watch keys. False until the first client watches."""
+        """Whether changes are logged. False until the first client watches."""
         self.latest = 0
-        """The sequence number of the latest logged change of a key; 0 before the first change."""
+        """The sequence number of the latest change; 0 before the first change."""
         self._lock = lock
         self._changes: deque[Change] = deque()
         self._bytes = 0
         self._wake: Callable[[], None] = lambda: None
         self._wake_wanted = False
         self._unannounced = False
-        """Whether changes of keys were logged since the clients that watch keys were last woken."""
+        """Whether changes were logged since the watchers were last woken."""
 
     def start(self, wake: Callable[[], None]) -> None:
-        """Starts recording changes for the clients that watch keys.
+        """Starts recording changes.
 
-        `wake` wakes these clients, and must not block. It is called only on request: `wake_after_latest` asks for one
+        `wake` wakes the watchers, and must not block. It is called only on request: `wake_after_latest` asks for one
         call, which the next change then makes.
         """
         with self._lock:
@@ -57,16 +57,14 @@ class Changes:
             self._wake = wake
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Logs a key's new entry for the clients that watch keys, unless only attributes such as its TTL have changed.
-        Call this with the store's lock held."""
+        """Logs a key's new entry, unless only its attributes have changed. Call this with the store's lock held."""
         if not self.recording or new is None or not client_key(key):
             return
         if old is None or old.write_id != new.write_id or old.value != new.value:
             self._add(key, new)
 
     def on_drop(self, key: bytes, old: Entry) -> None:
-        """Logs a delete for the clients that watch keys, after a value was removed without a tombstone. Call this with
-        the store's lock held."""
+        """Logs a delete after a value was removed without a tombstone. Call this with the store's lock held."""
         if self.recording and old.value is not None and client_key(key):
             self._add(key, old._replace(value=None))
 
@@ -80,7 +78,7 @@ class Changes:
         self._unannounced = True
 
     def reset(self) -> None:
-        """Empties the log of key changes and skips a sequence number, so that watching clients must reread the map."""
+        """Empties the log and skips a sequence number, so that watchers must reread the map."""
         with self._lock:
             self.latest += 1
             self._changes.clear()
@@ -89,13 +87,13 @@ class Changes:
         self.notify()
 
     def wake_after_latest(self) -> int:
-        """Returns the latest change's sequence number, and has the next change wake the watching clients once."""
+        """Returns the latest change's sequence number, and has the next change wake the watchers once."""
         with self._lock:
             self._wake_wanted, self._unannounced = self.recording, False
             return self.latest
 
     def since(self, number: int, until: int, limit: int) -> list[Change] | None:
-        """Returns up to `limit` logged changes of keys, with sequence numbers above `number` and up to `until`.
+        """Returns up to `limit` changes with sequence numbers above `number` and up to `until`.
 
         Returns None if some of these changes are no longer in the log.
         """
@@ -106,8 +104,7 @@ class Changes:
             return [self._changes[at - first] for at in range(number, min(until, number + limit, self.latest))]
 
     def notify(self) -> None:
-        """Wakes the clients that watch keys, if they wait for a change and a key has changed. Call this without the
-        store's lock."""
+        """Wakes the watchers, if they wait for a change and there is one. Call this without the store's lock."""
         if self._unannounced and self._wake_wanted:
             self._unannounced = self._wake_wanted = False
             self._wake()

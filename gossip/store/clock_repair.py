@@ -14,6 +14,7 @@ Invariants:
 - Trusted clock: the wall clock counts as right once it has not been set for some seconds and a peer's clock agrees.
 """
 
+from gossip.clock import UnixMicros
 from gossip.store.counter_buffer import CounterBuffer
 from gossip.store.entry import (
     INTERNAL,
@@ -42,25 +43,24 @@ class ClockRepair:
         self._maintenance = maintenance
         self._set_back = 0
         """Microseconds by which the wall clock was set back, and which are being subtracted from stored timestamps."""
-        self._latest_known = 0
-        """The latest timestamp that a peer can have accepted, in microseconds since the Unix epoch: peers refuse
-        timestamps too far in the future. Later ones come from a clock that was ahead, and only they are moved back."""
+        self._latest_known: UnixMicros = 0
+        """The latest timestamp that a peer can have accepted. Only later ones are restamped."""
 
     @property
     def lead(self) -> int:
         """Microseconds by which this node's timestamps are too far ahead for peers to accept; 0 if they aren't."""
         return max(0, self._table.clock.latest - self._table.max_time)
 
-    def repair(self, peers_wall: int) -> None:
-        """Corrects the timestamps written while the wall clock was ahead, if that clock now agrees with a peer's.
+    def repair(self, peers_wall: UnixMicros) -> None:
+        """Restamps the entries written while the wall clock was ahead, if that clock now agrees with `peers_wall`.
 
-        `peers_wall` is the peer's wall clock, in microseconds since the Unix epoch. Takes the lock itself, in batches.
+        Takes the lock itself, in batches.
         """
         table, clock, max_skew = self._table, self._table.clock, self._table.limits.skew_micros
         if self.lead <= max_skew or abs(peers_wall - clock.wall()) > max_skew:
             return
-        # Evicted cache entries stay stored until a sweep, marked only by a last use at or before the eviction
-        # watermark. That time is reset to 0 below, which would revive them, so sweep first.
+        # Evicted cache entries stay stored until a sweep, marked only by the eviction watermark. That is reset to 0
+        # below, which would revive them, so sweep first.
         self._maintenance.sweep()
         with table.lock:
             set_back, latest_known = clock.backward_step_micros(), table.max_time + max_skew
@@ -68,14 +68,14 @@ class ClockRepair:
                 return
             self._counters.flush()
             clock.latest -= set_back
-            # The times up to which cache entries are evicted or flushed may come from the clock that was ahead. Peers
-            # will send the correct ones.
+            # The eviction watermark and the time of the last flush may come from the clock that was ahead. Peers will
+            # send the correct ones.
             self._evictor.watermark = self._evictor.flushed_until = 0
             self._set_back, self._latest_known = set_back, latest_known
             table.running_passes.add(self)
         try:
-            # Each node's share of a counter names the counter's start value by its timestamp. So the timestamps of the
-            # value and the shares are moved back in one batch, or they would not match in between.
+            # A shard names its base by timestamp. So a counter's base and shards are restamped in one batch, or they
+            # would not match in between.
             counter_keys = self._counters.shards.counter_keys.copy()
             most_shards = max(map(len, counter_keys.values()), default=0)
             table.in_batches(counter_keys, table.catch_up, size=LOCK_BATCH_SIZE // (1 + most_shards) or 1)
@@ -86,10 +86,9 @@ class ClockRepair:
                 table.running_passes.discard(self)
 
     def repair_key(self, key: bytes) -> None:
-        """Corrects the timestamps of one key and its counter shards now, ahead of the pass over the whole store.
+        """Restamps one key and its shards now, ahead of the pass over the whole store.
 
-        Does nothing unless that pass is running, which it does after the wall clock was set back. Call this with the
-        lock held.
+        Does nothing unless that pass is running. Call this with the lock held.
         """
         if self in self._table.running_passes:
             self._restamp_keys([key, *self._counters.shards.keys_of(key)])
@@ -101,11 +100,11 @@ class ClockRepair:
                 self._table.set_and_replicate(key, restamp(key, old, self._set_back, self._latest_known))
 
 
-def restamp(key: bytes, entry: Entry, micros: int, latest_known: int) -> Entry:
-    """Returns an entry written while the clock was `micros` microseconds ahead, with its times moved back that much.
+def restamp(key: bytes, entry: Entry, micros: int, latest_known: UnixMicros) -> Entry:
+    """Returns an entry written while the clock was `micros` ahead, with its times moved back that much.
 
-    These are its timestamp, last use and expiry. A timestamp or last use up to `latest_known` stays: that is the latest
-    timestamp that peers can have accepted, as they refuse those too far in the future.
+    These are its timestamp, last use and expiry. A timestamp or last use up to `latest_known` stays, because peers may
+    have accepted it.
     """
     stamp, value, attributes = entry.stamp, entry.value, entry.attributes
     used = last_use(entry)

@@ -1,7 +1,7 @@
 """The write-back buffer for this node's counter shards and rate-limit hits, and the upkeep of stored shards.
 
-A shard is one node's share of a counter. `gossip.store.pn_counter` and `gossip.store.rate_limits` define the two data
-types.
+`gossip.store.pn_counter` and `gossip.store.rate_limits` define the two data types. A shard, or a node's hits, is
+*dirty* while it has changed in memory only.
 
 Invariants:
 
@@ -12,7 +12,7 @@ Invariants:
 
 from collections.abc import Callable
 
-from gossip.clock import MICROS
+from gossip.clock import MICROS, UnixMicros
 from gossip.store.entry import INTERNAL, NEVER, Entry, add_shadowed_expiry, has_value, newest
 from gossip.store.pn_counter import (
     COUNTER,
@@ -29,19 +29,17 @@ from gossip.store.rate_limits import RateLimits, SharedHits
 from gossip.store.table import Table
 
 MAX_DIRTY_SHARDS = 100
-"""Number of this node's counter shards that may have changed in memory only. Writing their entries takes 1 ms."""
+"""Number of shards that may be dirty. Writing their entries takes 1 ms."""
 
 RECENT_MICROS = 10 * MICROS
-"""A hot counter shard is listed among the recent writes, which are sent first at shutdown, only once per this many
-microseconds. So it doesn't crowd other keys out."""
+"""A hot shard is listed in `Table.recent` only once per this interval, so that it doesn't crowd other keys out."""
 
 MAX_SUPERSEDED_AT_ONCE = 500
-"""Maximum number of a counter's per-node shards that are replaced by tombstones at once, in about 3 ms, after a write
-or delete has reset the counter. The background expiry thread replaces the rest."""
+"""Maximum number of a counter's superseded shards that are replaced by tombstones at once, in about 3 ms. The sweeper
+replaces the rest."""
 
 _MakeEntry = Callable[[bytes, Entry | None], Entry | None]
-"""A function that gets the key and stored entry of a counter shard that has changed in memory only, and returns its new
-entry; None to write nothing."""
+"""A function that gets the key and stored entry of a dirty shard, and returns its new entry; None to write nothing."""
 
 
 class CounterBuffer:
@@ -57,19 +55,16 @@ class CounterBuffer:
         self.surplus_entries = 0
         """Number of entries to subtract from the key count: a counter is one key, but has an entry per node."""
         self.unreconciled: set[bytes] = set()
-        """The keys of counters that a client has overwritten or deleted, but whose earlier increments are still stored,
-        in one entry per node. The next background sweep turns those entries into tombstones."""
+        """The keys of counters that may still have superseded shards, which the next sweep turns into tombstones."""
         self._dirty: dict[bytes, _MakeEntry] = {}
-        """The internal keys of this node's increments and rate-limit hits that are buffered and not yet in the store's
-        entries, each with the function that makes the entry."""
+        """The internal keys of dirty shards and hits, each with the function that makes the entry."""
         self._is_rebasing = False
-        """Whether the entries with each node's increments of a counter are being updated to the counter's new TTL.
-        Guards against recursion, because storing each entry would start the same update again."""
+        """Whether shards are being rebased. Guards against recursion, because storing a shard would start it again."""
 
     # Buffering
 
     def update(self, name: bytes, key: bytes, shard: CounterShard) -> bool:
-        """Changes this node's shard (its share) of the counter `name` in memory. `key` is the shard's internal key.
+        """Changes this node's shard of the counter `name` in memory. `key` is the shard's internal key.
 
         Returns False if the shard has no stored entry yet. The caller must then write that entry itself.
         """
@@ -103,10 +98,7 @@ class CounterBuffer:
         return result
 
     def _mark_dirty(self, key: bytes, make_entry: _MakeEntry) -> None:
-        """Notes that a counter shard of this node has changed in memory, and queues its key for replication.
-
-        `make_entry` encodes the shard's entry when the buffer is flushed.
-        """
+        """Marks a shard as dirty, and queues its key for replication. `make_entry` encodes it at the next flush."""
         if key not in self._dirty:
             if len(self._dirty) >= MAX_DIRTY_SHARDS:
                 self.flush()
@@ -114,7 +106,7 @@ class CounterBuffer:
             self._table.outbox.add(key)
 
     def flush(self) -> None:
-        """Writes the entries of all counter shards and rate-limit hits that have changed in memory only."""
+        """Writes the entries of all dirty shards and hits."""
         for key, make_entry in self._dirty.items():
             old = self._table.find(key)
             if entry := make_entry(key, old):
@@ -125,7 +117,7 @@ class CounterBuffer:
         self.shards.trim_decoded()
 
     def lock_and_flush(self) -> None:
-        """Takes the store's lock and stores any buffered increments and rate-limit hits. Call this without the lock."""
+        """Takes the store's lock and writes the entries of any dirty shards and hits. Call this without the lock."""
         if self._dirty:
             with self._table.lock:
                 self.flush()
@@ -139,15 +131,12 @@ class CounterBuffer:
         counters_before = len(self.shards.counter_keys)
         name = self.shards.on_change(key, new)
         self.surplus_entries += _value_count(new) - _value_count(old)
-        # While a counter has per-node shards, it counts as one key, whether or not its own key has a value.
+        # While a counter has shards, it counts as one key, whether or not its plain entry has a value.
         if new_counters := len(self.shards.counter_keys) - counters_before:
             self.surplus_entries += new_counters * (_value_count(self._table.find(name)) - 1)
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Calls `reconcile` for a counter after its start value, or a shard (one node's increments), has changed.
-
-        That gives the shards the start value's TTL, or deletes them if a newer write has replaced the start value.
-        """
+        """Reconciles a counter after its plain entry or one of its shards has changed."""
         if key in self.shards.counter_keys:
             self.surplus_entries += _value_count(new) - _value_count(old)
             if new:
@@ -155,12 +144,12 @@ class CounterBuffer:
         elif key[0] == INTERNAL and _value_count(new) and (name := client_key(key)) in self.shards.counter_keys:
             self.reconcile(name)
 
-    def admit(self, key: bytes, entry: Entry, now: int) -> Entry | None:
-        """Returns the entry to merge for a peer's internal entry, such as a counter shard (one node's share).
+    def admit(self, key: bytes, entry: Entry, now: UnixMicros) -> Entry | None:
+        """Returns the entry to merge for a peer's internal entry, such as a shard.
 
-        A TTL change can raise the timestamps of a counter's stored shards. So it is applied to the peer's shard too, or
-        newer increments could lose the merge against older ones. Returns None if the shard depends on a TTL change that
-        has not arrived here yet. `now` is in microseconds since the Unix epoch.
+        Rebasing raises the timestamps of the stored shards. So the peer's shard is rebased too, or newer increments
+        could lose the merge against older ones. Returns None if the shard's base is a revision that has not arrived
+        yet.
         """
         name = client_key(key)
         shard = decode_shard(key, entry) if name else None
@@ -174,10 +163,9 @@ class CounterBuffer:
         return newest(entry, encode_shard(followed)) if followed else entry
 
     def reconcile(self, name: bytes) -> None:
-        """Updates a counter's shards (each node's increments) to match the value or tombstone under its key `name`.
+        """Updates the shards of the counter `name` to match its plain entry.
 
-        Shards that were counted on top of that value get its TTL. Shards that were counted on top of an earlier value
-        of the key become tombstones.
+        Shards that add to the plain entry get its TTL. Superseded shards become tombstones.
         """
         table, plain = self._table, self._table.find(name)
         if plain is None or self._is_rebasing:
@@ -198,10 +186,10 @@ class CounterBuffer:
             self.unreconciled.discard(name)
 
     def _follow_ttl_change(self, name: bytes, plain: Entry) -> None:
-        """Gives the shards (each node's increments) of the counter `name` the TTL of `plain`, its start value.
+        """Gives the shards of the counter `name` the TTL of `plain`.
 
-        A TTL change can give `plain` a new (timestamp, node ID). The shards are updated to name that pair as their
-        start value, or they would seem to belong to an overwritten value and drop out of the total.
+        If `plain` is a revision of their base, they are rebased, or they would seem superseded and drop out of the
+        total.
         """
         table, now = self._table, self._table.clock.wall()
         if not plain.attributes or not has_value(plain, now):
@@ -214,8 +202,7 @@ class CounterBuffer:
                     table.clock.observe(entry.stamp)
                     table.set(key, entry)
                     if followed.base != shard.base and key == self.shards.own_key(COUNTER, name):
-                        # Releases up to 0.5 delete a node's increments when the counter's TTL changes, so send this
-                        # node's again.
+                        # Releases up to 0.5 delete shards when the counter's TTL changes, so send this node's again.
                         table.outbox.add(key)
         finally:
             self._is_rebasing = False

@@ -22,7 +22,7 @@ class OutOfRange(WriteRefused):
 
 
 class IsCounter(WriteRefused):
-    """Changing only the expiry was refused, because the key is a counter, with an expiry for each node's share."""
+    """Changing only the expiry was refused, because the key is a counter, with an expiry for each shard."""
 
 
 class ConditionFailed(WriteRefused):

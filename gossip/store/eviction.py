@@ -29,7 +29,7 @@ import time
 from collections import deque
 from collections.abc import Iterable
 
-from gossip.clock import MICROS
+from gossip.clock import MICROS, MonotonicMicros, UnixMicros
 from gossip.store.capacity import Capacity
 from gossip.store.entry import (
     INTERNAL,
@@ -49,34 +49,29 @@ from gossip.store.pn_counter import CounterShards, client_key, decode_shard, is_
 from gossip.store.table import LOCK_BATCH_SIZE, Table
 
 LEGACY_MICROS = 120 * MICROS
-"""Microseconds for which eviction stays off after contact with a node of a release that can't evict in step with
-peers."""
+"""How long eviction stays off after contact with a legacy peer."""
 
 PROMOTION_MARGIN = 1 / 2
-"""An entry is near eviction if new values that fill this fraction of the store would displace it. A node *promotes*
-such an entry if a client has read it: it sends peers the time of the read, so that they keep the entry. A smaller
-fraction costs fewer messages, but these might arrive too late if the whole cache is replaced within seconds."""
+"""An entry is near eviction if new values that fill this fraction of the store would displace it. A smaller fraction
+costs fewer promotions, but these might arrive too late if the whole cache turns over within seconds."""
 
 PROMOTION_PASSES = 16
-"""Number of scans during the time that new entries take to replace the whole cache. Each scan finds the entries near
-eviction that clients have read here, and sends peers the read times, so that they keep these entries."""
+"""Number of promotion passes during the time that the cache takes to turn over. Each pass promotes the entries near
+eviction that clients have read here."""
 
 MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.05, 1.0
-"""Bounds on the interval between two background scans that tell peers which of the entries near eviction clients have
-read here, so that peers keep them."""
+"""Bounds on the interval between two background promotion passes."""
 
 MAX_EVICTED_AT_ONCE = 10
 """A write to a full cache evicts 1 % of the entries, up to this number, so that the next writes need not evict."""
 
 FLUSH_MICROS = 100
-"""Tells a peer's cache flush from its eviction. Both are reported as a cutoff: entries last used up to that time are
-gone. A cutoff within this many microseconds of the peer's latest timestamp means a flush, because eviction never
-reaches such fresh entries. A flush that is reported later is recognized by the internal entry that announces it."""
+"""Tells a peer's flush from its eviction, which both raise the watermark. A watermark this close to the peer's latest
+timestamp means a flush, because eviction never reaches such fresh entries. A flush that is reported later is recognized
+by its entry under `FLUSH_KEY`."""
 
 REMEMBERED_PROMOTIONS = 30_000
-"""Number of recent promotions (moves of a read entry to the young end of the LRU order) that a node remembers. If it
-then learns that a peer had flushed the cache, it deletes the entries that survived only by a promotion. They take 4
-MiB."""
+"""Number of recent promotions that a node remembers, to undo them if it learns of a peer's flush. They take 4 MiB."""
 
 FLUSH_KEY = b"\0!"
 """The internal key under which a node writes a tombstone to announce that it has flushed the cache."""
@@ -84,14 +79,14 @@ FLUSH_KEY = b"\0!"
 _EXPIRED_LONG_AGO = encode_attributes(expiry=1)
 """Attributes that make nodes keep a tombstone as briefly as possible."""
 
-_Cursor = tuple[int, bytes]
-"""A position in the LRU order: (last use in microseconds since the Unix epoch, key)."""
+_Cursor = tuple[UnixMicros, bytes]
+"""A position in the LRU order: (last use, key)."""
 
 _START: _Cursor = (0, b"")
 
 
 class LruEvictor:
-    """Evicts cache entries in LRU order, replicates reads so that peers keep hot entries, and flushes the cache.
+    """Evicts cache entries in LRU order, promotes those that clients have read, and flushes the cache.
 
     Methods need the store's lock held, unless they say otherwise.
     """
@@ -106,31 +101,27 @@ class LruEvictor:
         """Keys that clients have read recently. Adding a key needs no lock, and delays the eviction of its entry."""
         self.evictions = 0
         """Number of entries evicted since the start, not counting flushed entries."""
-        self.watermark = 0
-        """Cache entries last used at or before this time, in microseconds since the Unix epoch, are evicted on all
-        nodes."""
-        self.flushed_until = 0
-        """Cache entries last used at or before this time, in microseconds since the Unix epoch, were deleted by a cache
-        flush. Clients can't read them. Unlike with eviction, a read that peers don't know of yet doesn't save an
-        entry."""
+        self.watermark: UnixMicros = 0
+        """The eviction watermark."""
+        self.flushed_until: UnixMicros = 0
+        """Cache entries last used at or before this time are flushed, so clients can't read them. Unlike with eviction,
+        a read that peers don't know of yet doesn't save an entry."""
         self.is_flushing = False
-        """Whether entries that a cache flush has deleted may still be stored, so that reads must filter them out."""
-        self.watermark_heard_at = 0
-        """Monotonic time, in microseconds, at which a peer last reported how far it has evicted; 0 without peers."""
+        """Whether flushed entries may still be stored, so that reads must filter them out."""
+        self.watermark_heard_at: MonotonicMicros = 0
+        """When a peer last reported its watermark; 0 without peers."""
         self._peer_flush: Entry | None = None
-        """The internal entry that announced a peer's cache flush. It is kept until this node has deleted the cache
-        entries that survived the flush because this node had just refreshed their LRU time."""
-        self._promotions: deque[tuple[bytes, int, int]] = deque(maxlen=min(REMEMBERED_PROMOTIONS, table.max_entries))
-        """The cache entries whose last-use time for LRU this node has recently set to the time of a client's read, as
-        (key, old time, new time). The times are in microseconds since the Unix epoch."""
-        self._near_eviction_until = 0
-        """Cache entries last used at or before this time, in microseconds since the Unix epoch, are near eviction.
-        Reads of them are replicated, so that peers keep them."""
+        """The entry that announced a peer's flush, until `_undo_promotions` has handled it."""
+        self._promotions: deque[tuple[bytes, UnixMicros, UnixMicros]] = deque(
+            maxlen=min(REMEMBERED_PROMOTIONS, table.max_entries)
+        )
+        """This node's recent promotions, as (key, old last use, new last use)."""
+        self._near_eviction_until: UnixMicros = 0
+        """Cache entries last used at or before this time are near eviction."""
         self._measured_fill = 0.0
         """The fraction of the store that was in use when this node last computed which entries are near eviction."""
         self._promotion_cursor: _Cursor | None = None
-        """The position in the LRU order of the running scan for promotions; None between scans. To promote an entry
-        near eviction is to send peers the time when a client read it here, so that they keep it."""
+        """The position of the running promotion pass; None between passes."""
 
     @property
     def count(self) -> int:
@@ -143,11 +134,8 @@ class LruEvictor:
         return self._lru.size
 
     @property
-    def legacy_until(self) -> int:
-        """Wall-clock time, in microseconds since the Unix epoch, until which eviction is off.
-
-        It is off because a node of a release without eviction was seen.
-        """
+    def legacy_until(self) -> UnixMicros:
+        """The time until which eviction is off, because a legacy peer was seen."""
         return self._lru.legacy_until
 
     # Evicting
@@ -186,10 +174,7 @@ class LruEvictor:
         return size > self._table.max_bytes or entries > self._table.max_entries
 
     def _evict_oldest(self) -> None:
-        """Evicts a few least recently used entries.
-
-        If a client has read one of them here since its stored last-use time, it moves up in the LRU order instead.
-        """
+        """Evicts a few least recently used entries. Promotes those that a client has read here instead."""
         self._date_reads()
         limit = min(MAX_EVICTED_AT_ONCE, 1 + self._lru.count // 100)
         oldest = self._table.find_all(self._lru.by_use.until(NEVER, limit))
@@ -199,22 +184,18 @@ class LruEvictor:
             self.remove_due(len(unread))
 
     @property
-    def _remove_until(self) -> int:
-        """Cache entries last used up to this time must be removed now; 0 for none.
+    def _remove_until(self) -> UnixMicros:
+        """The last use up to which cache entries must be removed now; 0 for none.
 
-        The time is in microseconds since the Unix epoch. Eviction is off while a peer runs an old release without
-        eviction. The entries of a cache flush that has already begun are still removed, though that peer may resend
-        them.
+        While a legacy peer keeps eviction off, the entries of a flush that has already begun are still removed, though
+        that peer may resend them.
         """
         if self._lru.may_evict:
             return self.watermark
         return self.flushed_until if self.is_flushing else 0
 
-    def has_passed(self, used: int) -> bool:
-        """Returns whether cache entries last used at the time `used` are evicted or flushed.
-
-        `used` is in microseconds since the Unix epoch. Returns False for 0, which means no last use.
-        """
+    def has_passed(self, used: UnixMicros) -> bool:
+        """Returns whether cache entries with the last use `used` are evicted or flushed; False for 0, no last use."""
         return 0 < used <= self._remove_until
 
     def is_due(self) -> bool:
@@ -222,9 +203,9 @@ class LruEvictor:
         return self.is_flushing or self._lru.by_use.has_until(self._remove_until)
 
     def remove_due(self, limit: int) -> None:
-        """Removes up to `limit` cache entries whose last use is at or before the time up to which all nodes evict.
+        """Removes up to `limit` cache entries that the watermark has passed.
 
-        If a client has read an entry here after that time, the entry stays, and its last use is set to the read's time.
+        Promotes an entry instead if a client has read it here after the watermark, unless it is flushed.
         """
         self._date_reads()
         for key, entry in self._table.find_all(self._lru.by_use.until(self._remove_until, limit)):
@@ -236,8 +217,7 @@ class LruEvictor:
         self._update_is_flushing()
 
     def _remove(self, key: bytes, entry: Entry) -> None:
-        """Removes an evicted or flushed entry. If it is a counter's start value, also removes each node's
-        increments."""
+        """Removes an evicted or flushed entry, and the shards whose base it is."""
         table = self._table
         if key in self._shards.counter_keys:
             for shard_key, shard in [*self._shards.shards_of(key).items()]:
@@ -257,11 +237,10 @@ class LruEvictor:
 
     # Flushing
 
-    def flush(self, until: int) -> bool:
-        """Deletes, on all nodes, the cache entries last used up to `until`, in microseconds since the Unix epoch.
+    def flush(self, until: UnixMicros) -> bool:
+        """Deletes the cache entries last used up to `until`, on all nodes.
 
-        A flush works by evicting everything up to that time. So it returns False and does nothing while eviction is
-        off, as it is when a peer runs an old release without eviction.
+        A flush works by eviction. So it returns False and does nothing while a legacy peer keeps eviction off.
         """
         if not self._lru.may_evict:
             return False
@@ -277,10 +256,9 @@ class LruEvictor:
             self._peer_flush = new
 
     def _undo_promotions(self) -> None:
-        """Deletes the entries that a peer's cache flush should have removed, but that this node had *promoted* before
-        it learned of the flush: it had set their last-use time to that of a read after the flush.
+        """Deletes the entries that survived a peer's flush because this node promoted them before it learned of it.
 
-        The entries get tombstones, because peers may have received the new last use already. Takes the lock itself, in
+        The entries get tombstones, because peers may have received the promotion already. Takes the lock itself, in
         batches.
         """
         table = self._table
@@ -311,7 +289,7 @@ class LruEvictor:
             self._remove(key, entry)
 
     def _update_is_flushing(self) -> None:
-        """Updates `is_flushing`: whether entries that a cache flush has deleted are still present in memory."""
+        """Updates `is_flushing`, and lists the flush among the table's running passes while it lasts."""
         self.is_flushing = self._lru.by_use.has_until(self.flushed_until)
         if self.is_flushing:
             self._table.running_passes.add(self)
@@ -321,14 +299,17 @@ class LruEvictor:
     # Input from peers
 
     def adopt_watermark(
-        self, watermark: int, legacy_until: int, latest_time: int, entries: Iterable[tuple[bytes, Entry]] = ()
+        self,
+        watermark: UnixMicros,
+        legacy_until: UnixMicros,
+        latest_time: UnixMicros,
+        entries: Iterable[tuple[bytes, Entry]] = (),
     ) -> None:
-        """Adopts a peer's eviction `watermark`: cache entries last used up to that time are evicted or flushed.
+        """Adopts a peer's `watermark`, and its `legacy_until`, the time until which eviction stays off.
 
-        Eviction stays off until `legacy_until`, because a node of a release without eviction was seen. `latest_time` is
-        the greatest timestamp that the peer knows. If it is too far in the future, the peer's clock is wrong and its
-        watermark is ignored. All three are in microseconds since the Unix epoch. `entries` are those of the peer's
-        message, which may announce a flush. Takes the lock itself.
+        `latest_time` is the greatest timestamp that the peer knows. If it is too far in the future, the peer's clock is
+        wrong and its watermark is ignored. `entries` are those of the peer's message, which may announce a flush. Takes
+        the lock itself.
         """
         table, clock, lru = self._table, self._table.clock, self._lru
         was_partitioned, self.watermark_heard_at = self._is_partitioned, clock.monotonic()
@@ -338,14 +319,13 @@ class LruEvictor:
             lru.legacy_until = max(lru.legacy_until, min(legacy_until, clock.wall() + LEGACY_MICROS))
             if latest_time > table.max_time:
                 return
-            # Advance the clock. A new write with a timestamp in the range that the peer has evicted would be evicted
-            # too.
+            # Advance the clock, or a new write could fall below the watermark and be evicted.
             clock.observe(latest_time)
             watermark = min(watermark, latest_time)
             if watermark <= self.watermark:
                 return
-            # `watermark` is the time up to which the peer has removed cache entries. Eviction always picks some entry's
-            # last-use time, so any other time may be a cache flush, unless an old release has turned eviction off.
+            # Eviction always sets the watermark to some entry's last use, so any other time may be a flush, unless a
+            # legacy peer has turned eviction off.
             may_be_flush = clock.latest >= lru.legacy_until and not lru.by_use.has(watermark)
         is_announced = any(key == FLUSH_KEY and entry.stamp > watermark for key, entry in entries)
         is_flush = may_be_flush and (is_announced or latest_time - watermark < FLUSH_MICROS)
@@ -357,17 +337,15 @@ class LruEvictor:
                 self.flushed_until = max(self.flushed_until, watermark)
                 self._update_is_flushing()
 
-    def admit(self, key: bytes, entry: Entry, used: int, old: Entry | None) -> Entry | None:
+    def admit(self, key: bytes, entry: Entry, used: UnixMicros, old: Entry | None) -> Entry | None:
         """Returns the entry to store for a peer's cache entry, whose last use is `used`; None to store nothing.
 
-        `used` is in microseconds since the Unix epoch. If all nodes have evicted the entries last used that long ago,
-        this one is evicted on arrival: the result is its tombstone if it needs one. Otherwise the result is None, and
-        the key's stored entry `old` is removed as well.
+        If the watermark has passed the entry, it is evicted on arrival: the result is its tombstone if it needs one.
+        Otherwise the result is None, and the key's stored entry `old` is removed as well.
         """
         if entry.value is None:
             return entry
-        # An internal key here holds one node's increments of a counter. They are useless if the counter's start value,
-        # a cache entry, is missing.
+        # An internal key here holds a shard, which is useless if its base, a cache entry, is missing.
         if key[0] == INTERNAL:
             shard = decode_shard(key, entry)
             return None if shard and is_orphan(shard, self._table.find(client_key(key))) else entry
@@ -381,13 +359,12 @@ class LruEvictor:
     # Promoting
 
     def was_read(self, key: bytes) -> bool:
-        """Returns whether a client has read the key here since the last-use time that its entry records for LRU
-        eviction. Takes the store's lock."""
+        """Returns whether a client has read the key here since its entry's last use. Takes the store's lock."""
         with self._table.lock:
             return key in self.reads or self._lru.read_at(key, self._lru.last_use_of(key)) > 0
 
     def promote_read_entries(self) -> float:
-        """Replicates the read times of cache entries near eviction, so that peers don't evict these entries.
+        """Promotes the entries near eviction that clients have read here.
 
         Returns the seconds until the next call is due. Takes the lock itself, in batches.
         """
@@ -406,18 +383,17 @@ class LruEvictor:
 
     @property
     def _is_partitioned(self) -> bool:
-        """Whether this node seems cut off from its peers: they report their eviction progress whenever they gossip, but
-        no report has arrived for 30 seconds. False if none ever has."""
+        """Whether this node seems partitioned: peers report their watermark whenever they gossip, but none has for
+        30 s. False if none ever has."""
         return 0 < self.watermark_heard_at < self._table.clock.monotonic() - PROPAGATION_MICROS
 
     def _has_turned_over(self, fill: float) -> bool:
-        """Returns whether the cache has changed so much that this node must recompute which entries are close to
-        eviction.
+        """Returns whether the cache has changed so much that this node must recompute which entries are near eviction.
 
-        `fill` is the fraction of the store that values take. Reads don't count as a change. Peers are told of reads of
-        the entries close to eviction, and recomputing after reads would end up telling them of every read.
+        `fill` is the fraction of the store that values take. Reads don't count as a change, or every read would end up
+        as a promotion.
         """
-        # The last-use time up to which entries count as near eviction is in the future, so the clock was set back.
+        # `_near_eviction_until` is in the future, so the clock was set back.
         if self._near_eviction_until > self._table.clock.latest:
             return True
         if self._lru.turnover * PROMOTION_PASSES > self._lru.count:
@@ -425,10 +401,7 @@ class LruEvictor:
         return abs(fill - self._measured_fill) * PROMOTION_PASSES > 1
 
     def _find_near_eviction(self, fill: float) -> None:
-        """Computes the last-use time up to which cache entries are near eviction.
-
-        `fill` is the fraction of the store that values take.
-        """
+        """Computes `_near_eviction_until`. `fill` is the fraction of the store that values take."""
         table, lru = self._table, self._lru
         cache_fill = max(lru.size / table.max_bytes, lru.count / table.max_entries)
         # The fraction of the store that the cache can use: what it has now, plus what is free.
@@ -438,10 +411,9 @@ class LruEvictor:
         self._measured_fill, lru.turnover = fill, 0
 
     def _continue_promotion_pass(self, fill: float) -> None:
-        """Continues the scan of the cache entries that are close to eviction by one batch, or starts a new scan if one
-        is due. For each entry that a client has read here, sends peers the time of the read, so that they keep it.
+        """Continues the promotion pass by one batch, or starts a new pass if one is due.
 
-        `fill` is the fraction of the store that values take. Writes call this, so the scan keeps pace with writes
+        `fill` is the fraction of the store that values take. Writes call this, so the pass keeps pace with writes
         however fast the cache turns over.
         """
         if self._has_turned_over(fill):
@@ -453,11 +425,10 @@ class LruEvictor:
         elif self._promotion_cursor:
             self._promotion_cursor = self._promote_batch(self._promotion_cursor, self._near_eviction_until)
 
-    def _promote_until(self, until: int) -> None:
-        """For each cache entry last used up to `until` that a client has since read here, makes the read's time its
-        last use, and queues it for peers, so that they don't evict it.
+    def _promote_until(self, until: UnixMicros) -> None:
+        """Promotes each entry last used up to `until` that a client has since read here.
 
-        `until` is in microseconds since the Unix epoch. Takes the store's lock itself, in batches.
+        Takes the store's lock itself, in batches.
         """
         cursor: _Cursor | None = _START
         with self._table.lock:
@@ -473,11 +444,10 @@ class LruEvictor:
             if cursor:
                 time.sleep(0)
 
-    def _promote_batch(self, after: _Cursor, until: int) -> _Cursor | None:
-        """Sends peers the times when clients have read a batch of cache entries here, so that peers don't evict them.
+    def _promote_batch(self, after: _Cursor, until: UnixMicros) -> _Cursor | None:
+        """Promotes a batch of the entries that clients have read here, past `after` and last used up to `until`.
 
-        The batch begins past the position `after` in the LRU order, and has only entries last used up to `until`, in
-        microseconds since the Unix epoch. Returns the position to continue from; None if done.
+        Returns the position to continue from; None if done.
         """
         self._lru.index_reads(LOCK_BATCH_SIZE)
         read_items = self._lru.by_use.read_items(after, until, LOCK_BATCH_SIZE)
@@ -490,7 +460,7 @@ class LruEvictor:
             self._lru.date_reads(before=self._table.clock.issue())
 
     def _promote(self, key: bytes, entry: Entry) -> bool:
-        """Sets the entry's last use to its last read on this node, if that is later. Returns whether it did so."""
+        """Promotes the entry if a client has read it here since its last use. Returns whether it did so."""
         table, used = self._table, lru_time(entry)
         read_at = self._lru.read_at(key, used)
         if read_at <= max(used, self.watermark) or used <= self.flushed_until:
@@ -500,7 +470,7 @@ class LruEvictor:
             read_at = table.clock.issue()
         table.set(key, entry._replace(attributes=replace_last_use(entry.attributes, read_at)))
         self._promotions.append((key, used, read_at))
-        # A peer that has evicted a counter has also removed each node's increments, so resend those with the entry.
+        # A peer that has evicted a counter has also removed its shards, so resend those with the entry.
         for needed in (key, *self._shards.keys_of(key)):
             table.outbox.add(needed)
         return True

@@ -7,6 +7,7 @@ Invariants:
   dropped tombstones of that age. Its age is reset instead, so that it still reaches the peers.
 """
 
+from gossip.clock import UnixMicros
 from gossip.store.capacity import Capacity
 from gossip.store.counter_buffer import CounterBuffer
 from gossip.store.entry import (
@@ -38,24 +39,18 @@ class Expiry:
         self.tombstones = tombstones
         self.queue = ExpiryQueue()
         """The keys of all values with a TTL, ordered by expiry time."""
-        self._synced_until = 0
-        """Timestamp, in microseconds since the Unix epoch, up to which peers are known to have received this node's own
-        writes."""
+        self._synced_until: UnixMicros = 0
+        """The timestamp up to which peers are known to have received this node's own writes."""
 
-    def last_expiry(self, key: bytes, old: Entry | None) -> int:
+    def last_expiry(self, key: bytes, old: Entry | None) -> UnixMicros:
         """Returns when the last of all values ever written to the key expires; NEVER if that is unknown.
 
-        `old` is the key's stored entry. The time is in microseconds since the Unix epoch. It is unknown for a counter,
-        because each node's share has its own expiry.
+        `old` is the key's stored entry. The time is unknown for a counter, because each shard has its own expiry.
         """
         return NEVER if old is None or key in self._counter_keys else last_expiry(old)
 
     def inherit(self, key: bytes, old: Entry | None, attributes: bytes) -> bytes:
-        """Returns the attributes for a write that replaces the entry `old`.
-
-        If `old` would expire later than the new value, they record its expiry. The tombstone that the new value leaves
-        when it expires is then kept until that time, so that no peer can bring `old` back.
-        """
+        """Returns the attributes for a write that replaces `old`, with a shadowed expiry if `old` outlives it."""
         if not attributes or (old is None and key not in self._counter_keys):
             return attributes
         if old and inherits_nothing(attributes, old.attributes):
@@ -64,19 +59,12 @@ class Expiry:
 
     # Expiring values
 
-    def is_due(self, now: int) -> bool:
-        """Returns whether there may be a value to expire or a tombstone to drop. Needs no lock.
-
-        `now` is in microseconds since the Unix epoch.
-        """
+    def is_due(self, now: UnixMicros) -> bool:
+        """Returns whether there may be a value to expire or a tombstone to drop. Needs no lock."""
         return self.queue.is_due(now) or self.tombstones.is_due(now)
 
-    def remove_due(self, now: int) -> None:
-        """Expires one batch of values, or drops one batch of old tombstones.
-
-        Also drops a batch of the tombstones that a full store has given up early. `now` is in microseconds since the
-        Unix epoch.
-        """
+    def remove_due(self, now: UnixMicros) -> None:
+        """Expires one batch of values, or drops one batch of old tombstones. Also drops a batch of shed tombstones."""
         self._expire(self.queue.take(now, LOCK_BATCH_SIZE) or self.tombstones.take(now, LOCK_BATCH_SIZE), now)
         self._drop_shed()
 
@@ -85,13 +73,13 @@ class Expiry:
         now = self._table.clock.wall()
         if not self.queue.has_until(now):
             return False
-        # Store the counter increments that are buffered in memory first, because they may extend a counter's TTL.
+        # Write the dirty shards first, because they may extend a counter's TTL.
         self._counters.flush()
         keys = self.queue.take_until(now, LOCK_BATCH_SIZE)
         self._expire(keys, now)
         return bool(keys)
 
-    def _expire(self, keys: list[bytes], now: int) -> None:
+    def _expire(self, keys: list[bytes], now: UnixMicros) -> None:
         """Turns the keys' expired values into tombstones, and drops entries whose tombstone is no longer needed."""
         for key in keys:
             old = self._table.find(key)
@@ -106,9 +94,9 @@ class Expiry:
     # Dropping tombstones
 
     def shed_tombstones(self) -> None:
-        """Drops the oldest tombstones early, until the rest fit into the store.
+        """Sheds the oldest tombstones until the rest fit into the store, down to each pool's reserve.
 
-        A reserve of each kind always stays: of deletes, and of expired or evicted keys. Takes the lock itself.
+        Takes the lock itself.
         """
         for pool in self.tombstones.pools:
             while pool.exceeds_reserve() and not self._capacity.tombstones_fit():
@@ -118,11 +106,7 @@ class Expiry:
                     self._drop_shed()
 
     def _raise_watermark(self, pool: Pool) -> bool:
-        """Marks one more batch of the oldest tombstones in `pool` to be dropped early. Returns whether it marked any.
-
-        The mark is the pool's watermark: a replicated time up to which all nodes drop the pool's tombstones. A pool
-        holds either the tombstones of deletes, or those of expired and evicted keys.
-        """
+        """Raises the pool's watermark over one more batch of its oldest tombstones. Returns whether it rose."""
         table, watermark, size = self._table, 0, 0
         # Only tombstones dated up to `now` may be dropped. This spares those of keys with an initial value, which must
         # be kept forever and so are dated in the future.
@@ -138,8 +122,7 @@ class Expiry:
         return True
 
     def _drop_shed(self) -> bool:
-        """Drops a batch of the tombstones that a full store has marked for early removal: of deletes, and of expired or
-        evicted keys. Returns False if there were none."""
+        """Drops a batch of shed tombstones from each pool. Returns False if there were none."""
         table, has_found = self._table, False
         for pool in self.tombstones.pools:
             if not pool.has_shed:
@@ -152,22 +135,16 @@ class Expiry:
                     table.drop(key, old)
         return has_found
 
-    def may_drop(self, key: bytes, tombstone: Entry, now: int) -> bool:
-        """Returns whether the tombstone is due to be dropped at the time `now`, by tombstone GC or to free space.
-
-        `now` is in microseconds since the Unix epoch.
-        """
+    def may_drop(self, key: bytes, tombstone: Entry, now: UnixMicros) -> bool:
+        """Returns whether the tombstone is due to be dropped at the time `now`, by tombstone GC or by shedding."""
         if self.tombstones.is_collectable(tombstone, now):
             return True
         pool = self.tombstones.pool_of(key, tombstone)
         return absent_since(tombstone) <= pool.watermark and not self._is_spared(pool, tombstone)
 
     def _is_spared(self, pool: Pool, tombstone: Entry) -> bool:
-        """Returns whether a tombstone is exempt from an early drop. When a peer's store is full, all nodes drop the
-        oldest tombstones of `pool` (either deletes, or expired and evicted keys), so that their stores stay equal.
-
-        It is exempt if this node made the delete, and the peer may never have seen it.
-        """
+        """Returns whether a tombstone that a peer has shed stays here: this node made the delete, and the peer may
+        never have seen it."""
         # A tombstone is exempt only once: its age is then reset by giving it an expiry, which this check sees.
         if pool is not self.tombstones.deletes or not self._is_unsynced(tombstone) or expiry_of(tombstone.attributes):
             return False
@@ -178,14 +155,11 @@ class Expiry:
         """Returns whether this node wrote the entry after its last complete sync with a peer."""
         return entry.origin == self._table.node_id and entry.stamp > self._synced_until
 
-    def adopt_gc_watermark(self, gc_watermark: int, legacy_until: int, synced_until: int) -> None:
-        """Adopts a peer's `gc_watermark`, the time up to which tombstones are dropped, so that it and this node drop
-        the same ones.
+    def adopt_gc_watermark(self, gc_watermark: UnixMicros, legacy_until: UnixMicros, synced_until: UnixMicros) -> None:
+        """Adopts a peer's GC watermark, so that both nodes drop the same tombstones, and its `legacy_until`.
 
-        Peers have received this node's writes only up to `synced_until`. So its later tombstones are made to count as
-        new, and survive to reach them. Until `legacy_until`, more tombstones are kept, because a node of release 0.2.0,
-        which can't drop them early, may return. All three are in microseconds since the Unix epoch. Takes the lock
-        itself.
+        Peers have received this node's writes only up to `synced_until`. So the age of its later tombstones is reset,
+        and they survive to reach the peers. `Tombstones.legacy_until` explains the other time. Takes the lock itself.
         """
         table, tombstones, now = self._table, self.tombstones, self._table.clock.wall()
         self._synced_until = synced_until
@@ -204,7 +178,7 @@ class Expiry:
             tombstones.adopt(gc_watermark, legacy_until, now)
 
 
-def _reset_age(tombstone: Entry, now: int) -> Entry:
+def _reset_age(tombstone: Entry, now: UnixMicros) -> Entry:
     """Returns the tombstone with its expiry set to `now`, from which tombstone GC then counts its age.
 
     Its timestamp, which decides merges, stays the same.

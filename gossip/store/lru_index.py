@@ -1,5 +1,4 @@
-"""The LRU order of a node's cache entries, by the last-use time that each entry stores and all nodes share. Also holds
-the times of later reads, which only this node knows of.
+"""The LRU order of a node's cache entries, by last use. Also holds the times of later reads, known only here.
 
 Invariants:
 
@@ -11,23 +10,23 @@ Invariants:
 
 from itertools import islice
 
+from gossip.clock import UnixMicros
 from gossip.store.entry import INTERNAL, Entry, entry_size, last_use
 from gossip.store.table import Table
 from gossip.store.time_index import TimeIndex
 
 
-def lru_time(entry: Entry) -> int:
-    """Returns when a cache entry was last used, in microseconds since the Unix epoch; 0 for tombstones and others.
+def lru_time(entry: Entry) -> UnixMicros:
+    """Returns a cache entry's last use; 0 for tombstones and other entries.
 
-    Entries are evicted in this order. It is part of the protocol, not a local policy: nodes exchange the time up to
-    which entries are evicted or flushed.
+    Entries are evicted in this order. It is part of the protocol, not a local policy, because nodes share the eviction
+    watermark.
     """
     return last_use(entry) if entry.value is not None else 0
 
 
 class LruIndex:
-    """The cache entries of a store in LRU order. The store's lock guards the index, except for adding to `reads`,
-    the set of recently read keys."""
+    """The cache entries of a store in LRU order. The store's lock guards the index, except for adding to `reads`."""
 
     def __init__(self, table: Table) -> None:
         self._table = table
@@ -36,20 +35,16 @@ class LruIndex:
         self.size = 0
         """Bytes of the keys, values and attributes of all cache entries."""
         self.turnover = 0
-        """Number of evictable entries added or evicted since this node last computed which ones are next in line for
-        LRU eviction."""
-        self.legacy_until = 0
-        """Wall-clock time, in microseconds since the Unix epoch, until which eviction is off, because a node of a
-        release without eviction was seen."""
+        """Number of cache entries added or evicted since this node last computed which ones are near eviction."""
+        self.legacy_until: UnixMicros = 0
+        """The time until which eviction is off, because a node of a release without eviction was seen."""
         self.reads: set[bytes] = set()
-        """Keys that clients have just read, and that have yet to get a read timestamp for the LRU order. They may
-        include keys whose values are not evictable."""
-        self.pending: dict[bytes, int] = {}
-        """The time of each key's latest read, in microseconds since the Unix epoch, until it is moved into `by_use`,
-        the list of keys in LRU order."""
+        """Keys that clients have just read, and that have no read time yet. Not all of them have a cache entry."""
+        self.pending: dict[bytes, UnixMicros] = {}
+        """The time of each key's latest read, until it is moved into `by_use`."""
         self.by_use = TimeIndex()
         """The keys of cache entries ordered by last use, each with the time of a later read on this node, if any."""
-        self._reads_dated_until = 0
+        self._reads_dated_until: UnixMicros = 0
 
     @property
     def may_evict(self) -> bool:
@@ -58,12 +53,11 @@ class LruIndex:
         return self._table.clock.wall() >= self.legacy_until
 
     def on_change(
-        self, key: bytes, old: Entry | None, new: Entry | None, old_use: int, new_use: int, growth: int
+        self, key: bytes, old: Entry | None, new: Entry | None, old_use: UnixMicros, new_use: UnixMicros, growth: int
     ) -> None:
         """Updates the totals and the LRU order for a key whose entry has changed and grown by `growth` bytes.
 
-        `old_use` and `new_use` are the entries' last uses, in microseconds since the Unix epoch. 0 means that the old
-        or new entry is not a cache entry.
+        `old_use` and `new_use` are the entries' last uses; 0 for an entry that is not a cache entry.
         """
         if key[0] == INTERNAL:  # counter shards are evicted together with their counter, not on their own
             return
@@ -89,12 +83,8 @@ class LruIndex:
             if new_use and self.reads:
                 self.date_reads(before=new_use)
 
-    def _on_promoted(self, key: bytes, old_use: int, new_use: int) -> None:
-        """Moves a key in the LRU order, because its last-use time has changed from `old_use` to `new_use` without a
-        write.
-
-        If a client has read the key here after `new_use`, that read's time goes to `pending`, so that it still counts.
-        """
+    def _on_promoted(self, key: bytes, old_use: UnixMicros, new_use: UnixMicros) -> None:
+        """Moves a promoted key in the LRU order. A read here after `new_use` goes to `pending`, and still counts."""
         read_at = self.read_at(key, old_use)
         self.by_use.move(key, old_use, new_use)
         if read_at > new_use:
@@ -102,12 +92,11 @@ class LruIndex:
         else:
             self.pending.pop(key, None)
 
-    def date_reads(self, before: int) -> None:
-        """Gives each key that clients have read since the last call a read time for the LRU order, just below `before`.
+    def date_reads(self, before: UnixMicros) -> None:
+        """Gives each key in `reads` a read time just below `before`, the current time or a new write's timestamp.
 
-        `before` is the current time or a new write's timestamp, in microseconds since the Unix epoch. If the previous
-        call used a later one, that applies instead. Each key gets a different time, because entries with the same time
-        are evicted together.
+        If the previous call used a later time, that applies instead. Each key gets a different time, because entries
+        with the same time are evicted together.
         """
         # Read times must not go backwards, so use the previous call's upper bound if it is later. But not if that bound
         # is in the future, which means that the clock was set back.
@@ -128,16 +117,14 @@ class LruIndex:
         if not self.pending:
             self.pending = {}  # an emptied dict keeps its memory, so replace it
 
-    def last_use_of(self, key: bytes) -> int:
-        """Returns when the key's cache entry was last used, in microseconds since the Unix epoch; 0 if it has none."""
+    def last_use_of(self, key: bytes) -> UnixMicros:
+        """Returns the last use of the key's cache entry; 0 if the key has none."""
         entry = self._table.find(key)
         return lru_time(entry) if entry else 0
 
-    def read_at(self, key: bytes, used: int) -> int:
-        """Returns when a client last read the key's cache entry here; 0 if none has, or the read is not timestamped
-        yet.
+    def read_at(self, key: bytes, used: UnixMicros) -> UnixMicros:
+        """Returns when a client last read the key's cache entry here; 0 if none has, or the read has no time yet.
 
-        `used` is the last-use time that the entry stores, by which the key is found in the LRU order. Both times are in
-        microseconds since the Unix epoch.
+        `used` is the entry's last use, by which the key is found in the LRU order.
         """
         return self.pending.get(key) or self.by_use.read_time_of(key, used)

@@ -13,6 +13,7 @@ import secrets
 import time
 from collections.abc import Iterator
 
+from gossip.clock import UnixMicros
 from gossip.store.counter_buffer import CounterBuffer
 from gossip.store.entry import Entry, write_of
 from gossip.store.eviction import LruEvictor
@@ -22,9 +23,9 @@ from gossip.store.pn_counter import is_orphan
 from gossip.store.table import LOCK_BATCH_SIZE, Table
 
 MAX_FLUSHED = 1_000
-"""Maximum number of entries, deleted by a cache flush but still in memory, that a node removes before it compares its
-Merkle tree with a peer's. That takes a few milliseconds. Any that remain make the trees differ although clients see the
-same data, which only wastes some work."""
+"""Maximum number of flushed entries that a node removes before it compares its Merkle tree with a peer's. That takes a
+few milliseconds. Any that remain make the trees differ although clients see the same data, which only wastes some
+work."""
 
 
 class Maintenance:
@@ -50,8 +51,7 @@ class Maintenance:
         table, expiry, evictor, now = self._table, self._expiry, self._evictor, self._table.clock.wall()
         for batches in itertools.count(1):
             with table.lock:
-                # Store the counter increments that are buffered in memory first, because they may extend a counter's
-                # TTL.
+                # Write the dirty shards first, because they may extend a counter's TTL.
                 self._counters.flush()
                 if not expiry.is_due(now) and not evictor.is_due() and not expiry.tombstones.advance_gc_watermark(now):
                     break
@@ -72,8 +72,7 @@ class Maintenance:
         table.after_change()
 
     def refresh(self) -> None:
-        """Updates the Merkle tree, after storing the counter increments that are buffered in memory and expiring
-        values."""
+        """Updates the Merkle tree, after writing dirty shards and expiring values."""
         self._counters.lock_and_flush()
         if self.needs_sweep:
             self.sweep(MAX_FLUSHED)
@@ -93,12 +92,10 @@ class Maintenance:
                     items = [(key, entry) for key, entry in items if not evictor.is_flushed(entry)]
             yield from items
 
-    def drop_before(self, time_limit: int, own_time_limit: int) -> int:
-        """Drops the entries with a timestamp up to `time_limit`, and leaves no tombstones for them. Returns their
-        number.
+    def drop_before(self, time_limit: UnixMicros, own_time_limit: UnixMicros) -> int:
+        """Drops the entries with a timestamp up to `time_limit`, without tombstones. Returns their number.
 
-        For entries that this node wrote, `own_time_limit` applies instead. Both are in microseconds since the Unix
-        epoch.
+        For entries that this node wrote, `own_time_limit` applies instead.
         """
         table, shards, dropped = self._table, self._counters.shards, 0
 
@@ -112,8 +109,7 @@ class Maintenance:
                     dropped += 1
 
         def drop_orphans(names: list[bytes]) -> None:
-            """Drops each node's increments of the counters with the keys `names`, if the evictable start value that
-            they add to is gone. Peers refuse such increments, so the stores would differ."""
+            """Drops these counters' shards whose evictable base is gone. Peers refuse them, so stores would differ."""
             for name in names:
                 for key, shard in [*shards.shards_of(name).items()]:
                     if is_orphan(shard, table.find(name)) and table.find(key):
@@ -121,8 +117,8 @@ class Maintenance:
 
         with table.lock:
             self._counters.flush()
-            # This node's share of each counter may be dropped below, and peers may later resend it. So store further
-            # increments under a new ID, or a share that restarts at 0 would overwrite the earlier increments.
+            # This node's shards may be dropped below, and peers may later resend them. So store further increments
+            # under a new ID, or a shard that restarts at 0 would overwrite the earlier increments.
             shards.own_id = secrets.randbits(64)
         table.in_batches(self.items(), drop)
         table.in_batches([*shards.counter_keys], drop_orphans)

@@ -13,7 +13,7 @@ Invariants:
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
-from gossip.clock import MICROS
+from gossip.clock import MICROS, UnixMicros
 from gossip.metrics import ReplicationLag
 from gossip.store.counter_buffer import CounterBuffer
 from gossip.store.entry import (
@@ -108,8 +108,8 @@ class Merger:
     def _merge_order(self, item: tuple[bytes, Entry]) -> int:
         """Returns a sort key for merging a peer's (key, entry) pairs: -1, 0 for the keys of clients, or 1.
 
-        First come the internal entries that say up to when tombstones are dropped early. Other internal entries come
-        last, because a counter shard may need the value that it adds to.
+        The watermarks of the tombstone pools come first. Other internal entries come last, because a shard may need its
+        base.
         """
         key, _ = item
         if key[0] != INTERNAL:
@@ -140,12 +140,9 @@ class Merger:
                 entry = admitted
             self._merge_entry(key, entry, now, result)
 
-    def _merge_entry(self, key: bytes, entry: Entry, now: int, result: MergeResult) -> None:
+    def _merge_entry(self, key: bytes, entry: Entry, now: UnixMicros, result: MergeResult) -> None:
         """Stores a peer's entry if it is newer than the stored entry, unless it is too large, too far in the future, or
-        the store is full. Counts it in `result` as applied, stale or refused.
-
-        `now` is in microseconds since the Unix epoch.
-        """
+        the store is full. Counts it in `result` as applied, stale or refused."""
         table = self._table
         old = table.find(key)
         expiry, used = expiry_and_last_use(entry)
@@ -165,18 +162,19 @@ class Merger:
         table.clock.observe(latest)
         table.set(key, winner)
         result.applied += 1
-        # Only a new write shows the replication lag. An update of the last-use time for LRU or of the TTL keeps the old
-        # timestamp. Initial values, and the entries that the bootstrap copies, are older than this node.
+        # Only a new write shows the replication lag. A promotion or a TTL change keeps the old timestamp. Initial
+        # values, and the entries that the bootstrap copies, are older than this node.
         is_new_write = stamp == latest >= self._started and not (old and stamp == old.stamp)
         if is_new_write and not _is_ttl_change(key, winner, old):
             self.replication_lag.add(now - stamp)
 
-    def _resolve(self, key: bytes, entry: Entry, old: Entry | None, now: int, result: MergeResult) -> Entry | None:
+    def _resolve(
+        self, key: bytes, entry: Entry, old: Entry | None, now: UnixMicros, result: MergeResult
+    ) -> Entry | None:
         """Applies last write wins. Returns the peer's entry if it beats the stored entry `old`; otherwise None.
 
-        If the loser would have expired later, the winner records that expiry, so that its tombstone stays long enough
-        to keep the loser from returning. If this changes the winner, the key is noted in `result`, to be sent back to
-        the peer. `now` is in microseconds since the Unix epoch.
+        If the loser would have expired later, the winner records that as its shadowed expiry. If this changes the
+        winner, the key is noted in `result`, to be sent back to the peer.
         """
         if entry.value is None and self._is_ignored_tombstone(key, entry, old, now):
             return None
@@ -201,13 +199,13 @@ class Merger:
                 return entry._replace(attributes=attributes)
         return entry
 
-    def _is_ignored_tombstone(self, key: bytes, tombstone: Entry, old: Entry | None, now: int) -> bool:
+    def _is_ignored_tombstone(self, key: bytes, tombstone: Entry, old: Entry | None, now: UnixMicros) -> bool:
         """Returns whether a peer's tombstone must not replace the stored entry `old`, even if it is newer."""
         if is_premature_tombstone(tombstone, old, now) or self._tombstones.is_collectable(tombstone, now):
             return True
-        # A node that was short of space may have dropped the peer's tombstone early, and then begun a counter on the
-        # key. The entry that holds such a counter's TTL has a fixed timestamp in 2020 (`REVISED_SEED_TIME`). So the
-        # tombstone would win and delete the counter, although the counter began after the delete.
+        # A node may have shed the peer's tombstone, and then begun a counter on the key. That counter's anchor has a
+        # fixed timestamp in 2020 (`REVISED_SEED_TIME`). So the tombstone would win and delete the counter, although the
+        # counter began after the delete.
         if old is None or old.value is None or old.stamp != REVISED_SEED_TIME:
             return False
         return self._tombstones.is_shed_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
@@ -239,10 +237,9 @@ class Merger:
 
 
 def _records_shadowed_expiry(key: bytes, entry: Entry) -> bool:
-    """Returns whether the entry must record when the values that it has replaced expire.
+    """Returns whether the entry must record a shadowed expiry.
 
-    One node's share of a counter need not, if it takes its TTL from the counter's start value. The entry of that start
-    value records it instead.
+    A shard that takes its TTL from its base need not, because the base records it.
     """
     return key[0] != INTERNAL or not has_revision(entry.attributes)
 

@@ -1,5 +1,8 @@
 """The outbox: the keys that were written on this node and have not been sent to peers yet.
 
+A key is *claimed* if its writer waits for acks, and so sends the entry itself. Background replication skips claimed
+keys. The *backlog* is the batches that accept no more keys.
+
 Invariants:
 
 - A key is added after its entry is stored, and removed before the replicator reads the entry. So the replicator sends
@@ -28,23 +31,20 @@ class Outbox:
     methods take that lock."""
 
     def __init__(self, lock: threading.Lock) -> None:
-        """Creates an empty queue of keys to replicate, guarded by `lock`, the store's lock."""
+        """Creates an empty outbox that is guarded by `lock`, the store's lock."""
         self._lock = lock
         self._latest: dict[bytes, None] = {}
-        """The newest batch of keys that wait for replication, used as an ordered set. New keys are added here."""
+        """The batch that is being filled, as an ordered set."""
         self._full_batches: deque[list[bytes]] = deque(maxlen=MAX_FULL_BATCHES)
-        """The batches of keys that wait for replication and accept no more keys, oldest first. On overflow, the oldest
-        is dropped."""
+        """The backlog, oldest batch first. On overflow, the oldest is dropped."""
         self._claimed: dict[bytes, None] = {}
-        """Written keys that background replication skips, because their client is about to wait for acks, and they are
-        sent to peers for that wait."""
+        """The claimed keys, as an ordered set."""
         self._took_latest = False
-        """Whether `take` last returned the newest batch of keys to replicate. It alternates with the older batches."""
+        """Whether `take` last returned `_latest`. It alternates with the backlog."""
         self._wake: Callable[[], None] | None = None
 
     def start(self, wake: Callable[[], None]) -> None:
-        """Starts queuing written keys for replication. `wake` is called when a new batch of keys has got its first key,
-        and must not block."""
+        """Starts queuing keys. `wake` is called when a new batch has got its first key, and must not block."""
         self._wake = wake
 
     def add(self, key: bytes) -> None:
@@ -70,10 +70,7 @@ class Outbox:
             self._full_batches.append(postponed)
 
     def claim(self, keys: Collection[bytes]) -> None:
-        """Withholds these keys from background replication, because their writer sends them and waits for acks.
-
-        The caller must later `discard` or `release` them.
-        """
+        """Claims these keys for their writer. The caller must later `discard` or `release` them."""
         with self._lock:
             for key in keys:
                 if key in self._latest:
@@ -91,8 +88,7 @@ class Outbox:
                 self._full_batches.append(rest)
 
     def release(self, keys: Iterable[bytes]) -> None:
-        """Queues these keys for background replication again, if they were set aside for their writer to send
-        (`claim`)."""
+        """Queues those of these keys that are claimed for background replication again."""
         with self._lock:
             for key in keys:
                 if key in self._claimed:
@@ -100,14 +96,14 @@ class Outbox:
                     self.add(key)
 
     def discard(self, keys: Collection[bytes]) -> None:
-        """Removes keys from the replication queue, because the caller is about to send their entries to all peers."""
+        """Removes keys from the outbox, because the caller is about to send their entries to all peers."""
         with self._lock:
             for key in keys:
                 self._claimed.pop(key, None)
                 self._latest.pop(key, None)
 
     def requeue(self, keys: Collection[bytes]) -> None:
-        """Puts keys back into the replication queue that were taken out of it, but have not reached the peers."""
+        """Puts keys back that were taken out of the outbox, but have not reached the peers."""
         if self._wake is None:
             return
         with self._lock:
@@ -131,8 +127,7 @@ class Outbox:
             return keys
 
     def take_all(self) -> list[bytes]:
-        """Removes and returns all keys that wait for replication, oldest first, even those that were set aside for
-        their writer to send (`claim`)."""
+        """Removes and returns all keys, oldest first, including claimed keys."""
         with self._lock:
             batches = [*self._full_batches, self._claimed, self._latest]
             self._full_batches.clear()
@@ -146,7 +141,7 @@ class Outbox:
 
     @property
     def has_backlog(self) -> bool:
-        """Whether full batches of keys wait for replication, as during a bulk load."""
+        """Whether there is a backlog, as during a bulk load."""
         return bool(self._full_batches)
 
     def __iter__(self) -> Iterator[bytes]:

@@ -1,14 +1,14 @@
 """Counters that all nodes can change concurrently: a PN-counter CRDT (Shapiro et al. 2011, section 3.1.3).
 
-Each node has its own *shard* of a counter, and readers see the sum of all shards. A shard is an ordinary entry under an
-internal key that names the counter and the node. Only that node increments the shard, so last write wins is enough, and
-concurrent increments on several nodes all count.
+Readers see the sum of a counter's shards and their base. A shard is an ordinary entry under an internal key that names
+the counter and the node. Only that node increments the shard, so last write wins is enough, and concurrent increments
+on several nodes all count.
 
-A client may also write or delete the entry under the counter's own key, its *plain entry*. That restarts the counter.
+A client may also write or delete the plain entry. That restarts the counter.
 
 Invariants:
 
-- Base: a shard names the plain entry that it adds to, by timestamp and origin. That entry is the shard's *base*.
+- Named base: a shard names its base by timestamp and origin.
 - Greatest base counts: only the shards with the greatest base count. A write or a delete has a greater timestamp than
   anything its node has seen, so it supersedes all shards.
 - Superseded shards become tombstones: a node that stores a plain entry above a shard's base replaces the shard by a
@@ -23,10 +23,10 @@ Invariants:
   entry is *bound* to it, unless an HTTP client gave the shard its own TTL. A bound shard counts exactly as long as the
   plain entry lives. Its stored expiry follows the plain entry's, for the background removal of expired entries and for
   nodes of earlier releases.
-- Rebasing: a *revision* of the plain entry, which is the same value after a TTL change, supersedes no shard. Instead,
-  each node *rebases* the shard: the shard gets the revision as its base, is bound to it, and its timestamp grows by one
-  per revision. So all nodes make the same entry, the shards of a node keep their order, and the entry beats the
-  tombstone that an earlier release makes for the shard.
+- Rebasing: a revision of the plain entry supersedes no shard. Instead, each node *rebases* the shard: the shard gets
+  the revision as its base, is bound to it, and its timestamp grows by one per revision. So all nodes make the same
+  entry, the shards of a node keep their order, and the entry beats the tombstone that an earlier release makes for the
+  shard.
 
 To add a type of counter, add its type tag and a line to `COMBINE`. The function also combines a node's increment with
 that node's shard, so the order must not matter. A plain value that is not an integer counts as 0.
@@ -37,7 +37,7 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from gossip.bounded import BoundedDict
-from gossip.clock import MICROS, HybridClock
+from gossip.clock import MICROS, HybridClock, UnixMicros
 from gossip.store.entry import (
     INTERNAL,
     MAX_KEY_BYTES,
@@ -68,78 +68,68 @@ COMBINE: dict[bytes, Callable[[Iterable[int]], int]] = {COUNTER: sum}
 """The function that combines the amounts of a counter's shards into its total, by the counter's type tag."""
 
 _PREFIX = re.compile(rb"\0(.)[0-9a-f]{16}:(?=.)", re.DOTALL)
-"""Matches what precedes the counter's key in the internal key of one node's shard of the counter: a zero byte, a byte
-for the counter's type, and the node ID."""
+"""Matches the prefix of a shard's key, which the counter's key follows: a zero byte, the type tag, and the node ID."""
 _PREFIX_BYTES = 19
 MAX_COUNTER_KEY_BYTES = MAX_KEY_BYTES - _PREFIX_BYTES
-"""Maximum bytes in the key of a counter or rate limit, so that the longer keys of its per-node shards still fit."""
+"""Maximum bytes in the key of a counter or rate limit, so that the longer keys of its shards still fit."""
 
 MAX_DECODED = 1_000
 """Number of recently changed counters whose shards are cached in decoded form."""
 
 MAX_SHARED = 10_000
 """Maximum number of distinct node lists that are interned, so that counters incremented by the same nodes share one
-list. A list names each node by the prefix of the internal keys under which its increments are stored."""
+list. A list names each node by the prefix of its shard's key."""
 
 
 _SHARD_VALUE = re.compile(rb"(-?[0-9]{1,100}) ([0-9]{1,20})-([0-9a-f]{16})")
-"""Matches the stored value of one node's share of a counter: the sum of its increments, then the timestamp and node ID
-of the write or delete that set the counter's start value."""
+"""Matches the stored value of a shard: its amount, then the timestamp and origin of its base."""
 _INTEGER = re.compile(rb"[+-]?[0-9]{1,100}")
 _GOLDEN_RATIO = 0x9E37_79B9_7F4A_7C15
 """The multiplier of Fibonacci hashing, which spreads a timestamp over 64 bits."""
 
 
 class Base(NamedTuple):
-    """Identifies the write or delete of a counter's key that set the start value, on top of which nodes count.
+    """Identifies a shard's base. Bases compare in the order of last write wins."""
 
-    Each node's increments name their base. Only those with the newest base count, so a write or a delete resets the
-    counter.
-    """
-
-    stamp: int
+    stamp: UnixMicros
     origin: int
     tag: bytes
     """The counter's type tag, so that shards of different counter types are never combined."""
 
     @property
     def write_id(self) -> WriteId:
-        """The (timestamp, node ID) of the write or delete that set the counter's start value."""
+        """The (timestamp, node ID) of the base."""
         return self.stamp, self.origin
 
 
 _NO_BASE = Base(stamp=0, origin=0, tag=b"")
-"""Stands in for the write that set a counter's start value, if the key has neither an entry nor increments."""
+"""The base of a counter that has neither a plain entry nor shards."""
 
 
 class CounterShard(NamedTuple):
-    """One node's contribution to a counter: the sum of that node's increments."""
+    """A decoded shard. `amount` is the sum of its node's increments."""
 
     amount: int
     base: Base
-    expiry: int
-    """When one node's share of a counter drops out of the total, in microseconds since the Unix epoch; 0 for never."""
+    expiry: UnixMicros
+    """When the shard drops out of the total; 0 for never."""
     write: WriteId
-    """The (timestamp, node ID) of the entry in which this share of the counter is stored."""
+    """The (timestamp, node ID) of the shard's entry."""
     is_cached: bool = False
-    """Whether the counter's start value is a cache entry, which LRU eviction may remove. These increments then count
-    only while that entry exists, and are evicted with it."""
+    """Whether the base is a cache entry. The shard then counts only while the base exists, and is evicted with it."""
     no_evict: bool = False
     """Whether a Redis client created the counter. Its entries then carry the attribute `NO_EVICT`, which marks data
     that `FLUSHDB` deletes although it is never evicted."""
     is_bound: bool = False
-    """Whether these increments expire with the counter's start value, instead of by their own TTL. Always True if the
-    start value is a cache entry, which LRU eviction may remove."""
+    """Whether the shard is bound to its base. Always True if the base is a cache entry."""
     revision: int = 0
-    """The revision number (count of TTL changes) of the counter's start value, if these increments expire with that
-    value; else 0."""
+    """The revision number of the base, if the shard is bound; else 0."""
     rebases: bool = False
-    """Whether the node that made these increments keeps them when the counter's TTL changes. Nodes of releases up to
-    0.5 delete their increments then."""
+    """Whether the shard's node rebases it when the TTL changes. Nodes of releases up to 0.5 delete it instead."""
 
     @property
     def original_write(self) -> WriteId:
-        """The (timestamp, node ID) of the counter shard's last increment, as it was before any TTL change."""
+        """The (timestamp, node ID) of the shard's last increment, as it was before any rebasing."""
         stamp, node_id = self.write
         return stamp - self.revision, node_id
 
@@ -157,8 +147,8 @@ def shard_key_of(tag: bytes, node_id: int, name: bytes) -> bytes:
 def client_key(key: bytes) -> bytes:
     """Returns the key under which clients see the entry stored under `key`; for an ordinary key, that is `key`.
 
-    For the internal key of one node's increments, it is the counter's key. For other internal keys, such as those of
-    rate limits and pub/sub, it is empty.
+    For a shard, it is the counter's key. For other internal keys, such as those of rate limits and pub/sub, it is
+    empty.
     """
     if key[0] != INTERNAL:
         return key
@@ -180,10 +170,7 @@ def encode_shard(shard: CounterShard) -> Entry:
 
 
 def decode_shard(key: bytes, entry: Entry) -> CounterShard | None:
-    """Returns the counter shard (one node's increments) in an entry; None if the entry is malformed.
-
-    That includes an entry that names a start value with a later timestamp than its own.
-    """
+    """Returns the shard in an entry; None if the entry is malformed, or its base has a later timestamp than itself."""
     match = _SHARD_VALUE.fullmatch(entry.value or b"")
     if not match or int(match[2]) > entry.stamp:
         return None
@@ -203,19 +190,12 @@ def decode_shard(key: bytes, entry: Entry) -> CounterShard | None:
 
 
 def superseded_shard(shard: Entry, plain: Entry) -> Entry:
-    """Returns the tombstone that deletes `shard`, one node's increments, after the counter was overwritten or deleted.
-
-    `plain` is the new value or tombstone under the counter's key.
-    """
+    """Returns the tombstone that replaces `shard` after `plain` has superseded it."""
     return Entry(stamp=max(shard.stamp, plain.stamp), origin=MAX_ORIGIN, value=None)
 
 
-def follow_ttl_change(shard: CounterShard, plain: Entry, now: int) -> CounterShard | None:
-    """Returns a counter shard updated for a TTL change of its counter; None if the shard needs no update.
-
-    `plain` is the unexpired entry under the counter's own key after the change. `now` is in microseconds since the Unix
-    epoch.
-    """
+def follow_ttl_change(shard: CounterShard, plain: Entry, now: UnixMicros) -> CounterShard | None:
+    """Returns the shard updated for a TTL change of `plain`, which must be live; None if the shard needs no update."""
     if shard.base.write_id != plain.write_id:
         return _rebase(shard, plain, now)
     if not shard.is_bound or not _expires_early(shard.expiry, expiry_of(plain.attributes), now):
@@ -223,18 +203,18 @@ def follow_ttl_change(shard: CounterShard, plain: Entry, now: int) -> CounterSha
     return _bind(shard, plain)
 
 
-def _rebase(shard: CounterShard, plain: Entry, now: int) -> CounterShard | None:
-    """Returns a counter shard (one node's increments) changed to name `plain` as the counter's start value.
+def _rebase(shard: CounterShard, plain: Entry, now: UnixMicros) -> CounterShard | None:
+    """Returns the shard rebased onto `plain`.
 
-    Returns None unless `plain` is the shard's present start value with only its TTL changed, or the entry with the
-    value 0 that holds the TTL of a counter without a start value. `now` is in microseconds since the Unix epoch.
+    Returns None unless `plain` is a revision of the shard's base, or the counter's anchor. An unbound shard that has
+    expired is not rebased either.
     """
     revision = revision_of(plain.attributes)
     if not revision or (not shard.is_bound and 0 < shard.expiry <= now):
         return None
     distance = revisions_between(shard.base.write_id, plain.write_id, revision)
-    # If `plain` is not the shard's start value with a new TTL, it may be the 0 that holds the TTL of a counter without
-    # a live start value. Increments that expired with their start value (`is_bound`) must not be revived by that.
+    # If `plain` is no revision of the base, it may be an anchor. That must not revive a bound shard, which has expired
+    # with its base.
     if not distance and not shard.is_bound:
         distance = revisions_between(anchor_base(shard.base.write_id), plain.write_id, revision)
     if not distance:
@@ -245,10 +225,7 @@ def _rebase(shard: CounterShard, plain: Entry, now: int) -> CounterShard | None:
 
 
 def _bind(shard: CounterShard, plain: Entry) -> CounterShard:
-    """Returns a shard (one node's increments) set to expire and be evicted with `plain`, the counter's start value.
-
-    The shard also gets the revision number of `plain`, which counts its TTL changes.
-    """
+    """Returns the shard bound to `plain`: it expires and is evicted with `plain`, and has its revision number."""
     attributes = plain.attributes
     is_cached = flags_of(attributes) is not None
     return shard._replace(
@@ -256,12 +233,12 @@ def _bind(shard: CounterShard, plain: Entry) -> CounterShard:
     )
 
 
-def _expires_early(stored: int, wanted: int, now: int) -> bool:
-    """Returns whether the `stored` expiry of one node's increments must grow to their counter's `wanted` expiry.
+def _expires_early(stored: UnixMicros, wanted: UnixMicros, now: UnixMicros) -> bool:
+    """Returns whether a shard's `stored` expiry must grow to its base's `wanted` expiry; 0 means never.
 
-    All times are in microseconds since the Unix epoch; 0 means never. `stored` may stay earlier by up to an eighth of
-    the remaining TTL if both fall into the same second, because expired entries are removed only at whole seconds.
-    Otherwise a counter whose TTL is extended at each increment would cost a message per node and increment.
+    `stored` may stay earlier by up to an eighth of the remaining TTL if both fall into the same second, because expired
+    entries are removed only at whole seconds. Otherwise a counter whose TTL is extended at each increment would cost a
+    message per node and increment.
     """
     if not stored or 0 < wanted <= stored:
         return False
@@ -269,20 +246,18 @@ def _expires_early(stored: int, wanted: int, now: int) -> bool:
 
 
 class CounterShards:
-    """The shards (per-node shares) of all counters. The store's lock guards changes; reading needs no lock.
+    """The shards of all counters. The store's lock guards changes; reading needs no lock.
 
-    In all methods, `plain` is the stored entry under the counter's own key, if there is one.
+    In all methods, `plain` is the counter's stored plain entry, if there is one.
     """
 
     def __init__(self, node_id: int, clock: HybridClock, find: Callable[[bytes], Entry | None]) -> None:
         """Creates an empty index of counter shards. `find` looks up the stored entry of an internal key."""
         self.counter_keys: dict[bytes, tuple[bytes, ...]] = {}
-        """Maps each counter's key to a key prefix for each node that has incremented it. That node's increments are
-        stored under the prefix followed by the counter's key. Every read and write checks this dict."""
+        """Maps each counter's key to the key prefixes of its shards. Every read and write checks this dict."""
         self.own_id = node_id
-        """The ID in the keys under which this node's increments are stored; at first the node ID. A node that drops its
-        old entries after a long time out of sync picks a new random ID, so that new increments don't overwrite the
-        dropped ones, which peers may send back."""
+        """The ID in the keys of this node's shards; at first the node ID. A stale node that drops its entries picks a
+        new random ID, so that new shards don't overwrite the dropped ones, which peers may send back."""
         self._node_id = node_id
         self._clock = clock
         self._find = find
@@ -291,10 +266,7 @@ class CounterShards:
         self._shared: BoundedDict[tuple[bytes, ...], tuple[bytes, ...]] = BoundedDict(MAX_SHARED)
 
     def own_key(self, tag: bytes, name: bytes) -> bytes:
-        """Returns the internal key under which this node stores what it has added to the counter or rate limit `name`.
-
-        `tag` says which of the two it is: `COUNTER` or `RATE_LIMIT`.
-        """
+        """Returns the internal key of this node's shard of `name`. `tag` is `COUNTER` or `RATE_LIMIT`."""
         return shard_key_of(tag, self.own_id, name)
 
     def keys_of(self, name: bytes) -> list[bytes]:
@@ -315,10 +287,7 @@ class CounterShards:
         return found
 
     def change(self, name: bytes, key: bytes, shard: CounterShard) -> None:
-        """Buffers `shard`, this node's increments of the counter that clients know as `name`.
-
-        The shard's entry is stored later, under the internal key `key`.
-        """
+        """Buffers this node's shard of the counter `name`. Its entry is stored later, under the internal `key`."""
         if name not in self._decoded:
             self._decoded[name] = self.shards_of(name)
         self._decoded[name][key] = shard
@@ -357,18 +326,16 @@ class CounterShards:
         return name
 
     def _share(self, prefixes: tuple[bytes, ...]) -> tuple[bytes, ...]:
-        """Interns `prefixes`, the internal key prefixes of a counter's per-node shards, so that counters with shards
-        from the same nodes share one tuple."""
+        """Returns the interned `prefixes`, so that counters with shards from the same nodes share one tuple."""
         if prefixes not in self._shared:
             self._shared[prefixes] = prefixes
         return self._shared[prefixes]
 
     def read(self, key: bytes, plain: Entry | None) -> Entry | None:
-        """Returns the entry that clients see for the counter `key`: any value written to the key, plus all increments.
+        """Returns the entry that clients see for the counter `key`, whose value is the total; None without a value.
 
-        `plain` is the stored entry under `key`, which holds that written value. The returned timestamp is that of the
-        latest increment. The entry's node ID field holds a hash of the (timestamp, node ID) of each summed entry. So
-        the version that clients get for conditional writes changes with each increment, but not with the TTL.
+        Its timestamp is that of the latest increment. Its origin is a hash of the (timestamp, node ID) of each summed
+        entry. So the version that clients get for conditional writes changes with each increment, but not with the TTL.
         """
         now = self._clock.wall()
         base, shards = self.live_shards(key, plain, now)
@@ -398,15 +365,19 @@ class CounterShards:
         return Entry(stamp=latest_stamp, origin=(mixed_id + revision) & MAX_ORIGIN, value=total, attributes=attributes)
 
     def plan_increment(
-        self, key: bytes, own_key: bytes, amount: int, expiry: int | None, plain: Entry | None, no_evict: bool = False
+        self,
+        key: bytes,
+        own_key: bytes,
+        amount: int,
+        expiry: UnixMicros | None,
+        plain: Entry | None,
+        no_evict: bool = False,
     ) -> tuple[CounterShard, int] | None:
         """Returns (this node's shard, the counter's total) as they would be after adding `amount`. Stores nothing.
 
-        `plain` is the entry under the counter's `key`, and `own_key` is the internal key of this node's shard (its
-        share). `expiry` is in microseconds since the Unix epoch; with None, the shard lasts as long as the rest of the
-        counter. `no_evict` says that a Redis client created the counter, so that `FLUSHDB` deletes it. Returns None if
-        the key has a value that is not an integer, or has shards with a different type tag (see `COMBINE`) than
-        `own_key`.
+        `own_key` is the shard's internal key. With the `expiry` None, the shard lasts as long as the rest of the
+        counter. For `no_evict`, see `CounterShard`. Returns None if the key has a value that is not an integer, or has
+        shards with a different type tag than `own_key`.
         """
         now, tag = self._clock.wall(), own_key[1:2]
         combine = COMBINE[tag]
@@ -417,13 +388,12 @@ class CounterShards:
         counting = [*shards.values(), _as_shard(start, base)] if start else [*shards.values()]
         is_cached = start is not None and flags_of(start.attributes) is not None
         is_bound, revision = False, 0
-        # An evictable start value and all nodes' increments of it are evicted together, so they share one TTL.
+        # A base that is a cache entry is evicted together with its shards, so they share one TTL.
         if start and is_cached:
             expiry, is_bound, revision = expiry_of(start.attributes), True, revision_of(start.attributes)
         elif expiry is None:
             expiry = _last_expiry_of(counting, start)
-            # The value on top of which the counter counts may not have arrived yet. If another node's increments are
-            # marked to expire with that value (`is_bound`), this node's get the same mark.
+            # The base may not have arrived yet. If another node's shard is bound to it, this node's is bound too.
             for other in counting:
                 if other.is_bound and other.expiry == expiry:
                     is_bound, revision = True, other.revision
@@ -440,26 +410,19 @@ class CounterShards:
         return shard, combine([shard.amount for shard in counting]) if counting else 0
 
     def make_entry(self, key: bytes, _: Entry | None) -> Entry | None:
-        """Returns the entry for this node's buffered increments; None if the counter was since overwritten or
-        deleted."""
+        """Returns the entry for this node's dirty shard; None if the shard was superseded since."""
         shard = self.shards_of(client_key(key)).get(key)
         return encode_shard(shard) if shard else None
 
     def superseded_keys(self, key: bytes, plain: Entry, limit: int) -> list[bytes]:
-        """Returns the internal keys of up to `limit` outdated shards (each node's increments) of the counter `key`.
-
-        They were counted on top of a value that `plain`, the entry now stored under `key`, has overwritten or deleted.
-        So they are no longer part of the total.
-        """
+        """Returns the internal keys of up to `limit` shards of the counter `key` that `plain` supersedes."""
         shards = self.shards_of(key)
         return [shard_key for shard_key, shard in shards.items() if shard.base.write_id < plain.write_id][:limit]
 
     def is_ahead(self, key: bytes, shard: CounterShard, plain: Entry | None) -> bool:
-        """Returns whether a peer's `shard` (one node's increments) reflects a TTL change that has not arrived here yet.
+        """Returns whether the base of a peer's shard of the counter `key` is a revision that has not arrived yet.
 
-        `plain` is the stored entry under the counter's `key`. A shard names the counter's start value by (timestamp,
-        node ID), and the TTL change has raised that pair. If merged now, the shard would look as if the counter had
-        been overwritten, and the other nodes' increments would drop out of the total.
+        If merged now, the shard would have the greatest base, and the other nodes' shards would drop out of the total.
         """
         bases = [other.base.write_id for other in self.shards_of(key).values()]
         if not shard.revision or not (plain or bases):
@@ -469,16 +432,12 @@ class CounterShards:
             revisions_between(earlier, shard.base.write_id, shard.revision) for earlier in (base, anchor_base(base))
         )
 
-    def live_shards(self, key: bytes, plain: Entry | None, now: int) -> tuple[Base, dict[bytes, CounterShard]]:
-        """Returns the last write or delete that reset the counter `key`, and the unexpired shards counted on top of it.
-
-        Each shard holds one node's increments. They are given by their internal keys. `plain` is the stored entry under
-        the counter's own key. `now` is in microseconds since the Unix epoch.
-        """
+    def live_shards(self, key: bytes, plain: Entry | None, now: UnixMicros) -> tuple[Base, dict[bytes, CounterShard]]:
+        """Returns the greatest base of the counter `key`, and the unexpired shards with that base, by internal key."""
         shards = self.shards_of(key).copy()
         if plain is None:
             base = max([shard.base for shard in shards.values()], default=_NO_BASE)
-            # If the counter's start value is evictable and missing, it may have been evicted: ignore its increments.
+            # A missing base that is a cache entry may have been evicted, so ignore its shards.
             return base, {
                 shard_key: shard
                 for shard_key, shard in shards.items()
@@ -487,8 +446,7 @@ class CounterShards:
         write, is_live = plain.write_id, has_value(plain, now)
         base = Base(plain.stamp, plain.origin, tag=b"")
         for shard_key, shard in shards.items():
-            # Without the lock, a reader may see the start value with a new TTL while the stored increments still name
-            # its old (timestamp, node ID). So update a copy of them here.
+            # Without the lock, a reader may see a revision before the stored shards are rebased. So rebase a copy here.
             if is_live and shard.base.write_id < write:
                 shards[shard_key] = shard = _rebase(shard, plain, now) or shard
             if shard.base > base:
@@ -501,41 +459,30 @@ class CounterShards:
         }
 
 
-def _last_expiry_of(shards: list[CounterShard], start: Entry | None) -> int:
-    """Returns when the last of a counter's shards expires, in microseconds since the Unix epoch; 0 for never.
+def _last_expiry_of(shards: list[CounterShard], start: Entry | None) -> UnixMicros:
+    """Returns when the last of a counter's shards expires; 0 for never.
 
-    `start` is the unexpired value that the shards add to, if any. Shards without their own TTL expire with it.
+    `start` is their live base, if any. Bound shards expire with it.
     """
     bound_expiry = expiry_of(start.attributes) if start else 0
     expiries = [bound_expiry if start and shard.is_bound else shard.expiry for shard in shards]
     return 0 if 0 in expiries else max(expiries, default=0)
 
 
-def _live_base(plain: Entry | None, base: Base, now: int) -> Entry | None:
-    """Returns `plain`, the entry under a counter's key, if its value is part of the counter's total; otherwise None.
-
-    It is if `plain` has the (timestamp, node ID) in `base`, by which the increments name the value that they were
-    counted on top of, and is unexpired at the timestamp `now`.
-    """
+def _live_base(plain: Entry | None, base: Base, now: UnixMicros) -> Entry | None:
+    """Returns `plain` if it is the entry that `base` identifies, and has a value at the time `now`; otherwise None."""
     return plain if plain and plain.write_id == base.write_id and has_value(plain, now) else None
 
 
 def is_orphan(shard: CounterShard, plain: Entry | None) -> bool:
-    """Returns whether `shard`, one node's increments, was counted on top of an evictable value that is missing here.
-
-    That value was evicted, or has not arrived yet. `plain` is the stored entry under the key by which clients know the
-    counter.
-    """
+    """Returns whether the shard's base is a cache entry that is missing here: evicted, or yet to arrive."""
     if not shard.is_cached or (plain and plain.write_id > shard.base.write_id):
         return False
     return plain is None or plain.write_id < shard.base.write_id or (plain.value is None and not is_from_expiry(plain))
 
 
 def _as_shard(plain: Entry, base: Base) -> CounterShard:
-    """Returns a counter's start value, the entry `plain`, as one more shard to sum up with those of the nodes.
-
-    `base` identifies the write of that value. A value that is not an integer counts as 0.
-    """
+    """Returns `plain`, which `base` identifies, as one more shard to sum up. A non-integer value counts as 0."""
     amount = integer_of(plain.value or b"") or 0
     attributes = plain.attributes
     expiry, no_evict = expiry_of(attributes), has_no_evict(attributes)

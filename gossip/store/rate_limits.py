@@ -1,7 +1,8 @@
 """Rate limits that all nodes share: a sliding-window counter per limit, to which each node adds its own hits.
 
-Time is divided into windows of the limit's length, which are the same on all nodes. A request is allowed if its cost
-still fits into the quota, together with
+A *hit* is one unit of an admitted request's cost. Time is divided into *windows* of the limit's length, which are
+numbered from the Unix epoch, and so are the same on all nodes. A request is allowed if its cost still fits into the
+quota, together with
 
     hits of the current window + hits of the previous window x the fraction of it that is less than a window ago
 
@@ -24,7 +25,7 @@ import math
 import re
 from typing import NamedTuple
 
-from gossip.clock import MICROS, HybridClock
+from gossip.clock import MICROS, HybridClock, UnixMicros
 from gossip.store.entry import Entry, encode_attributes
 from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
 
@@ -44,15 +45,14 @@ class NodeHits(NamedTuple):
     """The hits that one node has counted for one rate limit."""
 
     window: int
-    """The number of the rate limit's time window in which the requests were counted, starting at the Unix epoch."""
+    """The number of the window in which the hits were counted."""
     current: int
-    """Requests, weighted by their cost, that one node admitted in the time window whose number is `self.window`."""
+    """The node's hits in `window`."""
     previous: int
-    """Rate-limit hits (requests, weighted by their cost) that one node admitted in the previous time window."""
+    """The node's hits in the window before."""
 
     def at(self, window: int) -> tuple[int, int]:
-        """Returns a node's rate-limit hits in the time window number `window`, and in the window before. `window` must
-        not be earlier than the window in which the hits were counted."""
+        """Returns the node's hits in `window` and in the window before. `window` must be at least `self.window`."""
         if window == self.window:
             return self.current, self.previous
         return 0, self.current if window == self.window + 1 else 0
@@ -64,16 +64,15 @@ NO_HITS = NodeHits(window=0, current=0, previous=0)
 def encode_hits(hits: NodeHits, micros: int) -> tuple[bytes, bytes]:
     """Returns the (value, attributes) of the entry for a node's hits. It expires when the hits no longer count.
 
-    `micros` is the length of the rate limit's window, in microseconds.
+    `micros` is the length of the window.
     """
     return b"%d %d %d" % hits, encode_attributes((hits.window + 2) * micros)
 
 
 def decode_hits(entry: Entry | None, micros: int) -> NodeHits:
-    """Returns the requests that one node has counted for a rate limit, decoded from that node's entry.
+    """Returns the hits in a node's entry. `micros` is the length of the window.
 
-    Returns `NO_HITS`, which has all counts at 0, if the entry is missing or malformed, or if its time window begins
-    after the entry's timestamp. `micros` is the length of the rate limit's window, in microseconds.
+    Returns `NO_HITS` if the entry is missing or malformed, or if its window begins after the entry's timestamp.
     """
     match = _HITS.fullmatch(entry.value or b"") if entry else None
     if not entry or not match or int(match[1]) * micros > entry.stamp:
@@ -91,26 +90,22 @@ class SharedHits:
         self.current = 0
         self.previous = 0
         self.unwritten = 0
-        """Rate-limit hits of the current time window that this node has counted in memory, but not yet stored."""
+        """Hits of the current window that this node has counted in memory, but not yet stored."""
         self.nodes = 0
         """Number of nodes that have a stored entry for this rate limit."""
 
     def advance(self, window: int) -> None:
-        """Moves a rate limit on to the time window number `window`, counted from the Unix epoch, if that is later.
-
-        The caller must first store the requests that are counted only in `unwritten`.
-        """
+        """Moves the limit on to `window`, if that is later. The caller must first store the `unwritten` hits."""
         if window > self.window:
             self.previous = self.current if window == self.window + 1 else 0
             self.current = 0
             self.window = window
 
-    def count(self, quota: int, micros: int, cost: int, now: int) -> tuple[bool, int, int]:
-        """Counts a request as `cost` hits if it fits into `quota` hits per window of `micros` microseconds.
+    def count(self, quota: int, micros: int, cost: int, now: UnixMicros) -> tuple[bool, int, int]:
+        """Counts a request as `cost` hits if it fits into `quota` hits per window of length `micros`.
 
-        `now` is in microseconds since the Unix epoch. A cost of 0 is checked like 1, but not counted. Returns (is
-        allowed, remaining quota, seconds until more quota is available). After a refusal, the seconds are those until
-        the same request would be allowed.
+        A cost of 0 is checked like 1, but not counted. Returns (is allowed, remaining quota, seconds until more quota
+        is available). After a refusal, the seconds are those until the same request would be allowed.
         """
         left = (self.window + 1) * micros - now  # microseconds until the rate limit's current window ends
         used = self.current
@@ -139,14 +134,14 @@ class RateLimits:
 
     def __init__(self, node_id: int, clock: HybridClock) -> None:
         self.by_name: dict[bytes, SharedHits] = {}
-        """The requests counted for each rate limit, by its name: `<window length in seconds>:<client's key>`. The quota
-        is not stored, because each request brings its own."""
+        """The hits of each rate limit, by its name: `<window length in seconds>:<client's key>`. The quota is not
+        stored, because each request brings its own."""
         self._node_id = node_id
         self._clock = clock
         self._offset = 0
 
-    def now(self) -> int:
-        """Returns the time in microseconds since the Unix epoch. Unlike the wall clock, this time never goes back."""
+    def now(self) -> UnixMicros:
+        """Returns the current time. Unlike the wall clock, this time never goes back."""
         # Read the wall clock first: if it were read second, a pause between the two reads would be added to `_offset`,
         # and all later results would be ahead of the real time.
         wall = self._clock.wall()
@@ -183,9 +178,9 @@ class RateLimits:
             del self.by_name[name]
 
     def make_entry(self, key: bytes, old: Entry | None) -> Entry | None:
-        """Returns a new entry with this node's requests for a rate limit: those stored in `old` plus the buffered ones.
+        """Returns a new entry with this node's hits for a rate limit: those stored in `old` plus the unwritten ones.
 
-        The caller must store the entry. This method subtracts the buffered requests from the limit's total, and storing
+        The caller must store the entry. This method subtracts the unwritten hits from the limit's total, and storing
         the entry adds them back, through `on_change`.
         """
         match = _KEY.fullmatch(key)
@@ -196,7 +191,7 @@ class RateLimits:
         window = issued // micros
         current, previous = decode_hits(old, micros).at(window)
         new, late = NodeHits(hits.window, current=hits.unwritten, previous=0).at(self.now() // micros)
-        # Storing the entry adds its requests to this total, so take the buffered ones out, or they would count twice.
+        # Storing the entry adds its hits to this total, so take the unwritten ones out, or they would count twice.
         hits.current -= hits.unwritten
         hits.unwritten = 0
         value, attributes = encode_hits(NodeHits(window, current + new, previous + late), micros)

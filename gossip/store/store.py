@@ -16,7 +16,7 @@ Invariants:
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
-from gossip.clock import HybridClock
+from gossip.clock import HybridClock, UnixMicros
 from gossip.store.capacity import Capacity
 from gossip.store.changes import Changes
 from gossip.store.clock_repair import ClockRepair
@@ -72,7 +72,7 @@ class Store:
         self.tombstones = Tombstones(table.limits)
         self._counters = counters = CounterBuffer(table)
         self.counter_keys = counters.shards.counter_keys
-        """The keys of all counters. Only `get` returns a counter's total, because each node's share is stored apart."""
+        """The keys of all counters. Only `get` returns a counter's total, because its shards are stored apart."""
         self._lru = LruIndex(table)
         self.capacity = Capacity(table, self.tombstones, self._lru, self.counter_keys)
         self.expiry = Expiry(table, self.tombstones, self.capacity, counters)
@@ -93,8 +93,8 @@ class Store:
         listeners.expiry += [self.expiry.queue.move]
         listeners.last_use += [self._lru.on_change]
         listeners.internal += [self.cache.on_internal_change, self._counters.on_internal_change]
-        # The counters' callback comes last. It may change further entries (the nodes' shares of a counter), and clients
-        # that watch keys must see those changes after the change that caused them.
+        # The counters' callback comes last. It may change shards, and watchers must see those changes after the change
+        # that caused them.
         listeners.change += [self._listing.on_change, self.changes.on_change, self._counters.on_change]
         listeners.drop += [self.changes.on_drop]
         listeners.catch_up += [self.clock_repair.repair_key, self.cache.remove_if_flushed]
@@ -273,7 +273,7 @@ class Store:
         tag: bytes = COUNTER,
         accepts: Callable[[int], bool] | None = None,
     ) -> int:
-        """Adds an amount to this node's shard (its share) of a counter, and returns the counter's new total.
+        """Adds an amount to this node's shard of a counter, and returns the counter's new total.
 
         The shard gets the attributes; without an expiry, it lasts as long as the counter. `tag` is the counter's type,
         as one byte. `condition` gets the key's current entry, and must return True. Raises StoreFull, StoreDraining,
@@ -307,8 +307,8 @@ class Store:
         table.after_change()
         return total
 
-    def set_expiry(self, key: bytes, expiry: int, condition: Condition | None = None) -> Entry | None:
-        """Sets when the key's value expires, in microseconds since the Unix epoch. Returns the new entry.
+    def set_expiry(self, key: bytes, expiry: UnixMicros, condition: Condition | None = None) -> Entry | None:
+        """Sets when the key's value expires. Returns the new entry.
 
         Returns None if the key has no value. Raises StoreFull, StoreDraining, ConditionFailed or IsCounter.
         """
@@ -338,8 +338,7 @@ class Store:
                 raise StoreDraining
             try:
                 entry = self._ttl_changer.plan(key, visible, change, now)
-            # A peer's increments of this counter have arrived, but the start value that they add to has not. So answer
-            # as if the key did not exist.
+            # A peer's shard of this counter has arrived, but its base has not. So answer as if the key did not exist.
             except BaseMissing:
                 return None
             if entry:
@@ -402,8 +401,7 @@ class Store:
                 raise StoreDraining
             now = self.clock.issue()
             is_flushed = self.cache.flush(until=now)
-        # A peer of an old release can't delete all cache entries up to a given time, and needs a tombstone for each
-        # key.
+        # A peer of a release without the eviction watermark needs a tombstone for each key.
         while not is_flushed:
             with self.lock:
                 keys = self._lru.by_use.until(now, LOCK_BATCH_SIZE)
@@ -431,21 +429,21 @@ class Store:
 
     # Writes of atomic commands, whose timestamp is issued before they run
 
-    def issue_timestamp(self) -> int:
+    def issue_timestamp(self) -> UnixMicros:
         """Returns a new timestamp, which is above that of every entry in the store."""
         with self.lock:
             return self.clock.issue()
 
-    def written_at(self, key: bytes) -> int:
+    def written_at(self, key: bytes) -> UnixMicros:
         """Returns the timestamp of the key's last write or delete, not counting increments; 0 if there is none."""
         stored = self._table.find(key)
         if key not in self.counter_keys:
             return stored.stamp if stored else 0
-        # A counter's shards may have arrived before the write to which they add.
+        # A counter's shards may have arrived before their base.
         base, _ = self._counters.shards.live_shards(key, stored, self.clock.wall())
         return base.stamp
 
-    def write_at(self, stamp: int, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
+    def write_at(self, stamp: UnixMicros, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
         """Writes items, given as key -> (value, attributes), with the timestamp `stamp`. The value None deletes.
 
         Skips each key that was written or flushed later than `stamp`. The caller has checked the capacity, and
@@ -474,12 +472,11 @@ class Store:
     # Internal entries of other packages
 
     def attach(self, extension: Extension) -> None:
-        """Registers `extension` (pub/sub), which keeps its data in the store under keys that clients can't see, to be
-        told when these entries change. Call this once, while the store is empty."""
+        """Registers `extension`, to be told when its entries change. Call this once, while the store is empty."""
         self._table.attach(extension)
 
     def write_internal(self, key: bytes, value: bytes, attributes: bytes) -> None:
-        """Writes an internal entry outside the map, such as a pub/sub message, even while the node drains.
+        """Writes an internal entry outside the map, such as a pub/sub batch, even while the node drains.
 
         The caller holds `lock`, and replicates the entry.
         """
@@ -513,11 +510,10 @@ class Store:
         """Returns the keys last written on this node, the latest first. A key may be listed several times."""
         return [*reversed(self._table.recent.copy())]
 
-    def observe_time(self, latest: int) -> bool:
+    def observe_time(self, latest: UnixMicros) -> bool:
         """Advances the clock past a peer's latest timestamp. Returns False instead if that is too far in the future.
 
         So a node that restarts with a slower clock writes above its own earlier timestamps from its first contact on.
-        `latest` is in microseconds since the Unix epoch.
         """
         with self.lock:
             if latest > self._table.max_time:
@@ -536,11 +532,10 @@ class Store:
         """Runs a sweep: expires values, drops tombstones that are no longer needed, and removes evicted entries."""
         self._maintenance.sweep()
 
-    def drop_before(self, time_limit: int, own_time_limit: int) -> int:
+    def drop_before(self, time_limit: UnixMicros, own_time_limit: UnixMicros) -> int:
         """Drops entries stamped up to `time_limit` as if they had never arrived. Returns the number of dropped entries.
 
-        For entries that this node wrote, `own_time_limit` applies instead. Both are in microseconds since the Unix
-        epoch. Clients that watch keys must then read the map again.
+        For entries that this node wrote, `own_time_limit` applies instead. Watchers must then read the map again.
         """
         dropped = self._maintenance.drop_before(time_limit, own_time_limit)
         if dropped:

@@ -1,5 +1,4 @@
-"""The background thread that expires values, frees memory, and tells peers which cache entries clients have read here,
-so that peers don't evict them."""
+"""The sweeper: the background thread that expires values, frees memory, and promotes cache entries."""
 
 import itertools
 import logging
@@ -8,21 +7,17 @@ import time
 from collections.abc import Callable
 
 from gossip.allocator import release_free_memory
-from gossip.clock import MICROS
+from gossip.clock import MICROS, MonotonicSeconds
 from gossip.store.store import Store
 
 log = logging.getLogger("gossipcar.sweeper")
 
 
 class Sweeper:
-    """A thread that removes expired and evicted entries at each whole second.
-
-    It also tells peers which of the entries next in line for LRU eviction clients have read here, so that peers keep
-    them.
-    """
+    """A thread that sweeps the store at each whole second, and runs promotion passes in between."""
 
     RELEASE_EVERY = 10
-    """Number of expiry sweeps, one per second, between two attempts to return free memory to the operating system."""
+    """Number of sweeps between two attempts to return free memory to the operating system."""
 
     def __init__(self, store: Store, each_second: Callable[[], None] = lambda: None) -> None:
         """Creates the thread without starting it. The thread calls `each_second` after each sweep."""
@@ -32,16 +27,16 @@ class Sweeper:
         self._thread = threading.Thread(target=self._run, name="sweep", daemon=True)
 
     def start(self) -> None:
-        """Starts the background thread that removes expired and evicted entries."""
+        """Starts the sweeper's thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Asks the thread that removes expired and evicted entries to end, without waiting for it."""
+        """Asks the sweeper's thread to end, without waiting for it."""
         self._stopping.set()
 
     @property
     def alive(self) -> bool:
-        """Whether the background thread that removes expired and evicted entries is running."""
+        """Whether the sweeper's thread is running."""
         return self._thread.is_alive()
 
     def _run(self) -> None:
@@ -64,6 +59,6 @@ class Sweeper:
             except Exception:  # a bug may cost one round of expiry, but must not end the thread
                 log.exception("removing expired keys failed")
 
-    def _next_second(self) -> float:
-        """Returns the `time.monotonic` value at which the wall clock reaches its next whole second."""
+    def _next_second(self) -> MonotonicSeconds:
+        """Returns when the wall clock reaches its next whole second."""
         return time.monotonic() + 1 - self._store.clock.wall() % MICROS / MICROS

@@ -3,6 +3,9 @@
 There is one small dict for each leaf of the Merkle tree, so listing a leaf needs no second index of the keys. The table
 knows none of the store's features, such as expiry, eviction and counters. They follow its changes through `Listeners`.
 
+A *pass* is a job that goes through all entries in batches: a cache flush, or a clock repair. A key is *dirty* if it has
+changed since it was hashed into the Merkle tree.
+
 Invariants:
 
 - Lock-free reads: a read is two atomic lookups and returns an immutable entry. Methods that change the table are called
@@ -20,7 +23,7 @@ from dataclasses import dataclass, field
 from itertools import compress, islice
 from typing import NamedTuple, Protocol, TypeVar
 
-from gossip.clock import MICROS, HybridClock
+from gossip.clock import MICROS, HybridClock, UnixMicros
 from gossip.store.entry import INTERNAL, Entry, add_shadowed_expiry, entry_size, expiry_and_last_use, last_expiry
 from gossip.store.merkle import FANOUT, FIRST_LEAF, LEAVES, MerkleTree, fingerprint, leaf_index, leaf_indexes
 from gossip.store.outbox import Outbox
@@ -35,10 +38,10 @@ MIN_ENTRY_LIMIT = 1_000
 """Number of entries that a store may hold however small its byte limit is. They take a third of a megabyte."""
 
 MAX_DIRTY_KEYS = 100
-"""Number of changed keys that may wait to be hashed into the Merkle tree. Hashing them takes 0.3 ms."""
+"""Number of keys that may be dirty. Hashing them takes 0.3 ms."""
 
 LARGE_VALUE_BYTES = 4096
-"""Size in bytes from which a changed entry is large. Only large entries count towards `MAX_DIRTY_BYTES`."""
+"""Size from which an entry counts towards `MAX_DIRTY_BYTES`. `MAX_DIRTY_KEYS` alone bounds the smaller entries."""
 
 MAX_DIRTY_BYTES = 4 * 1024 * 1024
 """Bytes of large entries that may wait to be hashed into the Merkle tree. Hashing them takes 10 ms."""
@@ -89,19 +92,19 @@ class StoreLimits(NamedTuple):
 
 
 class Extension(Protocol):
-    """A feature, such as pub/sub, that replicates its data as entries which are hidden from the map's clients.
+    """A feature, such as pub/sub, that replicates its data as internal entries.
 
-    These entries have their own memory quota.
+    These entries have a memory quota apart from the store's limits.
     """
 
     tags: tuple[bytes, ...]
     """The bytes that identify this feature's keys. Such a key begins with a zero byte, followed by one of these."""
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """Tells this feature that one of its entries, such as a pub/sub message, has changed. Runs under the lock.
+        """Tells the extension that one of its entries has changed. Runs under the lock.
 
-        The feature has a memory quota apart from the store's limits. Returns the change in the (bytes, entries) that
-        fit into that quota, and so don't count against the store's limits.
+        Returns the change in the (bytes, entries) that fit into its quota, and so don't count against the store's
+        limits.
         """
 
     def after_change(self) -> None:
@@ -122,10 +125,11 @@ class Listeners:
 
     tombstone: list[ChangeListener] = field(default_factory=list)
     """Callbacks for each change in which the old or the new entry is a tombstone."""
-    expiry: list[Callable[[bytes, int, int], None]] = field(default_factory=list)
-    """Callbacks that get (key, old expiry, new expiry) when a value's expiry time changes. The times are in
-    microseconds since the Unix epoch; 0 means no expiry."""
-    last_use: list[Callable[[bytes, Entry | None, Entry | None, int, int, int], None]] = field(default_factory=list)
+    expiry: list[Callable[[bytes, UnixMicros, UnixMicros], None]] = field(default_factory=list)
+    """Callbacks that get (key, old expiry, new expiry) when a value's expiry changes; 0 means no expiry."""
+    last_use: list[Callable[[bytes, Entry | None, Entry | None, UnixMicros, UnixMicros, int], None]] = field(
+        default_factory=list
+    )
     """Callbacks for changes of cache entries: (key, old entry, new entry, old last use, new last use, bytes grown)."""
     internal: list[ChangeListener] = field(default_factory=list)
     """Callbacks for each change of an internal key, such as a counter shard's, except for pub/sub's keys."""
@@ -134,8 +138,7 @@ class Listeners:
     drop: list[Callable[[bytes, Entry], None]] = field(default_factory=list)
     """Callbacks that get (key, old entry) after `Table.drop` has removed an entry."""
     catch_up: list[Callable[[bytes], None]] = field(default_factory=list)
-    """Callbacks that get a key that is about to be written while a job goes through all entries in batches, to flush
-    the cache or to move back timestamps from a clock that was ahead. They do the job for that key at once."""
+    """Callbacks that get a key that is about to be written during a pass, and do the pass's work for it at once."""
     unlocked: list[Callable[[], None]] = field(default_factory=list)
     """Callbacks that run after entries have changed, once the store's lock is released, e.g. to wake watchers."""
 
@@ -164,8 +167,7 @@ class Table:
         self.recent: deque[bytes] = deque(maxlen=RECENT_WRITES)
         """The keys last written here, oldest first. At shutdown, there is no time to search the table for them."""
         self.running_passes: set[object] = set()
-        """The jobs that are now going through all entries in batches: the `LruEvictor` while it flushes the cache, and
-        the `ClockRepair` while it moves back timestamps from a clock that was ahead."""
+        """The owners of the running passes: the `LruEvictor` and the `ClockRepair`, each while it has one."""
         self.merkle_tree = MerkleTree()
         self.hashed_changes = 0
         """Number of changed keys that were hashed into the Merkle tree since the start."""
@@ -173,13 +175,13 @@ class Table:
         """The entries of each Merkle leaf. This is a list, because resizing a dict would copy megabytes at a time."""
         self._extension: Extension | None = None
         self._dirty: dict[bytes, Entry | None] = {}
-        """The keys changed since the Merkle tree was updated, each with the old entry that the tree still includes."""
+        """The dirty keys, each with the old entry that the Merkle tree still includes."""
         self._dirty_bytes = 0
-        """Bytes that the next update of the Merkle tree must hash for changes of at least `LARGE_VALUE_BYTES`. Both the
-        replaced entry and its replacement count."""
+        """Bytes that hashing the dirty keys will read, counting only keys whose old or new entry has at least
+        `LARGE_VALUE_BYTES`. Both entries count, because the old one is hashed out of the tree."""
 
     def attach(self, extension: Extension) -> None:
-        """Registers a feature (pub/sub) that keeps its data in hidden entries, to be notified when these change."""
+        """Registers the extension, to be notified when its entries change."""
         self._extension = extension
         self.listeners.unlocked.append(extension.after_change)
 
@@ -224,11 +226,8 @@ class Table:
         return (key for leaf in self.leaves[::step] if leaf for key in [*leaf] if key[0] != INTERNAL)
 
     @property
-    def max_time(self) -> int:
-        """The latest timestamp that peers accept now: the wall clock plus the allowed clock skew.
-
-        It is in microseconds since the Unix epoch.
-        """
+    def max_time(self) -> UnixMicros:
+        """The latest timestamp that peers accept now: the wall clock plus the allowed clock skew."""
         return self.clock.wall() + self.limits.skew_micros
 
     # Size
@@ -310,11 +309,8 @@ class Table:
             listener(key, old, new)
 
     def _notify_extension(self, extension: Extension, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Tells pub/sub, the `extension`, that one of its entries has changed.
-
-        Pub/sub has a separate memory quota. What fits into it is subtracted from `total_bytes` and `entries`, so that
-        it doesn't count against the store's limits.
-        """
+        """Tells the extension that one of its entries has changed, and subtracts what fits into its quota from
+        `total_bytes` and `entries`."""
         exempt_bytes, exempt_entries = extension.on_change(key, old, new)
         self.total_bytes -= exempt_bytes
         self.entries -= exempt_entries
@@ -326,10 +322,9 @@ class Table:
                 self.extension_entries += sign
 
     def set_next(self, key: bytes, entry: Entry) -> None:
-        """Replaces one of this node's internal entries, such as its increments of a counter, by `entry`.
+        """Replaces one of this node's internal entries, such as a shard, by `entry`.
 
-        If the replaced entry would expire later, `entry` records that time. The key's tombstone is then kept that long,
-        so that a partitioned peer can't bring the replaced entry back.
+        If the replaced entry would expire later, `entry` records that as its shadowed expiry.
         """
         old = self.find(key)
         if old:
@@ -355,10 +350,7 @@ class Table:
             listener(key, old)
 
     def catch_up(self, keys: Iterable[bytes]) -> None:
-        """Lets any job that is going through all entries handle these keys now, as they are about to be written.
-
-        Such a job flushes the cache, or moves back timestamps from a clock that was ahead.
-        """
+        """Lets the running passes handle these keys now, as they are about to be written."""
         if self.running_passes:
             for key in keys:
                 for listener in self.listeners.catch_up:

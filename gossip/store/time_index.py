@@ -1,4 +1,6 @@
-"""An index of keys ordered by a time that each key has, such as its last use or its expiry.
+"""An index of keys ordered by a *sort time* that the caller gives each key, such as its last use or its expiry.
+
+The index is split into *blocks*, sorted runs of consecutive keys. An *item* is a (sort time, key) pair.
 
 A million keys take 17 bytes each, because times are packed into arrays and the key objects are shared with the table.
 The index has no lock of its own: the store's lock guards it.
@@ -14,18 +16,18 @@ from array import array
 from bisect import bisect_left, bisect_right
 from itertools import compress
 
-from gossip.clock import MICROS
+from gossip.clock import MICROS, UnixMicros
 from gossip.store.entry import NEVER
 
 MAX_UNSORTED = 500
 """Number of added keys that may wait to be sorted into the index. Sorting them in takes up to half a millisecond."""
 
 MAX_BLOCK_LENGTH = 1_000
-"""Maximum number of keys in one block (sorted run) of the index of keys by time. A longer block is split in two."""
+"""Maximum number of keys in one block. A longer block is split in two."""
 
 
 class _Block:
-    """A sorted run of keys, as parallel lists. `read_times` stays empty until a client's read of a key is noted."""
+    """A block, as parallel lists. `read_times` stays empty until a client's read of a key is noted."""
 
     __slots__ = ("keys", "read_times", "times")
 
@@ -36,31 +38,26 @@ class _Block:
 
 
 class TimeIndex:
-    """Keys ordered by a *sort time* in microseconds that the caller gives each key, such as its expiry or last use.
-
-    The index can also record when a client last read each key, which doesn't affect the order.
-    """
+    """Keys ordered by sort time. Can also record when a client last read each key, which doesn't affect the order."""
 
     def __init__(self) -> None:
         self._blocks: list[_Block] = []
-        self._last_items: list[tuple[int, bytes]] = []
-        """The index is split into blocks of consecutive keys. This has the last key of each block as (sort time, such
-        as its expiry; key), for finding a key's block by bisection."""
-        self._unsorted: dict[bytes, int] = {}
-        self._first_unsorted = NEVER
-        """A lower bound for the times, such as expiries, of the keys that were added to the index but are not sorted
-        yet. It is in microseconds."""
+        self._last_items: list[tuple[UnixMicros, bytes]] = []
+        """The last item of each block, for finding a key's block by bisection."""
+        self._unsorted: dict[bytes, UnixMicros] = {}
+        self._first_unsorted: UnixMicros = NEVER
+        """A lower bound for the sort times of the keys that are not sorted yet."""
 
-    def add(self, key: bytes, time: int) -> None:
-        """Adds a key to the index at a time in microseconds, such as its expiry. Does nothing if the time is 0."""
+    def add(self, key: bytes, time: UnixMicros) -> None:
+        """Adds a key with this sort time. Does nothing if the time is 0."""
         self.move(key, 0, time)
 
-    def discard(self, key: bytes, time: int) -> None:
-        """Removes a key, if the index has it at exactly this time in microseconds."""
+    def discard(self, key: bytes, time: UnixMicros) -> None:
+        """Removes a key, if the index has it with exactly this sort time."""
         self.move(key, time, 0)
 
-    def move(self, key: bytes, old_time: int, new_time: int) -> None:
-        """Moves a key in the index from one time to another, in microseconds, and forgets when the key was last read.
+    def move(self, key: bytes, old_time: UnixMicros, new_time: UnixMicros) -> None:
+        """Changes a key's sort time, and forgets when the key was last read.
 
         An old time of 0 adds the key; a new time of 0 removes it.
         """
@@ -82,10 +79,10 @@ class TimeIndex:
             if len(unsorted) >= MAX_UNSORTED:
                 self.sort()
 
-    def set_read_time(self, key: bytes, time: int, read_time: int) -> None:
-        """Records that a client last read `key` at `read_time`. `time` is the key's sort time, such as its last use.
+    def set_read_time(self, key: bytes, time: UnixMicros, read_time: UnixMicros) -> None:
+        """Records that a client last read `key`, whose sort time is `time`, at `read_time`.
 
-        Both are in microseconds. Call `self.sort()` first, because a newly added key is not found until then.
+        Call `sort` first, because a newly added key is not found until then.
         """
         if found := self._find(key, time):
             _, block, position = found
@@ -93,24 +90,19 @@ class TimeIndex:
                 block.read_times = array("Q", [0]) * len(block.keys)
             block.read_times[position] = read_time
 
-    def read_time_of(self, key: bytes, time: int) -> int:
-        """Returns the time that `set_read_time` has recorded for `key`; 0 if there is none.
-
-        `time` is the key's sort time in this index, such as its last use. Both times are in microseconds.
-        """
+    def read_time_of(self, key: bytes, time: UnixMicros) -> UnixMicros:
+        """Returns the read time recorded for `key`, whose sort time is `time`; 0 if there is none."""
         if found := self._find(key, time):
             _, block, position = found
             if block.read_times:
                 return block.read_times[position]
         return 0
 
-    def read_items(self, after: tuple[int, bytes], until: int, limit: int) -> list[tuple[int, bytes]]:
-        """Returns up to `limit` keys that clients have read, as (sort time, key) pairs in ascending order.
-
-        The sort time, such as the last use, is the one that the key was added with. The pairs begin past the pair
-        `after`, and end at the sort time `until`. Times are in microseconds.
-        """
-        found: list[tuple[int, bytes]] = []
+    def read_items(
+        self, after: tuple[UnixMicros, bytes], until: UnixMicros, limit: int
+    ) -> list[tuple[UnixMicros, bytes]]:
+        """Returns up to `limit` items with a read time, in order: past `after`, and up to the sort time `until`."""
+        found: list[tuple[UnixMicros, bytes]] = []
         for block in self._blocks[bisect_right(self._last_items, after) :]:
             start, end = bisect_left(block.times, after[0]), bisect_right(block.times, until)
             for position in compress(range(start, end), block.read_times[start:end]):
@@ -122,11 +114,8 @@ class TimeIndex:
                 break
         return found
 
-    def has_until(self, time: int) -> bool:
-        """Returns whether any key may be indexed at or before `time`, in microseconds.
-
-        False is certain, True is not. Needs no lock.
-        """
+    def has_until(self, time: UnixMicros) -> bool:
+        """Returns whether any sort time may be at or before `time`. False is certain, True is not. Needs no lock."""
         if self._first_unsorted <= time:
             return True
         # Slices are copies, so another thread can't empty a list between checking for a first item and reading it.
@@ -135,24 +124,21 @@ class TimeIndex:
                 return first <= time
         return False
 
-    def has(self, time: int) -> bool:
-        """Returns whether any key is indexed at exactly this time, in microseconds."""
+    def has(self, time: UnixMicros) -> bool:
+        """Returns whether any key has exactly this sort time."""
         self.sort()
         for block in self._blocks[bisect_left(self._last_items, (time, b"")) :][:1]:
             return block.times[bisect_left(block.times, time)] == time
         return False
 
     @property
-    def first(self) -> int:
-        """The smallest sort time of any key, such as the earliest expiry, in microseconds; 0 if the index is empty."""
+    def first(self) -> UnixMicros:
+        """The smallest sort time; 0 if the index is empty."""
         self.sort()
         return self._blocks[0].times[0] if self._blocks else 0
 
-    def time_at(self, rank: int) -> int:
-        """Returns the `rank`-th smallest of the keys' sort times, such as expiries, in microseconds.
-
-        `rank` counts from 1. Returns 0 if there is no such key.
-        """
+    def time_at(self, rank: int) -> UnixMicros:
+        """Returns the `rank`-th smallest sort time, counting from 1; 0 if there is none."""
         self.sort()
         for block in self._blocks:
             if 0 < rank <= len(block.times):
@@ -160,8 +146,8 @@ class TimeIndex:
             rank -= len(block.times)
         return 0
 
-    def until(self, time: int, limit: int) -> list[bytes]:
-        """Returns up to `limit` keys whose time is at or before `time`, in microseconds, the earliest first."""
+    def until(self, time: UnixMicros, limit: int) -> list[bytes]:
+        """Returns up to `limit` keys whose sort time is at or before `time`, the earliest first."""
         self.sort()
         found: list[bytes] = []
         for block in self._blocks:
@@ -171,11 +157,8 @@ class TimeIndex:
                 break
         return found
 
-    def take_until(self, time: int, limit: int) -> list[bytes]:
-        """Removes and returns up to `limit` keys whose sort time, such as their expiry, is at or before `time`.
-
-        The earliest come first. `time` is in microseconds.
-        """
+    def take_until(self, time: UnixMicros, limit: int) -> list[bytes]:
+        """Removes and returns up to `limit` keys whose sort time is at or before `time`, the earliest first."""
         found = self.until(time, limit)
         left = len(found)
         while left:
@@ -186,7 +169,7 @@ class TimeIndex:
         return found
 
     def sort(self) -> None:
-        """Sorts all recently added keys into the index, by their time, such as expiry or last use."""
+        """Sorts all recently added keys into the index."""
         if self._unsorted:
             items = sorted(zip(self._unsorted.values(), self._unsorted, strict=True))
             # Expiry and last-use times mostly grow, so most new keys sort last, and can be appended in bulk.
@@ -197,8 +180,8 @@ class TimeIndex:
             self._unsorted.clear()
         self._first_unsorted = NEVER
 
-    def _append(self, items: list[tuple[int, bytes]]) -> None:
-        """Appends sorted (time, key) pairs to the index. They must all come after its last sorted key."""
+    def _append(self, items: list[tuple[UnixMicros, bytes]]) -> None:
+        """Appends sorted items, which must all come after the index's last sorted item."""
         while items:
             if not self._blocks or len(self._blocks[-1].keys) >= MAX_BLOCK_LENGTH:
                 self._blocks.append(_Block(times=array("Q"), keys=[], read_times=array("Q")))
@@ -212,9 +195,8 @@ class TimeIndex:
                 block.read_times.fromlist([0] * len(appended))
             self._last_items[-1] = appended[-1]
 
-    def _insert(self, item: tuple[int, bytes]) -> None:
-        """Inserts a (time, key) pair into the block (sorted run of keys) whose range covers it. Splits a block that
-        gets too long."""
+    def _insert(self, item: tuple[UnixMicros, bytes]) -> None:
+        """Inserts an item into the block whose range covers it. Splits a block that gets too long."""
         time, key = item
         at = bisect_left(self._last_items, item)
         block = self._blocks[at]
@@ -233,9 +215,8 @@ class TimeIndex:
             self._blocks[at : at + 1] = [first, second]
             self._last_items.insert(at, (first.times[-1], first.keys[-1]))
 
-    def _find(self, key: bytes, time: int) -> tuple[int, _Block, int] | None:
-        """Finds `key`, given its sort time `time` (such as its expiry) in microseconds. Returns the number of its block
-        (sorted run of keys), the block, and its position in the block; None if no block holds it with that time."""
+    def _find(self, key: bytes, time: UnixMicros) -> tuple[int, _Block, int] | None:
+        """Returns (block number, block, position in the block) of the item (time, key); None if no block holds it."""
         at = bisect_left(self._last_items, (time, key))
         if at == len(self._blocks):
             return None
@@ -248,8 +229,7 @@ class TimeIndex:
         return (at, block, position) if block.times[position] == time else None
 
     def _on_removed(self, at: int) -> None:
-        """Updates the cached last (time, key) of block number `at`, a sorted run of keys, after a key was removed from
-        it. Deletes the block if it is empty."""
+        """Updates the last item of block number `at` after a removal, or deletes the block if it is empty."""
         block = self._blocks[at]
         if block.keys:
             self._last_items[at] = block.times[-1], block.keys[-1]
@@ -261,33 +241,21 @@ class ExpiryQueue(TimeIndex):
     """Keys ordered by the time at which the store must expire or drop them. A key is due at the next whole second."""
 
     @property
-    def first_due(self) -> int:
-        """When the earliest key is due to expire or be dropped; 0 if the queue is empty.
-
-        The time is in microseconds since the Unix epoch, rounded up to a whole second.
-        """
+    def first_due(self) -> UnixMicros:
+        """When the earliest key is due, which is at a whole second; 0 if the queue is empty."""
         return (self.first + MICROS - 1) // MICROS * MICROS
 
-    def is_due(self, now: int) -> bool:
-        """Returns whether any key may be due to expire or be dropped. Needs no lock.
-
-        `now` is in microseconds since the Unix epoch.
-        """
+    def is_due(self, now: UnixMicros) -> bool:
+        """Returns whether any key may be due to expire or be dropped. Needs no lock."""
         return self.has_until(now // MICROS * MICROS)
 
-    def take(self, now: int, limit: int) -> list[bytes]:
-        """Removes and returns up to `limit` keys that are due to expire or be dropped, the earliest first.
-
-        `now` is in microseconds since the Unix epoch.
-        """
+    def take(self, now: UnixMicros, limit: int) -> list[bytes]:
+        """Removes and returns up to `limit` keys that are due to expire or be dropped, the earliest first."""
         return self.take_until(now // MICROS * MICROS, limit)
 
 
-def _position(block: _Block, time: int, key: bytes) -> int:
-    """Returns the position at which (time, key) belongs in `block`, a run of keys sorted by time in microseconds.
-
-    The pair must not come after the block's last pair.
-    """
+def _position(block: _Block, time: UnixMicros, key: bytes) -> int:
+    """Returns the position at which the item (time, key) belongs in `block`. It must not come after the last item."""
     position = bisect_left(block.times, time)
     if block.times[position] != time or block.keys[position] >= key:
         return position

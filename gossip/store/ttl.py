@@ -6,11 +6,10 @@ Invariants:
 
 - Not a write: a TTL change never takes a new timestamp, and never changes the value.
 - Extend in place: a later expiry is set in place, because a merge of two entries with the same timestamp and node ID
-  keeps the one whose encoded attributes compare greater, as a later expiry does. Any other TTL change is a *revision*:
-  a copy of the entry that is ordered right after it (see `gossip.store.revisions`). An equal TTL changes nothing.
-- One TTL per counter: a counter has the TTL of its plain entry, the entry under its own key, and its per-node shards
-  follow (see `gossip.store.pn_counter`). A counter without a live plain entry gets an *anchor*, a plain entry with the
-  value 0. Nodes that create an anchor concurrently create the same entry.
+  keeps the one whose encoded attributes compare greater, as a later expiry does. Any other TTL change makes a revision
+  (see `gossip.store.revisions`). An equal TTL changes nothing.
+- One TTL per counter: a counter has the TTL of its plain entry, and its shards follow (see `gossip.store.pn_counter`).
+  A counter without a live plain entry gets an anchor. Nodes that create an anchor concurrently create the same entry.
 - Last use stays: a cache entry keeps its last use, so that a flush or an eviction on another node still removes it. A
   value that becomes a cache entry counts as used now.
 - Replaced expiry: a revision records when the revised entry would have expired, because a partitioned node may still
@@ -20,7 +19,7 @@ Invariants:
 
 from collections.abc import Callable
 
-from gossip.clock import MICROS
+from gossip.clock import MICROS, UnixMicros
 from gossip.store.entry import (
     MAX_REVISION,
     NEVER,
@@ -45,20 +44,16 @@ from gossip.store.revisions import ANCHOR_VALUE, anchor_base, next_revision
 from gossip.store.table import Table
 
 LEAD_MICROS = MICROS // 10
-"""Microseconds ahead of the wall clock to which a TTL change sets the timestamp of an old node's counter shard.
+"""How far ahead of the wall clock a TTL change sets the timestamp of an old node's shard.
 
-A shard holds one node's increments of a counter. A node of release 0.5 or older replaces its shard by a tombstone when
-the TTL change arrives. The copy of the shard that this node sends must beat that tombstone, even if the old node has
-just incremented again, so the lead exceeds the usual replication lag and clock skew. Only increments that the copy
-lacks are then lost.
+A node of release 0.5 or older replaces its shard by a tombstone when the TTL change arrives. The copy of the shard that
+this node sends must beat that tombstone, even if the old node has just incremented again, so the lead exceeds the usual
+replication lag and clock skew. Only increments that the copy lacks are then lost.
 """
 
 
 class BaseMissing(Exception):
-    """A counter's TTL can't be changed yet, because its start value, which holds the TTL, has not arrived.
-
-    Only the increments that peers have made on top of that value have.
-    """
+    """A counter's TTL can't be changed yet, because peers' shards have arrived, but not their base, which holds it."""
 
 
 class TtlChanger:
@@ -68,12 +63,11 @@ class TtlChanger:
         self._table = table
         self._shards = shards
 
-    def plan(self, key: bytes, visible: Entry, change: Callable[[Entry], bytes], now: int) -> Entry | None:
+    def plan(self, key: bytes, visible: Entry, change: Callable[[Entry], bytes], now: UnixMicros) -> Entry | None:
         """Returns the entry to store for a change of a key's TTL or other attributes; None if nothing would change.
 
-        `visible` is the key's entry as a client reads it (for a counter, the total), read no earlier than `now`, in
-        microseconds since the Unix epoch. `change` gets that entry and returns the wanted attributes. Stores nothing.
-        Raises BaseMissing if peers have incremented a written value that has not been replicated to this node yet.
+        `visible` is the key's entry as a client reads it (for a counter, the total), read no earlier than `now`.
+        `change` gets that entry and returns the wanted attributes. Stores nothing. Raises BaseMissing.
         """
         current, _ = split_attributes(visible.attributes)
         wanted, _ = split_attributes(change(visible._replace(attributes=current)))
@@ -88,12 +82,10 @@ class TtlChanger:
         if plain and plain.write_id == base.write_id and has_value(plain, now):
             if not unbound:
                 return self._change_plain(plain, wanted)
-            # Some nodes' increments have their own TTL. They take on the counter's only if its entry gets a new
-            # revision number (count of TTL changes). A partitioned node may hold a copy of them that never expires, so
-            # the key must leave a lasting tombstone.
+            # Unbound shards take on the counter's TTL only through a revision. A partitioned node may hold a copy of
+            # them that never expires, so the key must leave a lasting tombstone.
             return self._revise(plain, wanted, shadowed_expiry=NEVER)
-        # If some increments are marked to expire with the counter's start value, that value exists but has not arrived.
-        # So don't create a start value of 0 to hold the TTL.
+        # If some shards are bound, their base exists but has not arrived. So don't create an anchor.
         if len(unbound) < len(shards):
             raise BaseMissing
         return self._anchor(base.write_id, wanted)
@@ -121,9 +113,8 @@ class TtlChanger:
     def _change_plain(self, plain: Entry, wanted: bytes) -> Entry:
         """Returns a copy of `plain`, a key's unexpired stored entry, with the `wanted` attributes.
 
-        The copy must win merges, which compare timestamps, then node IDs, then attributes. If the new attributes
-        compare greater, as a later expiry does, that is enough. Otherwise the copy's node ID is raised by 1, so that it
-        beats `plain` but no newer write.
+        The copy must win a merge against `plain`. If the new attributes compare greater, as a later expiry does, that
+        is enough. Otherwise the copy is a revision.
         """
         old_expiry, expiry = expiry_of(plain.attributes), expiry_of(wanted)
         _, history = split_attributes(plain.attributes)
@@ -139,29 +130,26 @@ class TtlChanger:
             shadowed_expiry = max(shadowed_expiry, self._table.clock.wall() + RENEWAL_GRACE_MICROS)
         return self._revise(plain, wanted, shadowed_expiry)
 
-    def _revise(self, plain: Entry, wanted: bytes, shadowed_expiry: int) -> Entry:
-        """Returns a copy of a key's stored entry `plain` with the `wanted` attributes.
+    def _revise(self, plain: Entry, wanted: bytes, shadowed_expiry: UnixMicros) -> Entry:
+        """Returns a revision of a key's stored entry `plain`, with the `wanted` attributes.
 
-        In a merge, the copy wins against `plain`, but loses to any newer write. `shadowed_expiry` is the time until
-        which a partitioned node may still have `plain`, in microseconds since the Unix epoch. The copy records it, so
-        that the key's tombstone is kept until then.
+        It records `shadowed_expiry`, the time until which a partitioned node may still have `plain`.
         """
         number = min(revision_of(plain.attributes) + 1, MAX_REVISION)
         entry = Entry(*next_revision(plain.write_id), value=plain.value, attributes=wanted + encode_revision(number))
         attributes = entry.attributes
         if flags_of(wanted) is not None:
-            # LRU eviction needs a time of last use. A value that was not evictable so far has none, so it gets the
-            # present.
+            # A value that was no cache entry so far has no last use, so it gets the present.
             used = last_use(plain) or self._table.clock.issue()
             if last_use(entry) != used:
                 attributes = replace_last_use(attributes, used)
         return entry._replace(attributes=inherit_expiry(attributes, plain, shadowed_expiry))
 
     def _anchor(self, base: WriteId, wanted: bytes) -> Entry:
-        """Returns a start value of 0 for a counter that has none, because a counter's TTL is kept in its start value.
+        """Returns a counter's anchor, with the `wanted` attributes.
 
-        The entry has the `wanted` attributes (the TTL). `base` is the (timestamp, node ID) of the deleted or expired
-        entry after which the counter began; (0, 0) if the key had no entry.
+        `base` is the (timestamp, node ID) of the deleted or expired entry after which the counter began; (0, 0) if the
+        key had no entry.
         """
         attributes = replace_last_use(wanted, self._table.clock.issue()) + encode_revision(1)
         attributes = inherit_expiry(attributes, old=None, expiry=NEVER)
