@@ -1,7 +1,9 @@
-"""Batches: groups of pub/sub publications on their way to all nodes (see `gossip.pubsub.broker`).
+"""Batches: groups of publications on their way to all nodes (see `gossip.pubsub.broker`).
 
 A batch is stored as an entry under an internal key. So pushes and gossip rounds replicate it, and nodes of earlier
 releases pass it on.
+
+Batches and notices are the *pub/sub entries*.
 
 Invariants:
 
@@ -22,63 +24,59 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
 
-from gossip.clock import MICROS, HybridClock
+from gossip.clock import MICROS, HybridClock, MonotonicMicros
 from gossip.store.entry import Entry, entry_size
 
 BATCH, NOTICE = b"~", b"?"
-"""Type tags of the internal keys for batches of publications, and for notices, which carry a node's subscriber counts.
-The tag is the second byte of the key."""
+"""Type tags of the internal keys of batches and of notices. The tag is the second byte of the key."""
 
 MAX_CHANNEL_BYTES = 1024
 """Size limit in bytes for the name of a pub/sub channel, and for a pattern."""
 
 MAX_BATCH_BYTES = 64 * 1024
-"""Size in bytes up to which pub/sub messages are combined into one batch. A larger message gets a batch of its own."""
+"""Size in bytes up to which publications are combined into one batch. A larger publication gets its own batch."""
 
 SLOTS = 256
-"""Number of internal keys in which one node stores its batches of pub/sub messages, in rotation. At 50 batches per
-second, a key is reused after 5 s."""
+"""Number of keys in one node's ring of batches. At 50 batches per second, a key is reused after 5 s."""
 
 REORDER_TIMEOUT_MICROS = 2 * MICROS
-"""Microseconds that a node waits for a missing batch of pub/sub messages before it delivers that publisher's next
-batch. Gossip rounds bring most batches that a push has missed within this time."""
+"""How long a node waits for a missing batch before it delivers that publisher's next batch. Gossip rounds bring most
+batches that a push has missed within this time."""
 
 _RETENTION_MICROS = 10 * MICROS
-"""Microseconds for which a batch of pub/sub messages stays in the store, unless newer messages need its capacity."""
+"""How long a batch stays in the store, unless newer publications need its capacity."""
 
 _CAPACITY_DIVISOR = 16
-"""Pub/sub messages of all nodes may use 1/16 of the store's limits on bytes and entries, in addition to the map."""
+"""The pub/sub entries of all nodes may use 1/16 of the store's byte and entry limits, in addition to the map."""
 
 _KEY = re.compile(rb"\0[~?]([0-9a-f]{16}):[0-9]{0,3}")
-"""Matches the internal key of a batch of pub/sub messages, or of a node's subscriber counts: NUL, `~` for a batch or
-`?` for counts, node ID in hex (group 1), colon, and for a batch its sequence number modulo 256."""
+"""Matches the key of a pub/sub entry: NUL, the type tag, the node ID in hex (group 1), a colon, and for a batch its
+sequence number modulo `SLOTS`."""
 _BATCH_HEAD = struct.Struct(">Q?")
-"""The header of an encoded batch of pub/sub messages: its sequence number, and whether the previous batch is so recent
-that it may still be on its way to peers, so that a receiver that lacks it should wait for it."""
+"""The header of an encoded batch: (`Batch.number`, `Batch.has_recent_predecessor`)."""
 _PUBLICATION_HEAD = struct.Struct(">HI")
 """The header of each publication in a batch: the lengths in bytes of its channel name and of its data."""
 HEAD_BYTES = _BATCH_HEAD.size + _PUBLICATION_HEAD.size
-"""Bytes that a batch with one pub/sub message takes besides the channel name and the data."""
+"""Bytes that a batch with one publication takes besides the channel name and the data."""
 
 
 class Publication(NamedTuple):
-    """One pub/sub message that a client has published to a channel."""
+    """The data that a client has published, with its channel."""
 
     channel: bytes
     data: bytes
 
 
 class Batch(NamedTuple):
-    """A batch of publications that has arrived from a peer, still encoded."""
+    """A batch that has arrived from a peer, still encoded."""
 
     publisher: bytes
     """The ID of the node that wrote the batch, as 16 hex digits."""
     number: int
     has_recent_predecessor: bool
-    """Whether the publisher's previous batch was written so shortly before this batch that it may still be in
-    flight."""
+    """Whether the publisher's previous batch may still be in flight, so that a receiver should wait for it."""
     encoded: bytes
-    """The batch as the store holds it: the batch header, followed by the encoded pub/sub messages."""
+    """The batch as the store holds it: the batch header, followed by the encoded publications."""
 
     def publications(self) -> list[Publication]:
         """Decodes the batch's publications, in order. Stops at the first publication that is cut off."""
@@ -95,23 +93,23 @@ class Batch(NamedTuple):
 
 
 class Notice(NamedTuple):
-    """A peer's subscriber counts as they arrived, still encoded (see `gossip.pubsub.subscriber_counts`)."""
+    """A notice that has arrived from a peer, still encoded."""
 
     publisher: bytes
     encoded: bytes
 
 
 class _WrittenBatch(NamedTuple):
-    """A batch of this node's pub/sub messages that is in the store, and still counts against pub/sub's byte limit."""
+    """A stored batch of this node that is not yet retired."""
 
     number: int
     size: int
-    written_at: int
-    """When the batch of pub/sub messages was written to the store, in microseconds on the monotonic clock."""
+    written_at: MonotonicMicros
+    """When the batch was written to the store."""
 
 
 class Batches:
-    """Groups this node's pub/sub messages into batches, and tracks the bytes of all nodes' batches in the store.
+    """Groups this node's publications into batches, and tracks the bytes of all nodes' pub/sub entries.
 
     Not thread-safe: callers hold the store's lock.
     """
@@ -120,17 +118,16 @@ class Batches:
         self, node_id: int, clock: HybridClock, store_bytes: int, value_bytes: int, max_entries: int, skew_micros: int
     ) -> None:
         self.arrived: deque[Batch | Notice] = deque()
-        """Peers' batches of pub/sub messages and subscriber counts that the broker has not processed yet."""
+        """Peers' batches and notices that the broker has not processed yet."""
         self.notice: Callable[[], bytes] | None = None
-        """Callback that encodes this node's changed subscriber counts; it runs with the store's lock held. None if the
-        counts have not changed since they were last written."""
+        """Callback that encodes this node's notice, with the store's lock held; None if the notice has not changed
+        since it was last written."""
         self.count = 0
-        """Number of the store's entries that hold any node's pub/sub messages or subscriber counts. Tombstones don't
-        count."""
+        """Number of pub/sub entries of all nodes, not counting tombstones."""
         self.size = 0
-        """Bytes of the entries that hold any node's pub/sub messages or subscriber counts, with keys and metadata."""
+        """Bytes of the pub/sub entries of all nodes, with keys and attributes."""
         self.limit = store_bytes // _CAPACITY_DIVISOR
-        """Capacity in bytes for the pub/sub messages and subscriber counts of all nodes together."""
+        """Capacity in bytes for the pub/sub entries of all nodes together."""
         self.max_bytes = min(MAX_BATCH_BYTES, value_bytes - _BATCH_HEAD.size)
         """Size in bytes up to which publications are combined into one batch. It stays within the value size that peers
         accept."""
@@ -139,41 +136,35 @@ class Batches:
         self._own_id = b"%016x" % node_id
         self._clock = clock
         self.lifetime = skew_micros + _RETENTION_MICROS
-        """The TTL of an entry that holds a batch of pub/sub messages, in microseconds."""
+        """The TTL of a pub/sub entry, in microseconds."""
         self._size_by_node: dict[bytes, int] = {}
-        """Bytes of stored pub/sub messages and subscriber counts, by the ID of the node that wrote them."""
+        """Bytes of pub/sub entries, by the ID of the node that wrote them."""
         self._pending: deque[bytearray] = deque()
         """The batches that are not yet written to the store, oldest first, each as its encoded publications."""
         self._sealed = 0
-        """Number of unwritten batches of pub/sub messages, from the oldest on, that accept no more messages and so are
-        ready to be written to the store."""
+        """Number of pending batches, from the oldest on, that accept no more publications and are ready to write."""
         self._next_number = 1
         """The sequence number for the next batch that this node starts."""
         self._written: deque[_WrittenBatch] = deque()
-        """This node's stored batches of pub/sub messages that still count against pub/sub's byte limit, oldest
-        first."""
+        """This node's stored batches that are not yet retired, oldest first."""
         self._own_size = 0
-        """Bytes of this node's pub/sub messages that count against pub/sub's byte limit: those that wait to be written
-        to the store, and stored ones that are not yet due for removal."""
+        """Bytes of this node's publications that count against `limit`: those in `_pending` and in `_written`."""
         self._retired: list[int] = []
-        """Sequence numbers of this node's old batches of pub/sub messages, whose entries in the store are to be
-        emptied."""
-        self._last_written_at = -REORDER_TIMEOUT_MICROS
+        """Sequence numbers of this node's retired batches whose entries have yet to be emptied."""
+        self._last_written_at: MonotonicMicros = -REORDER_TIMEOUT_MICROS
 
     # Publications of this node's clients
 
     def has_capacity(self, publication: Publication) -> bool:
-        """Returns whether a pub/sub message fits into this node's share of the bytes that all nodes may use for
-        pub/sub.
+        """Returns whether a publication fits into this node's share of `limit`.
 
-        To make it fit, gives up this node's oldest stored batches of messages, but none younger than 2 s, which is how
-        long a peer waits for a missing batch.
+        To make it fit, retires this node's oldest batches, but none younger than `REORDER_TIMEOUT_MICROS`.
         """
         size = _PUBLICATION_HEAD.size + len(publication.channel) + len(publication.data)
         unwritten = len(self._pending) + (1 if self._begins_batch(size) else 0)
         slots = SLOTS - unwritten
         if len(self._written) <= slots and self.size + self._own_size + size <= self.limit:
-            # Fast path: the message fits into pub/sub's byte limit, however that limit is divided among the nodes.
+            # Fast path: the publication fits into `limit`, however that is divided among the nodes.
             return True
         others = self.size - self._size_by_node.get(self._own_id, 0)
         publishers = len(self._size_by_node.keys() | {self._own_id})
@@ -196,20 +187,17 @@ class Batches:
             self._pending[-1] += encoded
 
     def seal(self) -> int:
-        """Closes the batches of pub/sub messages that are not yet stored, so that later messages start a new batch.
-        Returns the size of the closed batches in bytes."""
+        """Closes the pending batches, so that later publications start a new batch. Returns their size in bytes."""
         self._sealed = len(self._pending)
         return sum(map(len, self._pending))
 
     @property
     def has_changes(self) -> bool:
-        """Whether there is pub/sub data to write to the store: new messages, changed subscriber counts, or empty values
-        that overwrite old messages."""
+        """Whether there are pub/sub entries to write: pending batches, retired batches, or a changed notice."""
         return bool(self._pending or self._retired or self.notice)
 
     def _begins_batch(self, size: int) -> bool:
-        """Returns whether a pub/sub message of `size` bytes must start a new batch of messages, because no batch is
-        being filled or that batch is too full."""
+        """Returns whether a publication of `size` bytes must start a new batch, as none is open or has room."""
         return len(self._pending) == self._sealed or len(self._pending[-1]) + size > self.max_bytes
 
     def _is_oldest_older_than(self, micros: int) -> bool:
@@ -221,10 +209,9 @@ class Batches:
         self._retired.append(oldest.number)
 
     def retire_old(self) -> None:
-        """Gives up this node's old batches of pub/sub messages. The next `take` returns empty values to overwrite them.
+        """Retires this node's old batches. The next `take` returns empty values to overwrite them.
 
-        A batch is old after 10 s. If pub/sub is short of bytes or keys, it is old after 2 s, which is how long a peer
-        waits for a missing batch.
+        A batch is old after `_RETENTION_MICROS`, or after `REORDER_TIMEOUT_MICROS` if bytes or keys are short.
         """
         is_over_capacity = self.size > self.limit or len(self._written) + len(self._pending) > SLOTS
         while self._is_oldest_older_than(REORDER_TIMEOUT_MICROS if is_over_capacity else _RETENTION_MICROS):
@@ -233,9 +220,8 @@ class Batches:
     def take(self) -> dict[bytes, bytes]:
         """Returns the pub/sub values that the caller must write to the store, by key.
 
-        These are an empty value to overwrite each old batch of messages, the new batches that accept no more messages,
-        and this node's subscriber counts if they have changed. New batches wait while all of this node's 256 keys for
-        batches are in use.
+        These are an empty value for each retired batch, the sealed batches, and this node's notice if it has changed.
+        Sealed batches wait while all `SLOTS` keys are in use.
         """
         now = self._clock.monotonic()
         self.retire_old()
@@ -260,11 +246,9 @@ class Batches:
     # Accounting for the stored batches and notices of all nodes
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """Updates pub/sub's size totals when a store entry with messages or subscriber counts is added, replaced or
-        removed.
+        """Updates the totals after a pub/sub entry was added, replaced or removed, and queues a peer's for delivery.
 
-        Queues a peer's entry for delivery. Pub/sub has a quota on top of the store's limits; returns the change in the
-        (bytes, entries) that are charged to this quota.
+        Returns the change in the (bytes, entries) that don't count against the store's limits.
         """
         match = _KEY.fullmatch(key)
         if not match:
@@ -288,8 +272,8 @@ class Batches:
 
     @property
     def _quota_exempt(self) -> tuple[int, int]:
-        """The (bytes, entries) of pub/sub messages and subscriber counts that don't count against the store's limits.
-        The exemption is capped, because a peer could otherwise fill the memory with pub/sub messages."""
+        """The (bytes, entries) of pub/sub entries that don't count against the store's limits. The exemption is capped,
+        because a peer could otherwise fill the memory with batches."""
         return min(self.size, self.limit), min(self.count, self._max_count)
 
 

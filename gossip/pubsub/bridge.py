@@ -1,8 +1,9 @@
-"""Carries pub/sub messages between the broker and the store, through which they reach other nodes.
+"""Carries publications between the broker and the store, through which they reach other nodes.
 
-Invariant: a subscriber should not get a message before the writes that preceded it. Pushes and gossip rounds send only
-what is in the store, so a message is kept out of the store at first. The replicator marks the queued messages (`seal`),
-sees to it that this node's earlier writes are on their way, and only then stores the messages (`write_sealed`).
+Invariant: a subscriber should not get a publication before the writes that preceded it. Pushes and gossip rounds send
+only what is in the store, so a publication is kept out of the store at first. The replicator *seals* the queued
+publications, sees to it that this node's earlier writes are on their way, and only then stores the publications
+(`write_sealed`).
 """
 
 from collections.abc import Callable
@@ -15,12 +16,12 @@ from gossip.store.store import Store
 
 
 class Bridge:
-    """Turns pub/sub messages into replicated entries of the store, and such entries back into messages. Thread-safe."""
+    """Turns publications into replicated entries of the store, and such entries back into batches. Thread-safe."""
 
     tags: tuple[bytes, ...] = (BATCH, NOTICE)
 
     def __init__(self, store: Store, on_arrival: Callable[[], None]) -> None:
-        """`on_arrival` is called when pub/sub data from peers is queued in `batches.arrived`, and must empty it."""
+        """`on_arrival` is called when peers' batches or notices are queued in `batches.arrived`, and must empty it."""
         limits = store.limits
         self.batches = Batches(
             store.node_id,
@@ -40,7 +41,7 @@ class Bridge:
     # For the broker
 
     def has_capacity_for(self, publication: Publication) -> bool:
-        """Returns whether the buffer for pub/sub messages to peers has room for a publication.
+        """Returns whether the pub/sub buffer has capacity for a publication.
 
         Raises StoreDraining while the node shuts down, or PublicationTooLong.
         """
@@ -69,15 +70,14 @@ class Bridge:
             raise StoreDraining
 
     def announce(self, encode_counts: Callable[[], bytes]) -> None:
-        """Queues this node's subscriber counts for all other nodes. They are encoded when they are sent."""
+        """Queues this node's notice for all other nodes. It is encoded when it is sent."""
         with self._store.lock:
             if not self._store.draining:
                 self.batches.notice = encode_counts
         self._wake()
 
     def retire_old_batches(self) -> None:
-        """Gives up this node's old stored pub/sub messages, which makes room for new ones within pub/sub's byte limit.
-        Call this every second."""
+        """Retires this node's old batches, which frees capacity in the pub/sub buffer. Call this every second."""
         with self._store.lock:
             self.batches.retire_old()
         if self.has_changes:
@@ -86,25 +86,23 @@ class Bridge:
     # For the replicator
 
     def start(self, wake: Callable[[], None]) -> None:
-        """Registers the replicator's `wake` callback, which must not block. It is called whenever there may be new
-        pub/sub data to replicate."""
+        """Registers the replicator's `wake`, which must not block. It is called whenever `has_changes` may be True."""
         self._wake = wake
 
     @property
     def has_changes(self) -> bool:
-        """Whether there is pub/sub data to replicate: new messages, subscriber counts, or the removal of old
-        messages."""
+        """Whether there is anything to replicate: new publications, a changed notice, or retired batches."""
         return self.batches.has_changes
 
     def seal(self) -> int:
-        """Marks the pub/sub messages queued so far as ready to be written to the store. Returns their size in bytes."""
+        """Seals the publications queued so far, for `write_sealed` to store. Returns their size in bytes."""
         with self._store.lock:
             return self.batches.seal()
 
     def write_sealed(self) -> list[bytes]:
-        """Stores the pub/sub messages that were queued before the last `seal` call, and changed subscriber counts.
+        """Stores the sealed publications and a changed notice, and empties the entries of retired batches.
 
-        Also overwrites old messages in the store with empty values. Returns the keys of all written entries.
+        Returns the keys of all written entries.
         """
         with self._store.lock:
             values = self.batches.take()
@@ -116,13 +114,13 @@ class Bridge:
     # For the store
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """Accounts for a changed pub/sub entry (a batch of publications, or a node's subscriber counts).
+        """Accounts for the changed entry of a batch or notice.
 
         Returns the change in the (bytes, entries) that don't count against the store's limits.
         """
         return self.batches.on_change(key, old, new)
 
     def after_change(self) -> None:
-        """Notifies the broker if a merge has brought publications or subscriber counts from peers."""
+        """Notifies the broker if a merge has brought batches or notices from peers."""
         if self.batches.arrived:
             self._on_arrival()

@@ -1,6 +1,6 @@
 """The pub/sub broker: delivers each publication to the subscribers of its channel, on all nodes.
 
-Publications travel between nodes in batches (`gossip.pubsub.batches`). Nodes also exchange subscriber counts
+Publications travel between nodes in batches (`gossip.pubsub.batches`), and subscriber counts in notices
 (`gossip.pubsub.subscriber_counts`).
 
 Invariants:
@@ -23,7 +23,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import groupby
 from operator import attrgetter
 
-from gossip.clock import MICROS
+from gossip.clock import MICROS, MonotonicMicros
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Notice, Publication
 from gossip.pubsub.bridge import Bridge
 from gossip.pubsub.errors import PublishBufferFull
@@ -49,8 +49,8 @@ MAX_UNREAD_BYTES = 4 * 2**20
 it has missed publications."""
 
 REORDER_BUFFER_TTL_MICROS = 300 * MICROS
-"""Microseconds for which the sequence number of a peer's last batch of pub/sub messages is remembered, to drop
-duplicates. The peer has removed its batches long before this time ends."""
+"""How long the sequence number of a peer's last batch is remembered, to drop duplicates. The peer has retired its
+batches long before this time ends."""
 
 SUBSCRIPTION_BYTES = 400
 """Upper bound in bytes on the broker's memory for one subscription, without the channel's name. The first subscription
@@ -64,16 +64,16 @@ _UNSUBSCRIBE_CHUNK = 500
 """Number of subscriptions that `unsubscribe_all` ends per acquisition of the lock, which takes about 1 ms."""
 
 _PIN_ATTEMPTS = 20
-"""Number of attempts, 0.25 s apart, to ask peers for channels' subscriber counts. A node can ask about a limited number
-of channels at once, so an attempt fails while other waiting clients use up that limit."""
+"""Number of attempts, 0.25 s apart, to pin a client's queries. An attempt fails while other waiting clients use up the
+node's limit on queries."""
 
 MAX_STALL_MICROS = 30 * MICROS
-"""Microseconds after which clients that wait for room in the pub/sub buffer get an error, if none of them has been able
-to publish. Room normally frees up within 3 s."""
+"""How long publishers wait for the pub/sub buffer before they get an error, if none of them has been able to publish.
+Capacity normally frees up within 3 s."""
 
 _POLL_SECONDS = 0.01
-"""Seconds between the longest-waiting publisher's checks for room in the pub/sub buffer. It polls, because room frees
-up without a signal: as stored messages age, and as other threads merge peers' entries."""
+"""Interval at which the longest-waiting publisher checks the pub/sub buffer. It polls, because capacity frees up
+without a signal: as batches age, and as other threads merge peers' entries."""
 
 log = logging.getLogger("gossipcar.streams")
 
@@ -87,28 +87,25 @@ class TooManyChannels(Exception):
 
 
 class Broker:
-    """Keeps the pub/sub subscriptions of this node's clients, and delivers local and remote publications to them. Safe
-    to use from any thread."""
+    """Keeps the subscriptions of this node's clients, and delivers local and remote publications. Thread-safe."""
 
     def __init__(self, store: Store, is_alone: Callable[[], bool] = lambda: False) -> None:
-        """`is_alone` returns whether the node has no peers. Without peers, publishers never wait for room in the buffer
-        for pub/sub messages to peers."""
+        """`is_alone` returns whether the node has no peers. Publishers then never wait for the pub/sub buffer."""
         self.bridge = Bridge(store, self._on_arrival)
-        """Carries publications and subscriber counts to and from peers, as entries in the store."""
+        """Carries batches and notices to and from peers, as entries in the store."""
         self._is_alone = is_alone
         self._clock = store.clock
         self._lock = threading.RLock()
         self._waiting_publishers: deque[threading.Condition] = deque()
         """FIFO queue with one condition variable for each publisher that waits for room in the pub/sub buffer."""
-        self._progress_at = 0
-        """When a blocked publisher last got room in the pub/sub buffer, in microseconds on the monotonic clock."""
+        self._progress_at: MonotonicMicros = 0
+        """When a blocked publisher last got room in the pub/sub buffer."""
         self.published = 0
         """Number of publications by this node's clients."""
         self.delivered = 0
         """Number of publications delivered to this node's clients, counted once per matching subscription."""
         self.missed_batches = 0
-        """Number of batches of pub/sub messages from peers that were skipped because they didn't arrive in time, while
-        this node had subscribers."""
+        """Number of peers' batches that were skipped for arriving too late, while this node had subscribers."""
         self._by_channel: dict[bytes, dict[Subscriber, None]] = {}
         self._by_pattern: dict[bytes, dict[Subscriber, None]] = {}
         self._patterns = PatternIndex()
@@ -116,12 +113,11 @@ class Broker:
         self._reorder_buffers: dict[bytes, ReorderBuffer] = {}
         """The reorder buffer of each peer that has published recently, by the peer's node ID in hex."""
         self._pending_buffers: dict[ReorderBuffer, None] = {}
-        """Ordered set of the per-peer reorder buffers that hold undelivered batches of pub/sub messages."""
+        """Ordered set of the reorder buffers that hold undelivered batches."""
         self._counts = SubscriberCounts(store, self.bridge, self._count_local)
 
     def tick(self) -> None:
-        """Frees old pub/sub messages, stops waiting for late ones, and resends subscriber counts. Call it each
-        second."""
+        """Retires old batches, stops waiting for late ones, and resends this node's notice. Call it each second."""
         self.bridge.retire_old_batches()
         self._on_arrival()
 
@@ -146,7 +142,7 @@ class Broker:
     def publish(self, channel: bytes, data: bytes) -> int:
         """Sends a publication to the subscribers on all nodes. Returns the number of local subscriptions that got it.
 
-        Blocks until the outgoing buffer has capacity. Raises PublicationTooLong, StoreDraining while the node shuts
+        Blocks until the pub/sub buffer has capacity. Raises PublicationTooLong, StoreDraining while the node shuts
         down, or PublishBufferFull after 30 s without progress (`MAX_STALL_MICROS`).
         """
         count = self.try_publish(channel, data)
@@ -174,7 +170,7 @@ class Broker:
             return len(self._by_channel.get(channel, ())) + sum(len(self._by_pattern[each]) for each in patterns)
 
     def must_wait(self, channel: bytes, data: bytes) -> bool:
-        """Returns whether `publish` would block now, because the outgoing buffer has no capacity for the message.
+        """Returns whether `publish` would block now, because the pub/sub buffer has no capacity for the publication.
 
         Raises PublicationTooLong, or StoreDraining while the node shuts down.
         """
@@ -195,7 +191,7 @@ class Broker:
             return self._send(Publication(channel, data))
 
     def _wait_for_capacity(self, publication: Publication, turn: threading.Condition) -> None:
-        """Blocks until the publisher is first in the queue, and its publication fits into the outgoing buffer.
+        """Blocks until the publisher is first in the queue, and its publication fits into the pub/sub buffer.
 
         `turn` is the publisher's place in the queue. Raises PublishBufferFull after 30 s without progress.
         """
@@ -298,8 +294,7 @@ class Broker:
         return len(self._by_pattern)
 
     def is_counted(self, channel: bytes) -> bool:
-        """Returns whether the peers' subscriber counts for a channel are known, so that `subscribers` need not wait for
-        them."""
+        """Returns whether the peers' counts for a channel are known, so that `subscribers` need not wait for them."""
         return self._counts.is_answered(channel)
 
     def subscribers(self, *channels: bytes) -> list[int]:
@@ -322,11 +317,9 @@ class Broker:
         return [counts.get(channel, 0) for channel in channels]
 
     def _pin_queries(self, channels: Collection[bytes]) -> None:
-        """Asks peers to keep reporting these channels' subscriber counts, and keeps other clients' requests from
-        displacing them.
+        """Asks peers for these channels' subscriber counts, and keeps other clients' queries from evicting them.
 
-        A node can ask about a limited number of channels. Retries while other clients use up that limit. Raises
-        TooManyChannels.
+        Retries while other clients use up the node's limit on queries. Raises TooManyChannels.
         """
         for _ in range(_PIN_ATTEMPTS if self._counts.can_hold(channels) else 0):
             with self._lock:
@@ -385,9 +378,9 @@ class Broker:
     # Batches and notices from peers
 
     def _on_arrival(self) -> None:
-        """Processes the pub/sub messages and subscriber counts from peers, and delivers the messages next in order.
+        """Processes the batches and notices from peers, and delivers the batches that are next in order.
 
-        Called after each merge of peers' entries that brings any, and each second.
+        Called after each merge that brings any, and each second.
         """
         arrived, now = self.bridge.batches.arrived, self._clock.monotonic()
         with self._lock:
@@ -406,9 +399,9 @@ class Broker:
                 self._deliver_pending(now)
             self._counts.tick()
 
-    def _deliver_pending(self, now: int) -> None:
-        """Delivers peers' batches of pub/sub messages to subscribers, in sequence order. Waits for a missing batch only
-        if this node has subscribers, and the undelivered batches are within pub/sub's memory quota."""
+    def _deliver_pending(self, now: MonotonicMicros) -> None:
+        """Delivers peers' batches in sequence order. Waits for a missing batch only if this node has subscribers, and
+        the undelivered batches are within the size of the pub/sub buffer."""
         has_subscribers = bool(self._by_channel or self._by_pattern)
         size = sum(len(batch.encoded) for buffer in self._pending_buffers for batch in buffer.pending.values())
         wait_for_gaps = has_subscribers and size <= self.bridge.batches.limit
@@ -428,7 +421,7 @@ class Broker:
             return ((publication,) for publication in publications)
         return (tuple(run) for _, run in groupby(publications, attrgetter("channel")))
 
-    def _drop_idle_buffers(self, now: int) -> None:
+    def _drop_idle_buffers(self, now: MonotonicMicros) -> None:
         for node_id, buffer in [*self._reorder_buffers.items()]:
             if now >= buffer.last_arrival + REORDER_BUFFER_TTL_MICROS and not buffer.pending:
                 del self._reorder_buffers[node_id]

@@ -9,38 +9,34 @@ Invariants:
 
 from collections.abc import Iterator
 
+from gossip.clock import MonotonicMicros
 from gossip.pubsub.batches import REORDER_TIMEOUT_MICROS, Batch
 
 
 class ReorderBuffer:
-    """Puts one peer's undelivered batches of pub/sub messages in order. Times are monotonic, in microseconds."""
+    """Puts one peer's undelivered batches in order."""
 
     def __init__(self) -> None:
         self.pending: dict[int, Batch] = {}
-        """A peer's batches of pub/sub messages that are not yet delivered to subscribers, by sequence number."""
-        self.last_arrival = 0
+        """The undelivered batches, by sequence number."""
+        self.last_arrival: MonotonicMicros = 0
         self._next_number = 0
-        """The sequence number of a peer's next batch of pub/sub messages to deliver; 0 before the first delivery."""
-        self._waiting_since = 0
-        """When the buffer began to wait for a peer's next batch of pub/sub messages, in monotonic microseconds."""
+        """The sequence number of the next batch to deliver; 0 before the first delivery."""
+        self._waiting_since: MonotonicMicros = 0
+        """When the buffer began to wait for the next batch."""
 
-    def add(self, batch: Batch, now: int) -> None:
-        """Buffers a batch of pub/sub messages, unless its sequence number was already delivered or skipped.
-
-        `now` is in microseconds on the monotonic clock.
-        """
+    def add(self, batch: Batch, now: MonotonicMicros) -> None:
+        """Buffers a batch, unless its sequence number was already delivered or skipped."""
         self.last_arrival = now
         if batch.number >= self._next_number:
             if not self.pending:
                 self._waiting_since = now
             self.pending[batch.number] = batch
 
-    def take(self, now: int, wait_for_gaps: bool) -> Iterator[tuple[Batch, int]]:
-        """Removes and yields a peer's batches of pub/sub messages by sequence number, each with the number of missing
-        batches skipped before it.
+    def take(self, now: MonotonicMicros, wait_for_gaps: bool) -> Iterator[tuple[Batch, int]]:
+        """Removes and yields the batches in order, each with the number of missing batches skipped before it.
 
-        With `wait_for_gaps`, stops at a missing batch that may still be in flight, for up to 2 s
-        (`REORDER_TIMEOUT_MICROS`). `now` is in microseconds on the monotonic clock.
+        With `wait_for_gaps`, stops at a missing batch that may still be in flight, for up to `REORDER_TIMEOUT_MICROS`.
         """
         while self.pending:
             number = min(self.pending)

@@ -1,8 +1,8 @@
 """Counts the subscribers of a pub/sub channel across all nodes (see `gossip.pubsub.broker`).
 
-A *query* is a channel whose subscriber count a client has asked for. Each node replicates a *notice*, which lists its
-own queries, and its subscriber counts for the queries of all nodes. An item of a notice is `_ITEM` followed by the
-channel's name. Readers ignore an incomplete item at the end.
+A *query* is a channel whose subscriber count a client has asked for. It is *pinned* while a client waits for the count.
+A node's notice lists its own queries, and its subscriber counts for the queries of all nodes. An *item* of a notice is
+`_ITEM` followed by the channel's name. Readers ignore an incomplete item at the end.
 
 Invariants:
 
@@ -19,57 +19,56 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 
-from gossip.clock import MICROS
+from gossip.clock import MICROS, MonotonicMicros
 from gossip.pubsub.batches import Notice
 from gossip.pubsub.bridge import Bridge
 from gossip.store.store import Store
 
 ANSWER_SECONDS = 0.25
-"""Seconds that the first request for a channel's subscriber count waits for peers to report their counts."""
+"""How long a new query waits for peers to report their counts."""
 
 QUERY_TTL_MICROS = 600 * MICROS
-"""Microseconds for which nodes keep reporting a channel's subscriber count after a client last asked for it."""
+"""How long a query lasts after a client last asked for its count."""
 
 MAX_QUERIES = 1000
-"""Limit on the channels whose subscriber counts one node tracks for its clients. Beyond it, the least recently queried
-channel is evicted."""
+"""Limit on one node's queries. Beyond it, the least recently used query is evicted."""
 
 MAX_NOTICE_BYTES = 256 * 1024
-"""Size limit in bytes for the subscriber counts that a node sends to its peers. They cover the channels that any node
-asks about, so the limit is four times what one node may ask for. Release 0.5.0 truncates them at 64 KiB at most."""
+"""Size limit for a notice. A notice covers the queries of all nodes, so the limit is four times what one node may
+query. Release 0.5.0 truncates notices at 64 KiB at most."""
 
 ANNOUNCE_INTERVAL_MICROS = 3 * MICROS
-"""Interval in microseconds at which a node resends its subscriber counts, so that they don't expire at its peers."""
+"""Interval at which a node resends its notice, so that the notice doesn't expire at its peers."""
 
 NOTICE_TTL_MICROS = 10 * MICROS
-"""Microseconds after a peer's last report of its subscriber counts at which its subscribers are no longer counted."""
+"""Time after a peer's last notice at which its subscribers are no longer counted."""
 
 _ITEM = struct.Struct(">H?I")
-"""The header of one channel's record in the subscriber counts that a node sends to its peers: the length of the
-channel's name, whether the node asks for the channel's count, and the number of subscribers at that node."""
+"""The header of an item: the length of the channel's name, whether the channel is a query of the notice's node, and the
+number of subscribers at that node."""
 
 ITEM_BYTES = _ITEM.size
-"""Bytes that one channel takes in the subscriber counts that a node sends to its peers, without the channel's name."""
+"""Bytes that an item takes without the channel's name."""
 
 
 class _Query(NamedTuple):
-    """When clients first and last asked for a channel's subscriber count, in microseconds on the monotonic clock."""
+    """When clients first and last asked for a channel's subscriber count."""
 
-    first_asked_at: int
-    last_asked_at: int
+    first_asked_at: MonotonicMicros
+    last_asked_at: MonotonicMicros
 
 
 class _PeerNotice(NamedTuple):
-    """A peer's latest report, decoded: the channels whose subscriber counts it asks for, and its own counts."""
+    """A peer's latest notice, decoded."""
 
     queries: frozenset[bytes]
     counts: dict[bytes, int]
     is_truncated: bool
-    arrived_at: int
+    arrived_at: MonotonicMicros
 
 
 class SubscriberCounts:
-    """Exchanges per-channel subscriber counts with peers, for the channels whose count a client has asked for."""
+    """Keeps this node's queries, and exchanges notices with peers."""
 
     def __init__(self, store: Store, bridge: Bridge, count_local: Callable[[bytes], int]) -> None:
         """`count_local` returns how many subscribers a channel has at this node."""
@@ -77,46 +76,38 @@ class SubscriberCounts:
         self._clock = store.clock
         self._count_local = count_local
         self.max_query_bytes = bridge.batches.max_bytes - 1
-        """Limit in bytes on the list of channels whose subscriber counts this node asks its peers for: each takes its
-        name plus 7 bytes. Release 0.5.0 truncates the list at the size of a batch of pub/sub messages, and a list of
-        exactly that size looks truncated, so the limit is one byte less."""
+        """Limit on the items of this node's queries together. Release 0.5.0 truncates a notice at the size of a batch,
+        and a notice of exactly that size looks truncated, so the limit is one byte less."""
         self.max_bytes = min(MAX_NOTICE_BYTES, store.limits.value_bytes)
-        """Size in bytes at which this node truncates the subscriber counts that it sends to its peers."""
+        """Size at which this node truncates its notice."""
         self._queries: dict[bytes, _Query] = {}
-        """The channels whose subscriber counts this node's clients have asked for, the least recently queried first."""
+        """This node's queries, the least recently used first."""
         self._pinned: Counter[bytes] = Counter()
-        """For each channel: the number of clients that wait for its subscriber count, which keeps it from eviction."""
+        """For each pinned query, the number of clients that wait for its count."""
         self._peers: dict[bytes, _PeerNotice] = {}
-        """The latest subscriber counts that each peer has reported, by the peer's node ID in hex."""
+        """The latest notice of each peer, by the peer's node ID in hex."""
         self._cluster_queries: set[bytes] = set()
-        """The channels whose subscriber counts are queried by this node or by any peer."""
+        """The queries of this node and of all peers."""
         self._items: dict[bytes, bytes] = {}
-        """The encoded subscriber counts that this node sends to its peers, by channel. A list that is too long is cut
-        off at the end, so the channels whose counts this node's clients have asked for come first."""
+        """The items of this node's notice, by channel. Its own queries come first, because truncation cuts the end."""
         self._is_leaving = False
         self._announced_at = self._checked_at = 0
 
     # Queries of this node's clients
 
     def can_hold(self, channels: Collection[bytes]) -> bool:
-        """Returns whether this node can ask its peers for the subscriber counts of all these channels at once, within
-        the limits on the number of channels and the total length of their names."""
+        """Returns whether these channels, as queries, fit `MAX_QUERIES` and `max_query_bytes` all at once."""
         return len(channels) <= MAX_QUERIES and _size(channels) <= self.max_query_bytes
 
     def is_answered(self, channel: bytes) -> bool:
-        """Returns whether peers have had time to report a channel's subscriber count, since a client first asked this
-        node for that count.
-
-        Needs no lock.
-        """
+        """Returns whether the channel has been a query for long enough that peers could answer. Needs no lock."""
         query = self._queries.get(channel)
         return query is not None and self._clock.monotonic() >= query.first_asked_at + ANSWER_SECONDS * MICROS
 
     def pin(self, channels: Collection[bytes]) -> bool:
-        """Asks peers for the subscriber counts of distinct channels, and keeps tracking these channels until `unpin`.
+        """Makes distinct channels queries of this node, and keeps them from eviction until `unpin`.
 
-        Returns False and changes nothing if these and the already pinned channels would exceed the limits on the number
-        of tracked channels or the total length of their names.
+        Returns False and changes nothing if these and the already pinned queries would exceed the limits of `can_hold`.
         """
         if not self.can_hold({*self._pinned, *channels}):
             return False
@@ -131,15 +122,11 @@ class SubscriberCounts:
         return True
 
     def unpin(self, channels: Collection[bytes]) -> None:
-        """Notes that one client no longer waits for these channels' subscriber counts. Once none does, this node may
-        stop asking peers about them, to make room for other channels."""
+        """Notes that one client no longer waits for these queries. Once none does, they may be evicted."""
         self._pinned -= Counter(channels)
 
     def count_remote(self, channel: bytes) -> int | None:
-        """Returns the number of a channel's subscribers at all peers.
-
-        Returns None if a peer's list of subscriber counts was truncated, and so may lack the channel.
-        """
+        """Returns a channel's number of subscribers at all peers; None if a truncated notice lacks the channel."""
         total = 0
         for peer in self._peers.values():
             if peer.is_truncated and channel not in peer.counts:
@@ -148,10 +135,7 @@ class SubscriberCounts:
         return total
 
     def _evict_queries(self) -> None:
-        """Stops tracking the subscriber counts of the least recently used channels, until the rest fit the limits.
-
-        Channels whose count a client is waiting for are kept.
-        """
+        """Evicts the least recently used queries that are not pinned, until the rest fit the limits."""
         size = _size(self._queries)
         for channel in [*self._queries]:
             if len(self._queries) <= MAX_QUERIES and size <= self.max_query_bytes:
@@ -163,9 +147,9 @@ class SubscriberCounts:
     # Changes of subscriptions, notices of peers, and timers
 
     def on_count_change(self, channel: bytes) -> None:
-        """Updates the subscriber count that peers are sent, after a channel has gained or lost a local subscriber.
+        """Updates this node's notice after a channel has gained or lost a local subscriber.
 
-        Does nothing unless some node has asked for the channel's count. Takes constant time.
+        Does nothing unless the channel is a query of some node. Takes constant time.
         """
         if channel in self._cluster_queries:
             if item := self._encode_item(channel):
@@ -175,20 +159,16 @@ class SubscriberCounts:
             self._announce()
 
     def on_notice(self, notice: Notice) -> None:
-        """Stores `notice`, a peer's subscriber counts and the channels whose counts the peer asks for.
-
-        If those channels have changed, updates the counts that this node sends to its peers.
-        """
+        """Stores a peer's notice. If the peer's queries have changed, updates this node's notice."""
         old = self._peers.get(notice.publisher)
         new = self._peers[notice.publisher] = self._decode(notice.encoded)
         if new.queries != (old.queries if old else frozenset()):
             self._rebuild()
 
     def tick(self) -> None:
-        """Forgets the channels whose subscriber count no client has asked for lately, and peers' outdated counts.
-        Resends this node's counts to its peers when due. Call it each second."""
+        """Drops expired queries and peers' expired notices, and resends this node's when due. Call it each second."""
         now = self._clock.monotonic()
-        # This method is also called whenever pub/sub data arrives from peers, so limit the work to twice a second.
+        # This method is also called whenever batches or notices arrive, so limit the work to twice a second.
         if now < self._checked_at + MICROS // 2:
             return
         self._checked_at, before = now, len(self._peers) + len(self._queries)
@@ -209,7 +189,7 @@ class SubscriberCounts:
     # Encoding
 
     def _rebuild(self) -> None:
-        """Re-encodes this node's subscriber counts for the channels that any node asks for; sends them if changed."""
+        """Re-encodes the items of this node's notice for the queries of all nodes, and sends the notice if changed."""
         self._cluster_queries = set(self._queries).union(*(peer.queries for peer in self._peers.values()))
         channels = (*self._queries, *sorted(self._cluster_queries - self._queries.keys()))
         items = {channel: item for channel in channels if (item := self._encode_item(channel))}
@@ -218,10 +198,7 @@ class SubscriberCounts:
             self._announce()
 
     def _encode_item(self, channel: bytes) -> bytes:
-        """Returns one channel's record in the subscriber counts that this node sends to its peers.
-
-        The record is empty if this node neither asks for the channel's count nor has subscribers to report.
-        """
+        """Returns a channel's item; empty if this node neither queries the channel nor has subscribers to report."""
         is_queried = channel in self._queries
         count = 0 if self._is_leaving else self._count_local(channel)
         return _ITEM.pack(len(channel), is_queried, count) + channel if is_queried or count else b""
@@ -231,15 +208,14 @@ class SubscriberCounts:
         self._bridge.announce(self._encode)
 
     def _encode(self) -> bytes:
-        """Returns the subscriber counts that this node sends to its peers, encoded and truncated to `max_bytes`.
+        """Returns this node's notice, encoded and truncated to `max_bytes`.
 
-        The replicator calls this without the lock of `Broker`, which is safe because copying the dict of counts is
-        atomic.
+        The replicator calls this without the lock of `Broker`, which is safe because copying `_items` is atomic.
         """
         return b"".join(self._items.copy().values())[: self.max_bytes]
 
     def _decode(self, encoded: bytes) -> _PeerNotice:
-        """Decodes the subscriber counts that a peer has sent, up to the first channel whose record is cut off."""
+        """Decodes a peer's notice, up to the first item that is cut off."""
         queries: set[bytes] = set()
         counts: dict[bytes, int] = {}
         at = 0
@@ -252,8 +228,8 @@ class SubscriberCounts:
             counts[name] = count
             if is_queried:
                 queries.add(name)
-        # Truncation exactly between two channels can't be seen in the data. So a list of subscriber counts that exactly
-        # fills a size limit also counts as truncated.
+        # Truncation exactly between two items can't be seen in the data. So a notice that exactly fills a size limit
+        # also counts as truncated.
         is_truncated = at < len(encoded) or at in (self._bridge.batches.max_bytes, self.max_bytes)
         return _PeerNotice(
             queries=frozenset(queries), counts=counts, is_truncated=is_truncated, arrived_at=self._clock.monotonic()

@@ -1,12 +1,12 @@
 """Keeps deleted keys from returning with a node that was disconnected for too long.
 
-Nodes drop tombstones after `TOMBSTONE_TTL`, and earlier if there are many. A node that was disconnected for longer may
-still have values that the others deleted, and no tombstone is left to correct it. Such a node is *stale*.
+Nodes drop tombstones after `TOMBSTONE_TTL`, and earlier if there are many. A node that was disconnected for longer is
+stale: it may still have values that the others deleted, and no tombstone is left to correct it.
 
-Nodes detect staleness from the metadata that each message has about its sender:
-
-- its *sync window*: it knows all deletes from `since` until its last sync, `until`;
-- its *GC watermark*: the time up to which it has dropped tombstones.
+Nodes detect staleness from the metadata that each message has about its sender: its GC watermark, and its *sync
+window*. The sender knows all deletes from the window's `since` until its last sync, `until`. A sync is *recent* if
+peers still have the tombstones of all deletes since then. A node is *new* while it has met only nodes that have just
+started, like itself.
 
 A node is stale compared with a peer if its last sync was before the deletes that the peer still remembers. But if that
 sync was before the peer's whole window, the peer belongs to a younger cluster, which can't tell what was deleted.
@@ -39,72 +39,61 @@ import threading
 import time
 from collections.abc import Callable
 
-from gossip.clock import MICROS
+from gossip.clock import MICROS, MonotonicSeconds, UnixMicros
 from gossip.store.store import Store
 from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.wire.messages import SyncWindow
 
 STALE_AFTER = 3 / 4
-"""Fraction of the tombstone lifetime after which a node without a sync is stale: it may have missed deletes. The
-remainder is a margin for clock skew, and for deletes that had not reached every node."""
+"""Fraction of the tombstone lifetime after which a node without a sync is stale. The remainder is a margin for clock
+skew, and for deletes that had not reached every node."""
 
 GRACE_SECONDS = 60.0
-"""Seconds for which a new or long-disconnected node looks for a peer whose last sync is too recent for it to have
-missed deletes. If it meets only nodes like itself, it then assumes that they are the whole cluster, and that syncing
-with them brings it up to date."""
+"""Length of the grace period, in which a new or long-disconnected node looks for a peer with a recent sync."""
 
 
 class StalenessGuard:
-    """Keeps this node's sync window (the period in which it has seen all deletes), and decides whether this node or a
-    peer was disconnected for so long that it may hold deleted keys. Safe to use from any thread."""
+    """Keeps this node's sync window, and decides whether this node or a peer is stale. Safe to use from any thread."""
 
-    def __init__(self, store: Store, bootstrap: Bootstrap, now: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, store: Store, bootstrap: Bootstrap, now: Callable[[], MonotonicSeconds] = time.monotonic
+    ) -> None:
         self.window = SyncWindow(store.clock.wall(), 0)
-        """From when to when this node is sure to have received every delete made in the cluster: from its own start (or
-        an earlier one adopted from a peer) until its last complete sync."""
-        self.own_until = 0
-        """The timestamp, in microseconds, up to which this node's own writes are known to have reached a peer."""
+        """This node's sync window: from its own start, or one adopted from a peer, until its last complete sync."""
+        self.own_until: UnixMicros = 0
+        """The timestamp up to which this node's own writes are known to have reached a peer."""
         self._store = store
         self._now = now
         self._bootstrap = bootstrap
         self._lock = threading.Lock()
         self._is_new = True
-        """Whether this node has met only nodes that, like itself, have just started. While so, it reports its last sync
-        time as 0, for up to `GRACE_SECONDS` after its first sync, in case a longer-running peer turns up."""
-        self._grace_started_at: float | None = None
-        """Start of the grace period, in monotonic seconds: the first sync in which both nodes were new or long
-        disconnected. During the period, such syncs don't mark this node as up to date with deletes. None outside it."""
+        """Whether this node is new. It then announces its last sync as 0, for up to `GRACE_SECONDS` after its first
+        sync, in case a longer-running peer turns up."""
+        self._grace_started_at: MonotonicSeconds | None = None
+        """Start of the grace period, at the first sync of two new or long-disconnected nodes; None outside it."""
         self._recent_micros = int(STALE_AFTER * store.tombstones.min_lifetime)
-        """A node whose last sync is at most this many microseconds old can still learn of every delete since then,
-        because peers keep tombstones for longer. This is assumed even if a full store has dropped some sooner."""
-        # The wait for an up-to-date peer is capped below the tombstones' minimum lifetime. This node's syncs are not
-        # announced during the wait, so a longer one could make it seem to have missed deletes whose tombstones are
-        # gone.
+        """The age up to which a sync is recent. This holds even if a full store has shed younger tombstones."""
+        # The grace period is capped below the tombstones' minimum lifetime. This node's syncs are not announced during
+        # the period, so a longer one could make it seem stale.
         self._grace_seconds = min(GRACE_SECONDS, self._recent_micros / MICROS)
 
     def announced(self) -> SyncWindow:
-        """Returns the sync window to send to peers: the period in which this node has seen all deletes.
+        """Returns the sync window to send to peers. Its `until` is 0 while this node is new, until the grace period
+        ends.
 
-        Its end, `until`, is 0 while this node has just started and still looks for a longer-running peer.
-
-        Call it before reading the entries for a message. Otherwise this node might discard those entries as outdated in
+        Call it before reading the entries for a message. Otherwise this node might drop those entries as stale in
         between, and send them with its renewed window, so that the peer would trust them.
         """
         is_hidden = self._is_new and not self._grace_period_is_over()
         return self.window._replace(until=0) if is_hidden else self.window
 
-    def on_peer_window(self, theirs: SyncWindow, gc_watermark: int = 0) -> bool:
-        """Checks whether this node may have missed deletes whose tombstones a peer has dropped.
+    def on_peer_window(self, theirs: SyncWindow, gc_watermark: UnixMicros = 0) -> bool:
+        """Returns whether this node is stale compared with a peer that has this sync window and GC watermark.
 
-        `theirs` is the peer's sync window, the period in which it has seen all deletes. `gc_watermark` is the time, in
-        microseconds, up to which it has dropped tombstones.
-
-        If this node may have missed deletes, drops its old entries, restarts the bootstrap and returns True. A new node
-        adopts the peer's window.
+        If so, drops this node's old entries and restarts the bootstrap. A new node adopts the peer's window.
         """
         if not self._is_new and self._is_recent(self.window):
-            # Fast path, taken for almost every message: this node synced recently, so peers still have the tombstones
-            # of any deletes that it has missed. False means that it keeps its entries.
+            # Fast path, taken for almost every message: a node with a recent sync is not stale.
             return False
         with self._lock:
             own, theirs = self.window, self._limit_to_clock(theirs)
@@ -123,15 +112,13 @@ class StalenessGuard:
             return False
 
     def _is_recent(self, window: SyncWindow) -> bool:
-        """Returns whether a node's last sync, the end of `window`, is so recent that peers still have the tombstones of
-        all deletes that the node has missed."""
+        """Returns whether the last sync of the node with this sync window is recent."""
         return window.until >= self._store.clock.wall() - self._recent_micros
 
-    def _is_behind(self, theirs: SyncWindow, gc_watermark: int) -> bool:
-        """Returns whether this node may have missed deletes whose tombstones a peer has dropped.
+    def _is_behind(self, theirs: SyncWindow, gc_watermark: UnixMicros) -> bool:
+        """Returns whether this node is stale compared with a peer that has this sync window and GC watermark.
 
-        The peer has seen all deletes in the period `theirs`, and has dropped tombstones up to `gc_watermark`
-        (microseconds). If each node may lack deletes of the other, only the node that synced earlier is behind.
+        If each node may lack deletes of the other, only the node that synced earlier is stale.
         """
         own, own_gc_watermark = self.window, self._store.tombstones.gc_watermark
         return self._may_lack_deletes(own, theirs, gc_watermark) and (
@@ -141,22 +128,17 @@ class StalenessGuard:
     def _adopt_window(self, window: SyncWindow) -> None:
         self.window, self._is_new, self._grace_started_at = window, False, None
 
-    def is_stale(self, theirs: SyncWindow, gc_watermark: int = 0) -> bool:
-        """Returns whether a peer may have missed deletes whose tombstones this node has dropped.
-
-        `theirs` is the period in which the peer has received every delete; it ends at the peer's last sync. This node
-        has dropped tombstones up to `gc_watermark` (microseconds).
-        """
+    def is_stale(self, theirs: SyncWindow, gc_watermark: UnixMicros = 0) -> bool:
+        """Returns whether a peer with the sync window `theirs` is stale. `gc_watermark` is this node's."""
         if self._is_recent(theirs):
             return False
         own = self._limit_to_clock(self.window)
         return theirs.until < own.until and self._may_lack_deletes(theirs, own, gc_watermark)
 
-    def on_in_sync(self, theirs: SyncWindow, started: int) -> None:
-        """Extends this node's sync window, the period in which it has seen all deletes, after a complete sync.
+    def on_in_sync(self, theirs: SyncWindow, started: UnixMicros) -> None:
+        """Extends this node's sync window after a complete sync with a peer whose window is `theirs`.
 
-        `theirs` is the peer's window. `started` is this node's latest timestamp, in microseconds, when the sync began:
-        the peer got all of this node's writes up to then.
+        `started` is this node's latest timestamp when the sync began: the peer got all of its writes up to then.
         """
         with self._lock:
             wall = self._store.clock.wall()
@@ -178,15 +160,14 @@ class StalenessGuard:
         return self._grace_started_at is not None and self._now() - self._grace_started_at >= self._grace_seconds
 
     def _limit_to_clock(self, window: SyncWindow) -> SyncWindow:
-        """Returns a node's sync window with its end, the time of its last sync, capped at this node's wall clock. An
-        end in the future comes from a wrong clock, and would make other nodes seem to have missed deletes."""
+        """Returns a sync window with its end capped at this node's wall clock. An end in the future comes from a wrong
+        clock, and would make other nodes seem stale."""
         now = self._store.clock.wall()
         return window if window.until <= now else window._replace(until=now)
 
-    def _may_lack_deletes(self, one: SyncWindow, other: SyncWindow, gc_watermark: int) -> bool:
-        """Returns whether the node with the window `one` may have missed deletes whose tombstones the node with the
-        window `other` has dropped. A window is the period in which a node has seen all deletes. `gc_watermark` is the
-        time, in microseconds, up to which the other node has dropped tombstones."""
+    def _may_lack_deletes(self, one: SyncWindow, other: SyncWindow, gc_watermark: UnixMicros) -> bool:
+        """Returns whether the node with the sync window `one` may have missed deletes whose tombstones the node with
+        the window `other` has dropped. `gc_watermark` is that of the other node."""
         tombstones = self._store.tombstones
         # No tombstone is dropped before its minimum lifetime, so a peer's GC watermark beyond that age limit comes from
         # a wrong clock.
