@@ -1,6 +1,6 @@
 # An application with three pods that share a map through Gossipcar. To use it for your own application, replace the
 # container `app`, and the name `gossipcar-example` everywhere. You need Kubernetes 1.29 or newer, for native sidecars.
-# The README has a shorter way, which also sets a peer secret. deploy/kustomize/base renders the same objects.
+# The README has a shorter block to paste, which also sets a peer secret. deploy/kustomize/base renders the same pods.
 apiVersion: v1
 kind: Service
 metadata:
@@ -46,7 +46,8 @@ metadata:
 spec:
   # Three copies of the map: one can fail while another is replaced.
   replicas: 3
-  # A new pod is ready after its bootstrap. Ten more gossip rounds deliver the writes that the bootstrap missed.
+  # Optional, like the strategy below: Kubernetes' defaults keep the map, too. These settings also cover a rollback to
+  # releases before 0.4, whose bootstrap may miss the latest writes.
   minReadySeconds: 10
   strategy:
     type: RollingUpdate
@@ -141,6 +142,9 @@ spec:
             # The memcached port, for this pod only: localhost:11211.
             # - name: MEMCACHED_PORT
             #   value: "11211"
+            # The last pod that stops waits up to 25 s for a new one. With a single replica, turn this on.
+            # - name: WAIT_FOR_SUCCESSOR
+            #   value: "on"
             # 64 MiB of keys and values. If you change it, change the memory limit below, too.
             - name: MAX_STORE_BYTES
               value: "67108864"
@@ -179,8 +183,8 @@ spec:
             requests:
               # An idle node needs under 1 percent of a core. No CPU limit, because throttling would add latency.
               cpu: 50m
-              # Enough for a small map. docs/sizing.md has the memory for each size.
-              memory: 128Mi
+              # Enough for a full map of sessions. A machine that is short of memory evicts pods above their request first.
+              memory: 256Mi
             limits:
               # 7 x MAX_STORE_BYTES + 64 MiB: enough for a full map, also after a network partition. If you raise
               # MAX_STORE_BYTES, raise this, too.

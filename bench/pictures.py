@@ -84,10 +84,10 @@ def update() -> Picture:
     """Returns the timeline of a rolling update of two pods."""
     picture = Picture(760, 250, "A rolling update: a new pod copies the map before an old one stops")
     pods = (
-        ("old pod 1", ((110, 330, "has the map", "a"), (330, 415, "handoff", "b"))),
-        ("old pod 2", ((110, 595, "has the map", "a"), (595, 680, "handoff", "b"))),
-        ("new pod 1", ((150, 230, "bootstrap", "b"), (230, 740, "has the map", "a"))),
-        ("new pod 2", ((415, 495, "bootstrap", "b"), (495, 740, "has the map", "a"))),
+        ("old pod 1", ((110, 290, "has the map", "a"), (290, 375, "handoff", "b"))),
+        ("old pod 2", ((110, 520, "has the map", "a"), (520, 605, "handoff", "b"))),
+        ("new pod 1", ((190, 290, "bootstrap", "b"), (290, 740, "has the map", "a"))),
+        ("new pod 2", ((420, 520, "bootstrap", "b"), (520, 740, "has the map", "a"))),
     )
     for row, (name, periods) in enumerate(pods):
         y = 30 + 45 * row
@@ -95,9 +95,6 @@ def update() -> Picture:
         for start, end, what, kind in periods:
             picture.box(start, y, end - start - 2, 30, kind)
             picture.text((start + end) / 2, y + 20, what, "middle small on")
-    for ready, stop in ((230, 330), (495, 595)):
-        picture.line((ready, 212), (stop, 212), arrow=True)
-        picture.text((ready + stop) / 2, 230, "10 s", "middle small")
     picture.text(740, 230, "time →", "end small")
     return picture
 

@@ -43,6 +43,30 @@ groups:
           summary: "{{ $labels.instance }} syncs with no peer"
           description: Writes to this node don't reach other nodes, and are lost if it stops.
           runbook_url: docs/runbook.md#gossipcarnopeers
+      - alert: GossipcarPeerPortClosed
+        # A network policy leaves open connections alone, so replication may work until the next rollout. But each
+        # node keeps opening new ones for gossip. If the policy shuts Prometheus out, too, only `up` shows it.
+        expr: |
+          sum without (kind) (increase(gossipcar_faults_total{kind="peer not reachable"}[2m])) > 0
+            or up{instance=~".+:4674[78]"} == 0
+            or up == 0 and on (job, instance) last_over_time(gossipcar_build_info[1d])
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Connections to or from {{ $labels.instance }} keep failing"
+          description: If a network policy blocks the peer port, the next rollout loses the map.
+          runbook_url: docs/runbook.md#gossipcarpeerportclosed
+      - alert: GossipcarStartedWithoutMap
+        # The metric stays at 1 if the peers never return, so the alert ends after an hour.
+        expr: gossipcar_bootstrap_incomplete == 1 and time() - process_start_time_seconds < 3600
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has started without the map of its peers"
+          description: Pause the rollout, if one is running. The map is lost when the last old pod stops.
+          runbook_url: docs/runbook.md#gossipcarstartedwithoutmap
       - alert: GossipcarStoreNearlyFull
         expr: |
           (gossipcar_store_bytes - gossipcar_cache_bytes - (gossipcar_store_tombstone_bytes or 0 * gossipcar_store_bytes))

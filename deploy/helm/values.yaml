@@ -2,7 +2,9 @@
 
 image: gossipcar:latest
 
-# Name of the headless Service, and so of the map. Empty means `<release>-peers`. Changing it loses the map.
+# Name of the headless Service, and so of the map; it may be a template. Changing it loses the map. Empty means
+# `<release>-peers`, which all charts of a release share. For a new chart, set
+# "{{ .Release.Name }}-{{ .Chart.Name }}-peers".
 serviceName: ""
 
 # An existing Secret whose key `secret` holds the peer secret. Empty means no secret: nodes then admit the pods that the
@@ -20,6 +22,18 @@ env:
 resources:
   requests:
     cpu: 50m
-    memory: 128Mi
+    memory: 256Mi
   limits:
     memory: 512Mi
+
+# Meets the pod security standard `restricted`. It names no user, because OpenShift chooses one. If your pod has
+# `runAsUser: 0`, add `runAsUser: 65532`.
+securityContext:
+  runAsNonRoot: true
+  seccompProfile:
+    type: RuntimeDefault
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop:
+      - ALL

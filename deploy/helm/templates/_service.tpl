@@ -1,6 +1,6 @@
 {{/* The name of the headless Service, and so of the map. Release names may have dots, but Service names may not. */}}
 {{- define "gossipcar.serviceName" -}}
-{{ .Values.gossipcar.serviceName | default (printf "%s-peers" .Release.Name | replace "." "-") }}
+{{ tpl (.Values.gossipcar.serviceName | default "{{ .Release.Name }}-peers") . | replace "." "-" }}
 {{- end }}
 
 {{/* The pod label by which the Service selects the nodes of this release. */}}
@@ -23,4 +23,21 @@ spec:
     - name: peers
       port: 46747
       protocol: TCP
+{{- end }}
+
+{{/* Lets a drain evict one pod of the map at a time. Leave it out if another budget selects the pods. */}}
+{{- define "gossipcar.podDisruptionBudget" -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "gossipcar.serviceName" . }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "gossipcar.podLabels" . | nindent 6 }}
+    {{- /* Kubernetes can't compute a budget that selects the pod of a Job, and then allows no eviction. */}}
+    matchExpressions:
+      - key: batch.kubernetes.io/job-name
+        operator: DoesNotExist
 {{- end }}

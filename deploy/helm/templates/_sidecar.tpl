@@ -1,6 +1,23 @@
 {{/* The sidecar, as the first item of `initContainers`. Comments in k8s-deploy.yaml explain its lines. */}}
 {{- define "gossipcar.sidecar" -}}
-{{- $values := .Values.gossipcar -}}
+{{ include "gossipcar.container" (dict "root" . "env" dict) }}
+{{- end }}
+
+{{/* The sidecar of a Job or CronJob. No pod replaces a finished one, so it waits for no successor. */}}
+{{- define "gossipcar.jobSidecar" -}}
+{{ include "gossipcar.container" (dict "root" . "env" (dict "WAIT_FOR_SUCCESSOR" "off")) }}
+{{- end }}
+
+{{/* The sidecar of a hook. Helm runs pre-install hooks before it creates the Service, so the node starts without it. */}}
+{{- define "gossipcar.hookSidecar" -}}
+{{- $env := dict "WAIT_FOR_SUCCESSOR" "off" -}}
+{{- if .Release.IsInstall }}{{ $_ := set $env "BOOTSTRAP_POLICY" "best-effort" }}{{ end -}}
+{{ include "gossipcar.container" (dict "root" . "env" $env) }}
+{{- end }}
+
+{{/* The container of all three. `root` is the chart's context, and `env` has settings that override its values. */}}
+{{- define "gossipcar.container" -}}
+{{- $values := .root.Values.gossipcar -}}
 {{- $env := dict
   "SERVICE_DNS_NAME" "$(MY_SERVICE_NAME).$(MY_POD_NAMESPACE).svc"
   "CLUSTER_NAME" "$(MY_POD_NAMESPACE)/$(MY_SERVICE_NAME)"
@@ -12,7 +29,7 @@
   restartPolicy: Always
   env:
     - name: MY_SERVICE_NAME
-      value: {{ include "gossipcar.serviceName" . }}
+      value: {{ include "gossipcar.serviceName" .root }}
     - name: MY_POD_NAMESPACE
       valueFrom:
         fieldRef:
@@ -25,7 +42,7 @@
       valueFrom:
         fieldRef:
           fieldPath: metadata.name
-    {{- range $name, $value := mergeOverwrite $env ($values.env | default dict) }}
+    {{- range $name, $value := mergeOverwrite $env ($values.env | default dict) .env }}
     {{- if not (kindIs "invalid" $value) }}
     - name: {{ $name }}
       {{- /* Helm reads numbers as floats, and without toJson it prints 67108864 as 6.7108864e+07. */}}
@@ -60,14 +77,7 @@
   resources:
     {{- toYaml $values.resources | nindent 4 }}
   securityContext:
-    runAsNonRoot: true
-    seccompProfile:
-      type: RuntimeDefault
-    allowPrivilegeEscalation: false
-    readOnlyRootFilesystem: true
-    capabilities:
-      drop:
-        - ALL
+    {{- toYaml $values.securityContext | nindent 4 }}
   {{- if $values.secretName }}
   volumeMounts:
     - name: gossipcar-peers

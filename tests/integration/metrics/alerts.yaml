@@ -97,6 +97,53 @@ tests:
               summary: lost syncs with no peer
               description: Writes to this node don't reach other nodes, and are lost if it stops.
               runbook_url: docs/runbook.md#gossipcarnopeers
+  - name: a policy after 10 minutes that blocks peers, one that blocks Prometheus too, a crashed peer, another program
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_faults_total{instance="blocked", kind="peer not reachable"}', values: _x10 30+60x20}
+      - {series: 'gossipcar_faults_total{instance="crash", kind="peer not reachable"}', values: 0x9 20x20}
+      - {series: 'up{job="pods", instance="10.0.0.1:4000"}', values: 1x9 0x20}
+      - {series: 'gossipcar_build_info{job="pods", instance="10.0.0.1:4000"}', values: 1x9}
+      - {series: 'up{job="pods", instance="10.0.0.2:46747"}', values: _x10 0x20}
+      - {series: 'up{job="pods", instance="10.0.0.3:46747"}', values: 0 1x30}
+      - {series: 'up{job="pods", instance="10.0.0.4:9100"}', values: 0x30}
+    alert_rule_test:
+      - {alertname: GossipcarPeerPortClosed, eval_time: 12m, exp_alerts: []}
+      - alertname: GossipcarPeerPortClosed
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "blocked"}
+            exp_annotations:
+              summary: "Connections to or from blocked keep failing"
+              description: If a network policy blocks the peer port, the next rollout loses the map.
+              runbook_url: docs/runbook.md#gossipcarpeerportclosed
+          - exp_labels: {severity: critical, instance: "10.0.0.1:4000", job: pods}
+            exp_annotations:
+              summary: "Connections to or from 10.0.0.1:4000 keep failing"
+              description: If a network policy blocks the peer port, the next rollout loses the map.
+              runbook_url: docs/runbook.md#gossipcarpeerportclosed
+          - exp_labels: {severity: critical, instance: "10.0.0.2:46747", job: pods}
+            exp_annotations:
+              summary: "Connections to or from 10.0.0.2:46747 keep failing"
+              description: If a network policy blocks the peer port, the next rollout loses the map.
+              runbook_url: docs/runbook.md#gossipcarpeerportclosed
+  - name: a node that has started empty beside its peers, and one whose peers started a moment later
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_bootstrap_incomplete{instance="empty"}', values: 1x70}
+      - {series: 'process_start_time_seconds{instance="empty"}', values: 0x70}
+      - {series: 'gossipcar_bootstrap_incomplete{instance="first"}', values: 1 0x70}
+      - {series: 'process_start_time_seconds{instance="first"}', values: 0x70}
+    alert_rule_test:
+      - {alertname: GossipcarStartedWithoutMap, eval_time: 61m, exp_alerts: []}
+      - alertname: GossipcarStartedWithoutMap
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "empty"}
+            exp_annotations:
+              summary: "empty has started without the map of its peers"
+              description: Pause the rollout, if one is running. The map is lost when the last old pod stops.
+              runbook_url: docs/runbook.md#gossipcarstartedwithoutmap
   - name: a node full of bytes, one full of small entries, one with room, and two full of cache entries and deleted keys
     interval: 1m
     input_series:

@@ -1,12 +1,13 @@
 """The files and commands that the README and docs/kubernetes.md print, for tests that use them unchanged."""
 
+import copy
 import re
 import shutil
 import subprocess
 from pathlib import Path
 
 from tests.packaging.docs.markdown import DOCS, README
-from tests.packaging.manifests.manifest import KUSTOMIZE
+from tests.packaging.manifests.manifest import KUSTOMIZE, Document, parse
 from tests.support.nodes import ROOT
 
 HELM = KUSTOMIZE.with_name("helm")
@@ -17,27 +18,50 @@ def _blocks(language: str, page: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
 
 
-def commands(page: str, word: str = "kubectl apply -k") -> list[str]:
-    """Returns the lines of the only shell block that has this word; by default, those that install a kustomization."""
+def commands(page: str, word: str) -> list[str]:
+    """Returns the lines of the only shell block that has this word."""
     (block,) = [block for block in _blocks("sh", page) if word in block]
     return block.splitlines()
 
 
-KUSTOMIZATION, DEPLOYMENT, PATCHES, *POLICIES, HELM_TEMPLATE, HELM_VALUES, HOST_NETWORK = _blocks("yaml", PAGE)
-(README_KUSTOMIZATION,) = _blocks("yaml", README.read_text())
-README_COMMANDS = commands(README.read_text())
+*POLICIES, PATCHES, KUSTOMIZATION, DEPLOYMENT, HELM_CHART, HELM_TEMPLATE, HELM_VALUES, HOST_NETWORK = _blocks(
+    "yaml", PAGE
+)
+BLOCK, BLOCK_OBJECTS = _blocks("yaml", README.read_text())
+README_SETUP, README_PROOF = (commands(README.read_text(), word) for word in ("docker push", "port-forward"))
+
+
+def paste_block(workload: Document, name: str = "shop") -> list[Document]:
+    """Returns a workload with the README's block merged into its pod template, and the README's two objects.
+
+    Follows the block's comment for Jobs. `name` is the application's name.
+    """
+    lines = BLOCK.replace("shop", name).splitlines(keepends=True)
+    is_job = workload["kind"] in ("Job", "CronJob")
+    (block,) = parse("".join(line for line in lines if not (is_job and "remove this line in a Job" in line)))
+    workload = copy.deepcopy(workload)
+    _merge(block, workload["spec"].get("jobTemplate", workload)["spec"])
+    return [workload, *parse(BLOCK_OBJECTS.replace("shop", name))]
+
+
+def _merge(pasted: Document, own: Document) -> None:
+    for key, value in pasted.items():
+        if isinstance(value, dict):
+            _merge(value, own.setdefault(key, {}))
+        else:
+            own[key] = value + own[key] if key in own else value
 
 
 def copy_components(folder: Path) -> None:
     """Runs the documented command that copies the components, with `folder` as the application's folder."""
-    _, command = commands(PAGE, "docker push")
+    (command,) = commands(PAGE, "cp -R")
     subprocess.run(["sh", "-c", command.replace("../shop", '"$0"'), folder], cwd=ROOT, check=True)
 
 
-def write_chart(folder: Path, template: str = HELM_TEMPLATE, values: str = HELM_VALUES) -> str:
+def write_chart(folder: Path, template: str = HELM_TEMPLATE, values: str = HELM_VALUES, name: str = "shop") -> str:
     """Writes an application's Helm chart that uses the library chart as the manual says. Returns the chart's path."""
     shutil.copytree(HELM, folder / "charts" / "gossipcar")
-    (folder / "Chart.yaml").write_text("apiVersion: v2\nname: shop\nversion: 1.0.0\n")
+    (folder / "Chart.yaml").write_text(HELM_CHART.replace("name: shop", f"name: {name}"))
     (folder / "values.yaml").write_text(values)
     (folder / "templates").mkdir()
     (folder / "templates" / "deployment.yaml").write_text(template)

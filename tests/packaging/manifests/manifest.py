@@ -125,12 +125,24 @@ class Manifest:
         """The node's HTTP probes by name."""
         return {name: probe["httpGet"] for name, probe in self.node.items() if name.endswith("Probe")}
 
+    def inline_service_name(self) -> "Manifest":
+        """Replaces the annotation through which the components pass the Service's name by that name."""
+        name = self.template["metadata"]["annotations"].pop("gossipcar-service")
+        self.node["env"] = [variable for variable in self.node["env"] if variable["name"] != "GOSSIPCAR_SERVICE"]
+        next(variable for variable in self.node["env"] if variable["name"] == "MY_SERVICE_NAME")["value"] = name
+        return self
+
     @property
     def environ(self) -> dict[str, str]:
         """The node's environment in a pod of the namespace `shop`. References to later variables stay as written."""
         environ: dict[str, str] = {}
+        fields = POD_FIELDS | {
+            f"metadata.{kind}['{name}']": value
+            for kind in ("labels", "annotations")
+            for name, value in self.template["metadata"].get(kind, {}).items()
+        }
         for variable in self.node["env"]:
-            value = variable.get("value") or POD_FIELDS[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+            value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
             environ[variable["name"]] = re.sub(
                 r"\$\(([A-Z_]+)\)", lambda reference: environ.get(reference[1], reference[0]), str(value)
             )

@@ -42,7 +42,7 @@ def selectors_match_labels(manifest: Manifest) -> Iterator[str]:
         "PodDisruptionBudget": manifest.budget["spec"]["selector"]["matchLabels"],
         "Deployment": manifest.deployment["spec"]["selector"]["matchLabels"],
     }
-    for spread in manifest.pod["topologySpreadConstraints"]:
+    for spread in manifest.pod.get("topologySpreadConstraints", []):
         selectors[f"spread over {spread['topologyKey']}"] = spread["labelSelector"]["matchLabels"]
     for name, selector in selectors.items():
         if not selector or not selector.items() <= labels:
@@ -84,7 +84,7 @@ def memory_limit_fits_a_full_map(manifest: Manifest) -> Iterator[str]:
 
 
 def environment_is_valid(manifest: Manifest) -> Iterator[str]:
-    known = {setting.name for setting in SETTINGS} | {"MY_POD_NAMESPACE", "MY_SERVICE_NAME"}  # for references
+    known = {setting.name for setting in SETTINGS} | {"MY_POD_NAMESPACE", "MY_SERVICE_NAME", "GOSSIPCAR_SERVICE"}
     for variable in manifest.node["env"]:
         if variable["name"] not in known:
             yield f"{variable['name']} is not a setting"

@@ -12,6 +12,7 @@ from tests.packaging.manifests.documented import HOST_NETWORK, PAGE
 from tests.packaging.manifests.manifest import (
     KUSTOMIZE,
     Document,
+    Manifest,
     kubectl_or_skip,
     load,
     only,
@@ -86,7 +87,7 @@ def test_each_kind_of_workload_gets_the_sidecar_and_keeps_its_own_lines(kind: st
     assert rendered["spec"].keys() == own["spec"].keys()
     node = template_of(rendered)["spec"]["initContainers"][0]
     assert node == template_of(documents[-1])["spec"]["initContainers"][0]
-    assert {"name": "MY_SERVICE_NAME", "value": "a-gossipcar-peers"} in node["env"]
+    assert template_of(rendered)["metadata"]["annotations"]["gossipcar-service"] == "a-gossipcar-peers"
     assert {"name": "PEER_TLS_CERT", "value": "/run/gossipcar-tls/tls.crt"} in node["env"]
     assert template_of(rendered)["metadata"]["annotations"]["prometheus.io/port"] == "46748"
     volumes = [volume["name"] for volume in template_of(rendered)["spec"]["volumes"]]
@@ -181,7 +182,6 @@ def test_manual_lists_all_components_in_an_order_that_works_for_every_kind_of_wo
     rendered = render_with(tmp_path, [name for name in listed if name != "secret-permissive"], own, rename)
     assert schema_errors(render_documents(tmp_path)) == []
     expected = {
-        "MY_SERVICE_NAME": "shop-peers",
         "PEER_SECRET_FILE": "/etc/gossipcar/secret",
         "PEER_ADMISSION": "discovered",
         "BOOTSTRAP_POLICY": "strict",
@@ -190,7 +190,8 @@ def test_manual_lists_all_components_in_an_order_that_works_for_every_kind_of_wo
     }
     for document in rendered:
         assert expected.items() <= settings_of(document).items()
-        assert template_of(document)["metadata"]["labels"]["gossipcar"] == "shop-peers"
+        metadata = template_of(document)["metadata"]
+        assert (metadata["labels"]["gossipcar"], metadata["annotations"]["gossipcar-service"]) == ("shop-peers",) * 2
 
 
 def test_all_workloads_leaves_out_a_workload_with_the_label_none(tmp_path):
@@ -228,14 +229,72 @@ def test_network_policy_allows_only_the_peer_port_between_nodes(tmp_path):
     assert policy["spec"]["policyTypes"] == ["Ingress"]
 
 
-def test_components_of_release_0_5_gain_only_two_settings(tmp_path):
-    """The Service, the map's name and the policy of `secured` stay, so existing installs keep their map and traffic."""
-    write_release("0.5.0", tmp_path, "deploy/kustomize")
+@pytest.mark.parametrize(
+    ("release", "new_settings"), [("0.5.0", ("PEER_ADMISSION", "BOOTSTRAP_POLICY")), ("0.6.0", ())]
+)
+def test_components_of_earlier_releases_gain_only_settings_and_memory(tmp_path, release, new_settings):
+    """The Service, the map's name and the policy of `secured` stay, so existing installs keep their map and traffic.
+
+    No budget appears, because pods that match two can't be evicted.
+    """
+    write_release(release, tmp_path, "deploy/kustomize")
     render_with(tmp_path, COMPONENTS, [workload("Deployment", LABEL)])
-    today = render_documents(tmp_path)
+    today = Manifest(render_documents(tmp_path)).inline_service_name()
     paths = [f"deploy/kustomize/components/{name}" for name in COMPONENTS]
     (tmp_path / "kustomization.yaml").write_text(f"resources: [workloads.yaml]\ncomponents: {paths}\n")
-    env = template_of(only("Deployment", today))["spec"]["initContainers"][0]["env"]
-    env.remove({"name": "PEER_ADMISSION", "value": "discovered"})
-    env.remove({"name": "BOOTSTRAP_POLICY", "value": "strict"})
-    assert today == render_documents(tmp_path)
+    today.node["env"] = [variable for variable in today.node["env"] if variable["name"] not in new_settings]
+    assert today.node["resources"]["requests"]["memory"] == "256Mi"
+    today.node["resources"]["requests"]["memory"] = "128Mi"
+    assert today.documents == render_documents(tmp_path)
+
+
+def test_variables_of_own_init_containers_keep_their_values(tmp_path):
+    own = [workload(kind, LABEL) for kind, _, _ in WORKLOADS]
+    for document in own:
+        template_of(document)["spec"]["initContainers"][0]["env"] = [{"name": "DB_NAME", "value": "shop"}]
+    service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "shop"}, "spec": {"ports": [{"port": 80}]}}
+    *rendered, _ = render_with(tmp_path, [*COMPONENTS, "own-map"], [*own, service], "namePrefix: a-\n")
+    for document in rendered:
+        assert template_of(document)["spec"]["initContainers"][1]["env"] == [{"name": "DB_NAME", "value": "shop"}]
+
+
+@pytest.mark.parametrize(("user", "sidecars_user"), [(0, 65532), (1000, None)])
+def test_pod_keeps_its_security_context_and_the_sidecar_never_runs_as_root(tmp_path, user, sidecars_user):
+    sysctl = {"name": "net.ipv4.tcp_keepalive_time", "value": "60"}
+    own = [workload(kind, LABEL) for kind, _, _ in WORKLOADS]
+    for document in own:
+        template_of(document)["spec"]["securityContext"] = {"runAsUser": user, "sysctls": [dict(sysctl)]}
+    rendered = render_with(tmp_path, COMPONENTS, own)
+    assert schema_errors(rendered) == []
+    for document in rendered:
+        pod = template_of(document)["spec"]
+        port_80 = {"name": "net.ipv4.ip_unprivileged_port_start", "value": "0"}
+        assert pod["securityContext"] == {"runAsUser": user, "sysctls": [port_80, sysctl]}
+        assert pod["initContainers"][0]["securityContext"].get("runAsUser") == sidecars_user
+        assert (document["metadata"]["labels"], "ephemeralContainers" in pod) == (LABEL, False)
+
+
+def test_tls_leaves_the_applications_scrape_port_alone(tmp_path):
+    own = [workload(kind, LABEL) for kind, _, _ in WORKLOADS]
+    for document in own:
+        template_of(document)["metadata"]["annotations"] = {"prometheus.io/port": "9102"}
+    for document in render_with(tmp_path, ["sidecar", "tls"], own):
+        assert template_of(document)["metadata"]["annotations"]["prometheus.io/port"] == "9102"
+        assert document["metadata"]["labels"] == LABEL
+
+
+def test_argo_rollout_stays_as_it_is_and_the_manual_says_so(tmp_path):
+    rollout = workload("Deployment", LABEL) | {"apiVersion": "argoproj.io/v1alpha1", "kind": "Rollout"}
+    assert render_with(tmp_path, ["all-workloads", *COMPONENTS], [rollout]) == [rollout]
+    assert "an Argo `Rollout` gets no sidecar" in PAGE
+
+
+def test_remedies_of_the_manual_keep_the_order_of_containers_and_variables(tmp_path):
+    env = [{"name": "MY_POD_NAMESPACE"}, {"name": "CLUSTER_NAME", "value": "$(MY_POD_NAMESPACE)/x"}]
+    patched = [{"name": "gossipcar", "env": env}, {"name": "migrate", "env": [{"name": "A", "value": "1"}]}]
+    patch = {"kind": "Deployment", "metadata": {"name": "any"}, "spec": {"template": {"spec": {}}}}
+    template_of(patch)["spec"]["initContainers"] = patched
+    more = yaml.safe_dump({"patches": [{"target": {"kind": "Deployment"}, "patch": yaml.safe_dump(patch)}]})
+    (rendered,) = render_with(tmp_path, ["sidecar"], [workload("Deployment", LABEL)], more)
+    assert containers(rendered) == ["gossipcar", "migrate", "shop"]
+    assert Manifest(render_documents(tmp_path)).environ["CLUSTER_NAME"] == "shop/x"

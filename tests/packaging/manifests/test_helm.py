@@ -4,8 +4,9 @@ import pytest
 import yaml
 
 from gossip import __version__
-from tests.packaging.manifests.documented import HELM, write_chart
-from tests.packaging.manifests.manifest import Manifest, helm, parse
+from tests.packaging.manifests.documented import HELM, HELM_TEMPLATE, HELM_VALUES, paste_block, write_chart
+from tests.packaging.manifests.manifest import Manifest, helm, only, parse
+from tests.packaging.manifests.test_components import workload
 from tests.packaging.manifests.test_kubernetes_docs import render_example
 
 
@@ -18,15 +19,21 @@ def render_release(chart, release, *options):
     return Manifest(parse(helm("template", release, chart, *options)))
 
 
-def test_chart_passes_lint_and_has_this_version():
-    helm("lint", "--strict", str(HELM))
+def test_library_and_documented_chart_pass_lint(chart):
+    helm("lint", "--strict", str(HELM), chart)
     assert yaml.safe_load((HELM / "Chart.yaml").read_text())["version"] == __version__
 
 
 def test_sidecar_and_service_equal_those_of_kustomize(chart, tmp_path):
-    release, kustomized = render_release(chart, "shop"), render_example(tmp_path)
+    release, kustomized = render_release(chart, "shop", "--set=gossipcar.serviceName="), render_example(tmp_path)
+    kustomized.inline_service_name().template["metadata"]["labels"]["app"] = "shop-shop"
     assert release.schema_errors() == []
-    assert sorted(document["kind"] for document in release.documents) == ["Deployment", "Service"]
+    assert sorted(document["kind"] for document in release.documents) == [
+        "Deployment",
+        "PodDisruptionBudget",
+        "Service",
+    ]
+    assert release.budget == only("PodDisruptionBudget", paste_block(workload()))
     assert release.service == kustomized.service
     assert release.template["metadata"] == kustomized.template["metadata"]
     assert release.environ == kustomized.environ
@@ -38,7 +45,11 @@ def test_sidecar_and_service_equal_those_of_kustomize(chart, tmp_path):
 
 @pytest.mark.parametrize(
     ("release", "options", "name"),
-    [("blog", [], "blog-peers"), ("blog.v2", [], "blog-v2-peers"), ("blog", ["--set=gossipcar.serviceName=a"], "a")],
+    [
+        ("blog", [], "blog-shop-peers"),
+        ("blog.v2", [], "blog-v2-shop-peers"),
+        ("blog", ["--set=gossipcar.serviceName=a"], "a"),
+    ],
 )
 def test_map_and_service_are_named_after_the_release(chart, release, options, name):
     manifest = render_release(chart, release, *options)
@@ -62,4 +73,43 @@ gossipcar:
     assert len(manifest.node["env"]) == len(manifest.environ), "a variable is set twice"
     assert not {"PEER_ADMISSION", "PEER_SECRET_FILE"} & manifest.environ.keys()
     assert (manifest.pod["volumes"], manifest.node.get("volumeMounts")) == (None, None)
-    assert manifest.node["resources"] == {"requests": {"cpu": "50m", "memory": "128Mi"}, "limits": {"memory": "1Gi"}}
+    assert manifest.node["resources"] == {"requests": {"cpu": "50m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}
+
+
+def render_subcharts(folder, names, template=HELM_TEMPLATE, values=HELM_VALUES):
+    """Returns the objects of the release `live` of a chart with these subcharts, which each have the sidecar."""
+    for name in names:
+        write_chart(folder / "charts" / name, template, values, name)
+    (folder / "Chart.yaml").write_text("apiVersion: v2\nname: site\nversion: 1.0.0\n")
+    return parse(helm("template", "live", str(folder)))
+
+
+def test_two_subcharts_have_a_map_each(tmp_path):
+    documents = render_subcharts(tmp_path, ["shop", "blog"])
+    assert len({(document["kind"], document["metadata"]["name"]) for document in documents}) == 6
+    for name in ("shop", "blog"):
+        own = Manifest([document for document in documents if name in document["metadata"]["name"]])
+        assert own.environ["CLUSTER_NAME"] == f"shop/live-{name}-peers"
+        assert own.service["spec"]["selector"] == {"gossipcar": f"live-{name}-peers"}
+        assert own.template["metadata"]["labels"]["gossipcar"] == f"live-{name}-peers"
+
+
+def test_chart_that_was_written_for_release_0_6_keeps_its_service_and_gets_no_budget(tmp_path):
+    template = HELM_TEMPLATE.partition('---\n{{ include "gossipcar.podDisruptionBudget"')[0]
+    values = "gossipcar: {image: 'gossipcar:1', env: {REDIS_PORT: 6379}}"
+    as_root = render_release(write_chart(tmp_path / "root", template, values), "live")
+    for manifest in (as_root, Manifest(render_subcharts(tmp_path / "parent", ["shop"], template, values))):
+        assert sorted(document["kind"] for document in manifest.documents) == ["Deployment", "Service"]
+        assert manifest.service["metadata"]["name"] == "live-peers"
+        assert manifest.environ["CLUSTER_NAME"] == "shop/live-peers"
+        assert "WAIT_FOR_SUCCESSOR" not in manifest.environ
+
+
+@pytest.mark.parametrize(
+    ("sidecar", "options", "policy"),
+    [("hookSidecar", [], "best-effort"), ("hookSidecar", ["--is-upgrade"], "strict"), ("jobSidecar", [], "strict")],
+)
+def test_jobs_wait_for_no_successor_and_a_first_hook_for_no_service(tmp_path, sidecar, options, policy):
+    chart = write_chart(tmp_path, HELM_TEMPLATE.replace("gossipcar.sidecar", f"gossipcar.{sidecar}"))
+    environ = render_release(chart, "shop", *options).environ
+    assert (environ["WAIT_FOR_SUCCESSOR"], environ["BOOTSTRAP_POLICY"]) == ("off", policy)

@@ -10,7 +10,7 @@ import pytest
 import requests
 import yaml
 
-from tests.packaging.docs.markdown import README
+from tests.packaging.manifests.documented import PAGE
 from tests.packaging.manifests.manifest import FIRST_MINOR, VERSIONS, Manifest, load, parse
 from tests.packaging.manifests.rules import RULES, violations
 from tests.support.nodes import ROOT, RunningNode, wait_until
@@ -85,11 +85,8 @@ def test_every_rule_is_tested() -> None:
     assert {rule.__name__ for rule in RULES} == {name for name, _ in VIOLATIONS}
 
 
-def test_readme_applies_this_manifest() -> None:
-    assert (
-        "\nkubectl apply -f k8s-deploy.yaml && kubectl rollout status deployment/gossipcar-example\n"
-        in README.read_text()
-    )
+def test_manual_applies_this_manifest() -> None:
+    assert "\nkubectl apply -f k8s-deploy.yaml && kubectl rollout status deployment/gossipcar-example\n" in PAGE
 
 
 def test_node_answers_its_probes() -> None:

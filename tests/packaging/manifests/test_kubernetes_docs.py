@@ -8,21 +8,24 @@ from pathlib import Path
 import pytest
 
 from gossip import __version__
-from tests.packaging.docs.markdown import README
 from tests.packaging.manifests.documented import (
     DEPLOYMENT,
     KUSTOMIZATION,
     PAGE,
     PATCHES,
     POLICIES,
-    README_COMMANDS,
-    README_KUSTOMIZATION,
-    commands,
     copy_components,
 )
 from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, only, parse, render
 from tests.packaging.manifests.network_policy import allows_ingress
-from tests.packaging.manifests.rules import RULES, pods_are_restricted, resources_are_set, violations
+from tests.packaging.manifests.rules import (
+    RULES,
+    pods_are_restricted,
+    resources_are_set,
+    service_links_are_off,
+    updates_keep_the_map,
+    violations,
+)
 
 REDIS_URL = {"name": "REDIS_URL", "value": "redis://localhost:6379"}
 
@@ -64,19 +67,10 @@ def render_files(folder: Path, *files: str) -> Manifest:
     return render(folder)
 
 
-def test_readme_and_manual_show_the_same_short_install():
-    assert README_KUSTOMIZATION == KUSTOMIZATION
-    assert commands(PAGE) == README_COMMANDS
-    assert commands(PAGE, "docker push") == commands(README.read_text(), "docker push")
-    assert len(README_KUSTOMIZATION.splitlines()) <= 22
-    assert len(README_COMMANDS) == 2
-
-
 def test_unchanged_deployment_gets_the_pushed_image_a_secret_and_a_redis_url(tmp_path):
     assert "gossipcar" not in DEPLOYMENT
     manifest = render_example(tmp_path)
     image = f"registry.example.com/gossipcar:{__version__}"
-    assert commands(PAGE, "docker push")[0] == f"docker build -t {image} . && docker push {image}"
     assert manifest.node["image"] == image
     assert manifest.app["env"] == [REDIS_URL]
     assert (manifest.environ["REDIS_PORT"], manifest.environ["PEER_SECRET_FILE"]) == ("6379", "/etc/gossipcar/secret")
@@ -94,11 +88,11 @@ def test_components_can_come_from_a_git_url(tmp_path, monkeypatch):
     assert render_example(tmp_path, KUSTOMIZATION.replace("gossipcar/sidecar", url)).node["name"] == "gossipcar"
 
 
-def test_readme_replaces_the_redis_url_of_a_deployment_that_names_its_namespace(tmp_path):
+def test_kustomization_replaces_the_redis_url_of_a_deployment_that_names_its_namespace(tmp_path):
     env = "          env: [{name: REDIS_URL, valueFrom: {secretKeyRef: {name: redis, key: url}}}]\n"
     deployment = DEPLOYMENT.replace("image: shop:1\n", f"image: shop:1\n{env}")
     deployment = deployment.replace("\n  name: shop\n", "\n  name: shop\n  namespace: live\n")
-    manifest = render_example(tmp_path, README_KUSTOMIZATION + "namespace: live\n", deployment)
+    manifest = render_example(tmp_path, KUSTOMIZATION + "namespace: live\n", deployment)
     assert manifest.app["env"] == [REDIS_URL]
     assert manifest.service["metadata"] == {"name": "shop-peers", "namespace": "live"}
     assert manifest.service["spec"]["selector"] == {"gossipcar": "shop-peers"}
@@ -106,7 +100,7 @@ def test_readme_replaces_the_redis_url_of_a_deployment_that_names_its_namespace(
 
 
 def test_example_has_all_lines_that_the_page_asks_for(tmp_path: Path) -> None:
-    up_to_the_user = (resources_are_set, pods_are_restricted)  # of the application's container
+    up_to_the_user = (resources_are_set, pods_are_restricted, service_links_are_off, updates_keep_the_map)
     rules = [rule for rule in RULES if rule not in up_to_the_user]
     assert violations(render_example(tmp_path), rules) == {}
 
@@ -130,14 +124,12 @@ def test_example_adds_the_sidecar_and_leaves_the_rest_of_the_deployment_alone(tm
     before = only("Deployment", parse(DEPLOYMENT))["spec"]
     assert manifest.pod.keys() - before["template"]["spec"].keys() == {"initContainers", "securityContext", "volumes"}
     assert manifest.pod["securityContext"].keys() == {"sysctls"}
-    strategy = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}}
-    rollout = {"minReadySeconds": 10, "strategy": strategy}
-    assert {**manifest.deployment["spec"], "template": None} == {**before, **rollout, "template": None}
+    assert {**manifest.deployment["spec"], "template": None} == {**before, "template": None}
 
 
 def test_deployment_with_the_label_none_gets_no_sidecar(tmp_path: Path) -> None:
     deployment = DEPLOYMENT.replace("\n  name: shop\n", "\n  name: shop\n  labels: {gossipcar: none}\n", 1)
-    assert "initContainers" not in render_example(tmp_path, deployment=deployment).pod
+    assert "initContainers" not in render_example(tmp_path, with_components("sidecar", "secret"), deployment).pod
 
 
 @pytest.mark.parametrize(("more", "name"), [("", "shop-peers"), ("namePrefix: a-\n", "a-shop-peers")])
@@ -192,8 +184,10 @@ def test_other_components_follow_the_sidecar(tmp_path: Path) -> None:
 def test_network_policies_are_valid_and_allow_what_they_are_for(tmp_path: Path) -> None:
     base = render_example(tmp_path)
     own = base.template["metadata"]["labels"]
-    metrics, egress = policy("shop-peers-metrics"), policy("shop-peers-out")
-    assert Manifest([*base.documents, metrics, egress]).schema_errors() == []
+    ingress, metrics, egress = policy("shop-peers"), policy("shop-peers-metrics"), policy("shop-peers-out")
+    assert Manifest([*base.documents, ingress, metrics, egress]).schema_errors() == []
+    assert allows_ingress(ingress, own, 46747, client=own)
+    assert not allows_ingress(ingress, own, 46747, client={"app": "other"})
     prometheus = {"app.kubernetes.io/name": "prometheus"}
     assert allows_ingress(metrics, own, 46747, prometheus, namespace="monitoring")
     assert not allows_ingress(metrics, own, 46747, prometheus, namespace="other")

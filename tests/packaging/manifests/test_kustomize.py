@@ -44,7 +44,7 @@ def test_base_equals_k8s_deploy_yaml() -> None:
     def by_kind(documents: list[Document]) -> dict[str, Document]:
         return {document["kind"]: document for document in documents}
 
-    base, single_file = render(KUSTOMIZE / "base"), load()
+    base, single_file = render(KUSTOMIZE / "base").inline_service_name(), load()
     assert base.environ == single_file.environ
     assert base.environ["REDIS_PORT"] == "6379"
     for manifest in (base, single_file):  # Kustomize puts the variables of later components first

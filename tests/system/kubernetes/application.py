@@ -1,8 +1,11 @@
 """Runs `shop.py` in a namespace of its own, with today's manifest or that of a release."""
 
 import json
+import os
 import subprocess
+import tempfile
 import uuid
+from collections import Counter
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
@@ -145,6 +148,16 @@ class Application:
         """Return the output of a `kubectl` command in the namespace."""
         return kubectl("-n", self.namespace, *arguments, text=text, seconds=seconds)
 
+    def shell(self, script: str, folder: Path = ROOT) -> str:
+        """Return the output of commands from the docs, whose `kubectl` uses the namespace. Each must succeed."""
+        with tempfile.NamedTemporaryFile("w") as config:
+            config.write(kubectl("config", "view", "--raw", "--minify"))
+            config.flush()
+            script = f"kubectl config set-context --current --namespace={self.namespace}\n{script}"
+            environ = {**os.environ, "KUBECONFIG": config.name}
+            command = ["bash", "-e", "-o", "pipefail", "-c", script]
+            return subprocess.check_output(command, cwd=folder, env=environ, text=True, timeout=240)
+
     def _apply(self, documents: list[Document]) -> None:
         self.run("apply", "-f", "-", text=yaml.safe_dump_all(documents))
 
@@ -166,8 +179,11 @@ class Application:
     def pod_names(self) -> list[str]:
         return [pod["metadata"]["name"] for pod in self.pods()]
 
-    def in_pod(self, pod: str, program: str, text: str = "") -> str:
-        return self.run("exec", "-i", pod, "-c", "app", "--", "python", "-c", program, text=text)
+    def has_no_stopping_pods(self) -> bool:
+        return "deletionTimestamp" not in self.run("get", "pods", "-l", SELECTOR, "-o", "json")
+
+    def in_pod(self, pod: str, program: str, text: str = "", seconds: float = 120) -> str:
+        return self.run("exec", "-i", pod, "-c", "app", "--", "python", "-c", program, text=text, seconds=seconds)
 
     def write_old_keys(self) -> None:
         """Write the keys that pods expect to find from now on, and give them time to get the keys.
@@ -214,6 +230,18 @@ class Application:
         assert len(slow) <= max(1, len(new) / STALLS), (
             f"{len(slow)} of {len(new)} requests were slow, such as {slow[:5]}"
         )
+
+    def assert_no_request_failed(self) -> None:
+        """Check what the application has seen since the last check, however long its requests took."""
+        notes = self._notes()
+        new, self._checked = notes[self._checked :], len(notes)
+        failed = [note for note in new if note.failed]
+        assert not failed, f"{len(failed)} of {len(new)} requests failed, such as {failed[:5]}"
+
+    def assert_each_lock_has_one_winner(self) -> None:
+        wins = Counter(note.key for note in self._notes() if (note.method, note.status) == ("LOCK", "201"))
+        assert wins, "no pod has won a lock"
+        assert [lock for lock, winners in wins.items() if winners > 1] == []
 
     def assert_pods_have_confirmed_all_writes(self) -> None:
         """Check the writes of the running pods since these started. The first ones may have waited for other pods."""

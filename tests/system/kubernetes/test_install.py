@@ -10,19 +10,19 @@ import yaml
 
 from tests.packaging.manifests.documented import (
     HELM_TEMPLATE,
-    README_COMMANDS,
-    README_KUSTOMIZATION,
+    KUSTOMIZATION,
+    README_SETUP,
     copy_components,
     write_chart,
 )
 from tests.packaging.manifests.manifest import KUSTOMIZE, helm
 from tests.support.nodes import ROOT
 from tests.support.releases import write_release
-from tests.system.kubernetes.application import NAME, Application, kubectl, manifest, wait_until
+from tests.system.kubernetes.application import NAME, Application, manifest, wait_until
 from tests.system.kubernetes.conftest import switch_dns
 from tests.system.kubernetes.images import PUBLISHED, TAGS
 
-CREATE_SECRET, APPLY = README_COMMANDS
+CREATE_SECRET, APPLY = README_SETUP[1], "kubectl apply -k ."
 
 BEST_EFFORT_SECONDS = 40
 """Seconds after which a node with `BOOTSTRAP_POLICY=best-effort` turns ready without DNS, and so with an empty map."""
@@ -42,28 +42,27 @@ MISSING = "$-1"
 
 
 class Namespace:
-    """A namespace, and a shell in which the README's commands use that namespace."""
+    """A namespace, and a folder for the manual's kustomizations."""
 
     def __init__(self, application, folder):
         self.name, self.run, self.folder = application.namespace, application.run, folder
-        config = folder / "kubeconfig"
-        config.write_text(kubectl("config", "view", "--raw", "--minify"))
-        kubectl(f"--kubeconfig={config}", "config", "set-context", "--current", f"--namespace={self.name}")
-        self._environ = {**os.environ, "KUBECONFIG": str(config)}
+        self._shell = application.shell
 
     def shell(self, command, folder=""):
-        subprocess.run(["bash", "-c", command], cwd=self.folder / folder, env=self._environ, check=True, timeout=120)
+        self._shell(command, self.folder / folder)
 
     def deploy_without_sidecar(self, name, replicas):
-        """Starts a Deployment that knows nothing of Gossipcar, and saves the README's file beside its manifest."""
+        """Starts a Deployment that knows nothing of Gossipcar, and saves the manual's file beside its manifest."""
         container = {"name": name, "image": "gossipcar:latest", "imagePullPolicy": "IfNotPresent", "command": IDLE}
-        template = {"metadata": {"labels": {"app": name}}, "spec": {"containers": [container]}}
+        context = {"runAsUser": 0, "sysctls": [{"name": "net.ipv4.tcp_syncookies", "value": "1"}]}
+        template = {"metadata": {"labels": {"app": name}}}
+        template["spec"] = {"securityContext": context, "containers": [container]}
         spec = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
         deployment = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec}
         (self.folder / name).mkdir()
         copy_components(self.folder / name)
         (self.folder / name / "deployment.yaml").write_text(yaml.safe_dump(deployment))
-        kustomization = README_KUSTOMIZATION.replace("shop", name)
+        kustomization = KUSTOMIZATION.replace("shop", name)
         (self.folder / name / "kustomization.yaml").write_text(kustomization)
         self.shell("kubectl apply -f deployment.yaml", name)
         self.wait(name)
@@ -88,18 +87,18 @@ class Namespace:
 
 @pytest.fixture(scope="module")
 def namespace(cluster_script, tmp_path_factory):
-    """A namespace in which `shop`, with two pods and one session, was installed as the README says."""
+    """A namespace in which `shop`, with two pods and one session, was installed with the manual's kustomization."""
     with Application("readme") as application:
         namespace = Namespace(application, tmp_path_factory.mktemp("readme"))
         namespace.deploy_without_sidecar("shop", replicas=2)
-        for command in README_COMMANDS:
+        for command in (CREATE_SECRET, APPLY):
             namespace.shell(command, "shop")
         namespace.wait("shop")
         assert namespace.redis(namespace.pods("shop")[0], "SET session alice") == "+OK"
         yield namespace
 
 
-def test_readme_gives_an_existing_deployment_a_working_redis_url(namespace):
+def test_kustomization_gives_an_existing_deployment_a_working_redis_url(namespace):
     assert namespace.sessions("shop") == ["alice", "alice"]
 
 
@@ -125,22 +124,72 @@ def test_install_without_a_secret_or_a_named_map_starts_beside_the_documented_on
     namespace.shell("kubectl delete -k .", "wiki")
 
 
-def test_two_helm_releases_in_one_namespace_have_separate_maps(namespace, tmp_path):
+HOOK = """
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ .Release.Name }}-migrate
+  annotations: {helm.sh/hook: "pre-install,pre-upgrade"}
+spec:
+  template:
+    metadata:
+      labels:
+        {{- include "gossipcar.podLabels" . | nindent 8 }}
+    spec:
+      restartPolicy: Never
+      securityContext:
+        sysctls:
+          {{- include "gossipcar.sysctls" . | nindent 10 }}
+      initContainers:
+        {{- include "gossipcar.hookSidecar" . | nindent 8 }}
+      containers:
+        - {name: migrate, image: {{ .Values.gossipcar.image }}, args: [put, migrated, "{{ .Release.Revision }}"]}
+      volumes:
+        {{- include "gossipcar.volumes" . | nindent 8 }}
+"""
+
+
+def test_two_helm_releases_with_a_hook_have_separate_maps(namespace, tmp_path):
     lines = ["image: gossipcar:latest", "imagePullPolicy: IfNotPresent", f"command: {json.dumps(IDLE)}"]
     template = HELM_TEMPLATE.replace("image: shop:1", "\n          ".join(lines)).replace("replicas: 3", "replicas: 2")
-    chart = write_chart(tmp_path, template)
+    chart = write_chart(tmp_path, f"{template}---{HOOK}")
     for release in ("red", "blue"):
         helm("install", release, chart, "-n", namespace.name)
-    namespace.wait("red", "blue")
-    assert namespace.redis(namespace.pods("red")[0], "SET session bob") == "+OK"
-    assert (namespace.sessions("red"), namespace.sessions("blue")) == (["bob", "bob"], [MISSING, MISSING])
+    namespace.wait("red-shop", "blue-shop")
+    assert namespace.redis(namespace.pods("red-shop")[0], "SET session bob") == "+OK"
+    helm("upgrade", "red", chart, "-n", namespace.name)
+    assert namespace.redis(namespace.pods("red-shop")[0], "GET migrated") == "2"
+    assert (namespace.sessions("red-shop"), namespace.sessions("blue-shop")) == (["bob", "bob"], [MISSING, MISSING])
     helm("uninstall", "blue", "-n", namespace.name)
-    namespace.run("get", "service", "red-peers")
+    namespace.run("get", "service", "red-shop-peers")
     helm("uninstall", "red", "-n", namespace.name)
 
 
+def test_evicting_the_old_pods_of_a_stalled_rollout_leaves_no_deadlock(tmp_path):
+    with Application("stalled") as application:
+        namespace = Namespace(application, tmp_path)
+        namespace.deploy_without_sidecar("shop", replicas=3)
+        path = tmp_path / "shop" / "kustomization.yaml"
+        with_secret = path.read_text().replace('value: "on"', 'value: "off"')
+        path.write_text(with_secret.replace("  - gossipcar/secret\n", ""))
+        namespace.shell(f"{CREATE_SECRET}\n{APPLY}", "shop")
+        namespace.wait("shop")
+        old_pods = namespace.pods("shop")
+        path.write_text(with_secret)
+        namespace.shell(APPLY, "shop")
+        wait_until(lambda: len(namespace.pods("shop")) == 4, 30, "a new pod")
+        (stalled,) = {*namespace.pods("shop")} - {*old_pods}
+        logs = ["kubectl", "-n", namespace.name, "logs", stalled, "-c", "gossipcar"]
+        wait_until(lambda: b"POLICY=strict)" in subprocess.run(logs, capture_output=True).stdout, 60, "a stall")
+        namespace.run("delete", "pods", *old_pods)
+        ready = ["get", "deployment/shop", "-o", "jsonpath={.status.readyReplicas}"]
+        wait_until(lambda: namespace.run(*ready) == "3", 120, "three pods that are ready")
+        namespace.run("rollout", "undo", "deployment/shop")
+        namespace.wait("shop")
+
+
 def test_node_in_another_namespace_can_neither_read_nor_write(namespace):
-    """One outsider tries the README's install, which has a secret. The other tries `k8s-deploy.yaml` alone."""
+    """One outsider tries the kustomization, which has a secret. The other tries `k8s-deploy.yaml` alone."""
 
     def gossipcar(application, pod, *arguments):
         return application.run("exec", pod, "-c", "gossipcar", "--", "python", "gossipcar.py", *arguments)
@@ -221,7 +270,7 @@ def test_install_of_release_0_5_keeps_its_map_through_an_update_rollbacks_and_a_
         application.wait()
         application.assert_nobody_noticed()
 
-        Namespace(application, tmp_path).shell(CREATE_SECRET)
+        application.shell(CREATE_SECRET)
         for component in ("secret-permissive", "secret"):
             apply_components(application, tmp_path, KUSTOMIZE, "gossipcar:latest", "sidecar", component)
             application.assert_nobody_noticed()

@@ -1,6 +1,7 @@
 # Adds Gossipcar to each Deployment, StatefulSet, DaemonSet, Job and CronJob with the label `gossipcar: sidecar`, and a
-# Service through which the pods find each other. It changes only what is in sidecar.yaml. docs/kubernetes.md says where
-# to put the name of your image, and what else your Deployment should have.
+# Service through which the pods find each other. It changes only what is in sidecar.yaml and security-context.
+# Kustomize can't merge into other kinds, such as an Argo Rollout, so they get no sidecar. docs/kubernetes.md has the
+# other limits, says where to put the name of your image, and what else your Deployment should have.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:
@@ -8,6 +9,7 @@ resources:
 components:
   - cron-jobs
   - pod-labels
+  - security-context
 patches:
   # This patch has the pod template at two paths, because CronJobs have theirs at another one. The next two patches
   # remove the path that the workload doesn't have.

@@ -10,19 +10,21 @@ spec:
         gossipcar: sidecar
       annotations:
         sidecar.istio.io/nativeSidecar: "true"
+        gossipcar-service: gossipcar-peers # see names.yaml
     spec:
-      securityContext:
-        sysctls:
-          - name: net.ipv4.ip_unprivileged_port_start
-            value: "0"
       initContainers:
         - name: gossipcar
           image: gossipcar:latest
           imagePullPolicy: IfNotPresent
           restartPolicy: Always
           env:
+            - name: GOSSIPCAR_SERVICE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.annotations['gossipcar-service']
+            # Has a `value`, so that a patch can replace it.
             - name: MY_SERVICE_NAME
-              value: gossipcar-peers
+              value: $(GOSSIPCAR_SERVICE)
             - name: MY_POD_NAMESPACE
               valueFrom:
                 fieldRef:
@@ -75,7 +77,7 @@ spec:
           resources:
             requests:
               cpu: 50m
-              memory: 128Mi
+              memory: 256Mi
             limits:
               memory: 512Mi
           securityContext:

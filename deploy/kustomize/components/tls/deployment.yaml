@@ -5,10 +5,6 @@ metadata:
   name: any # the patch's target selects the workloads
 spec:
   template: &template
-    metadata:
-      annotations:
-        # Metrics are on the health port. The component `metrics` adds the other annotations.
-        prometheus.io/port: "46748"
     spec:
       volumes:
         - name: gossipcar-tls

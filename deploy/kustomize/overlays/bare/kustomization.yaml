@@ -31,8 +31,6 @@ patches:
           name: CLIENT_HOSTS
           value: gossipcar,gossipcar.$(MY_POD_NAMESPACE),gossipcar.$(MY_POD_NAMESPACE).svc,gossipcar.$(MY_POD_NAMESPACE).svc.cluster.local
   - path: clients.yaml
-configurations:
-  - names.yaml
 labels:
   - pairs:
       app.kubernetes.io/name: gossipcar

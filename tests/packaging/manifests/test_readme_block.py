@@ -1,0 +1,80 @@
+"""The README's block is valid in each kind of workload, and names the map as the components do."""
+
+import pytest
+
+from gossip import __version__
+from gossip.settings import SETTINGS
+from tests.packaging.manifests import rules
+from tests.packaging.manifests.documented import BLOCK, BLOCK_OBJECTS, README_SETUP, paste_block
+from tests.packaging.manifests.manifest import Manifest, schema_errors
+from tests.packaging.manifests.test_components import WORKLOADS, containers, template_of, workload
+from tests.packaging.manifests.test_kubernetes_docs import render_example, with_components
+
+
+@pytest.fixture
+def pasted():
+    return Manifest(paste_block(workload()))
+
+
+@pytest.mark.parametrize("kind", [kind for kind, _, _ in WORKLOADS])
+def test_block_is_valid_in_each_kind_of_workload(kind):
+    documents = paste_block(workload(kind))
+    assert schema_errors(documents) == []
+    assert containers(documents[0]) == ["gossipcar", "migrate", "shop"]
+    assert [volume["name"] for volume in template_of(documents[0])["spec"]["volumes"]] == ["gossipcar-peers", "own"]
+
+
+def test_block_follows_the_rules_for_the_sidecar(pasted):
+    pasted.pod["initContainers"], pasted.pod["containers"], pasted.pod["volumes"] = [pasted.node], [], []
+    applicable = [
+        rules.selectors_match_labels,
+        rules.ports_match_settings,
+        rules.resources_are_set,
+        rules.memory_limit_fits_a_full_map,
+        rules.service_is_headless,
+        rules.pods_are_restricted,
+        rules.client_port_can_be_bound,
+        rules.new_nodes_have_time_to_copy_the_map,
+    ]
+    assert rules.violations(pasted, applicable) == {}
+
+
+def test_block_has_only_the_settings_that_the_node_cannot_find_out(pasted):
+    names = {setting.name for setting in SETTINGS}
+    assert {name: value for name, value in pasted.environ.items() if name in names} == {
+        "CLIENT_PORT": "80",
+        "REDIS_PORT": "6379",
+        "WAIT_FOR_SUCCESSOR": "on",
+        "BOOTSTRAP_POLICY": "strict",
+        "PEER_SECRET_FILE": "/etc/gossipcar/secret",
+        "SERVICE_DNS_NAME": "shop-peers.shop.svc",
+        "CLUSTER_NAME": "shop/shop-peers",
+    }
+    assert (BLOCK.count("shop"), BLOCK_OBJECTS.count("shop")) == (1, 4)
+    assert '{name: CLIENT_PORT, value: "80"} # change this line if your application listens on port 80' in BLOCK
+
+
+def test_block_runs_the_image_that_the_readme_pushes(pasted):
+    image = f"registry.example.com/gossipcar:{__version__}"
+    assert (pasted.node["image"], README_SETUP[0]) == (image, f"docker build -t {image} . && docker push {image}")
+
+
+def assert_same_map(block, components):
+    for name in ("CLUSTER_NAME", "SERVICE_DNS_NAME", "PEER_SECRET_FILE"):
+        assert block.environ[name] == components.environ[name]
+    assert components.service["spec"]["selector"].items() <= block.template["metadata"]["labels"].items()
+    assert block.pod["volumes"][0] == components.pod["volumes"][0]
+
+
+def test_block_continues_the_map_of_components_with_their_own_map(pasted, tmp_path):
+    components = render_example(tmp_path)
+    assert_same_map(pasted, components)
+    components.service["spec"]["ports"][0].pop("protocol")  # the default
+    assert pasted.service == components.service
+
+
+def test_block_with_the_manuals_changes_continues_the_map_of_components_without_own_map(pasted, tmp_path):
+    pasted.template["metadata"]["labels"]["gossipcar"] = "sidecar"
+    (service,) = [variable for variable in pasted.node["env"] if variable["name"] == "SERVICE"]
+    service["value"] = "gossipcar-peers"
+    assert_same_map(pasted, render_example(tmp_path, with_components("sidecar", "secret")))

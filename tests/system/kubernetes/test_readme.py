@@ -1,0 +1,195 @@
+"""The README's block keeps sessions, and gives each lock one winner, through what clusters do to pods.
+
+Each disruption happens `DISRUPTION_ROUNDS` times, five by default.
+"""
+
+import json
+import os
+import re
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+import requests
+import yaml
+
+from tests.packaging.manifests.documented import README_PROOF, README_SETUP, paste_block
+from tests.packaging.manifests.manifest import KUSTOMIZE
+from tests.packaging.manifests.rules import quantity
+from tests.support.releases import write_release
+from tests.system.kubernetes.application import NAME, PROGRAM, SELECTOR, Application, kubectl, wait_until
+from tests.system.kubernetes.images import PUBLISHED, TAGS
+
+ROUNDS = range(int(os.environ.get("DISRUPTION_ROUNDS", "5")))
+
+FILL = """
+import socket, urllib.request
+def evictions():
+    return int(urllib.request.urlopen("http://localhost/stats").read().split(b"nEvictions=")[1].split()[0])
+connection, number = socket.create_connection(("localhost", 6379), 60), 0
+replies = connection.makefile("rb")
+while not evictions():
+    keys = [b"session:%032x" % each for each in range(number, number + 2000)]
+    connection.sendall(b"".join(b"SETEX %b 86400 %b\\r\\n" % (key, (key * 8)[:300]) for key in keys))
+    assert {replies.readline() for _ in keys} == {b"+OK\\r\\n"}
+    number += len(keys)
+print(number)
+"""
+"""Writes sessions of 300 bytes until the node evicts some, and prints their number."""
+
+METRICS = "import urllib.request; print(urllib.request.urlopen('http://localhost:46747/metrics').read().decode())"
+
+
+def deployment(replicas, shutdown_seconds=0):
+    """Returns a Deployment of `shop.py` that knows nothing of Gossipcar, with Kubernetes' default strategy."""
+    labels = {"app.kubernetes.io/name": NAME}
+    environ = [{"name": "WAIT", "value": "redis"}, {"name": "SHUTDOWN_SECONDS", "value": str(shutdown_seconds)}]
+    app = {"name": "app", "image": PUBLISHED, "command": ["python", "-c", PROGRAM], "env": environ}
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [app]}}
+    spec = {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}
+    return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": NAME}, "spec": spec}
+
+
+def apply_block(application, workload):
+    application.run("apply", "-f", "-", text=yaml.safe_dump_all(paste_block(workload, NAME)))
+    application.wait()
+
+
+@contextmanager
+def installed(name, workload):
+    with Application(name) as application:
+        application.shell(README_SETUP[1])
+        apply_block(application, workload)
+        application.write_old_keys()
+        yield application
+
+
+def assert_map_was_kept(application):
+    """Lets each pod race for locks, and then checks all that the application has seen."""
+    application.wait()
+    wait_until(application.has_no_stopping_pods, 60, "the end of the old pods")
+    for pod in application.pod_names():
+        wait_until(lambda: application.writes(pod) >= 5, 60, f"sessions in {pod}")  # noqa: B023
+    application.assert_each_lock_has_one_winner()
+    application.assert_no_request_failed()
+    application.assert_confirmed_writes_are_in(application.pod_names())
+
+
+@pytest.fixture
+def machines():
+    """The machines that run pods. A test may cordon them."""
+    found = json.loads(kubectl("get", "nodes", "-l", "!node-role.kubernetes.io/control-plane", "-o", "json"))
+    names = [machine["metadata"]["name"] for machine in found["items"]]
+    yield names
+    kubectl("uncordon", *names)
+
+
+def drain(application, machines):
+    """Drains the machine that has all pods, and lets all replacements start on the next one."""
+    (machine,) = {pod["spec"]["nodeName"] for pod in application.pods()}
+    before = application.pod_names()
+    kubectl("uncordon", machines[machines.index(machine) - 1])
+    selector = f"--pod-selector=gossipcar={NAME}-peers"
+    application.run("drain", machine, selector, "--ignore-daemonsets", seconds=240)
+    assert not {*before} & {*application.pod_names()}
+
+
+def test_proof_in_the_readme_works_in_a_pod_that_runs_as_root(tmp_path):
+    workload = deployment(replicas=1)
+    workload["spec"]["template"]["spec"]["securityContext"] = {"runAsUser": 0}
+    (tmp_path / f"{NAME}.yaml").write_text(yaml.safe_dump_all(paste_block(workload, NAME)))
+    *steps, port_forward = [line.replace("shop", NAME) for line in README_PROOF]
+    with Application("proof") as application:
+        printed = application.shell("\n".join([README_SETUP[1], *steps]), tmp_path)
+        assert printed.splitlines()[-1] == "hello"
+        command = ["bash", "-c", port_forward.replace("8080:", ":").replace("kubectl", "exec kubectl -n $0")]
+        with subprocess.Popen([*command, application.namespace], stdout=subprocess.PIPE, text=True) as forward:
+            try:
+                port = re.search(r":(\d+) ->", forward.stdout.readline())[1]
+                assert "<title>Gossipcar" in requests.get(f"http://localhost:{port}", timeout=10).text
+            finally:
+                forward.kill()
+
+
+def test_drain_of_the_machine_with_all_pods(machines):
+    kubectl("cordon", *machines[1:])
+    with installed("drain", deployment(replicas=3)) as application:
+        job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "report"}}
+        job["spec"] = {"template": {"metadata": {"labels": {}}, "spec": {"restartPolicy": "Never"}}}
+        job["spec"]["template"]["spec"]["containers"] = [{"name": "app", "image": PUBLISHED, "args": ["--version"]}]
+        application.run("apply", "-f", "-", text=json.dumps(paste_block(job, NAME)[0]))
+        application.run("wait", "--for=condition=Complete", "job/report", "--timeout=60s")  # its pod blocks no drain
+        for _ in ROUNDS:
+            drain(application, machines)
+            assert_map_was_kept(application)
+
+
+def test_all_pods_are_deleted_at_once():
+    with installed("delete", deployment(replicas=3)) as application:
+        for _ in ROUNDS:
+            application.run("delete", "pods", "-l", SELECTOR)
+            assert_map_was_kept(application)
+
+
+@pytest.mark.parametrize("shutdown_seconds", [0, 26], ids=["quick application", "slow application"])
+def test_eviction_of_a_single_replica(machines, shutdown_seconds):
+    kubectl("cordon", *machines[1:])
+    with installed("single", deployment(replicas=1, shutdown_seconds=shutdown_seconds)) as application:
+        for _ in ROUNDS:
+            drain(application, machines)
+            assert_map_was_kept(application)
+
+
+def test_default_rollout_with_a_full_map_that_stays_within_its_memory_request():
+    def metrics(pod):
+        text = application.in_pod(pod, METRICS)
+        return {name: float(value) for name, value in re.findall(r"^(\w+) (\S+)$", text, re.MULTILINE)}
+
+    def assert_maps_are_full_and_within_the_request():
+        for pod in application.pods():
+            request = quantity(pod["spec"]["initContainers"][0]["resources"]["requests"]["memory"])
+            measured = metrics(pod["metadata"]["name"])
+            assert measured["gossipcar_store_entries"] > 160_000
+            assert measured["process_resident_memory_bytes"] < request
+
+    with installed("full", deployment(replicas=3)) as application:
+        assert int(application.in_pod(application.pod_names()[0], FILL, seconds=400)) > 160_000
+        application.expect_empty_map()  # the first sessions were evicted
+        assert_maps_are_full_and_within_the_request()
+        for _ in ROUNDS:
+            application.run("rollout", "restart", f"deployment/{NAME}")
+            assert_map_was_kept(application)
+            assert_maps_are_full_and_within_the_request()
+
+
+def test_install_of_release_0_6_keeps_its_map_through_an_update_its_undo_and_the_move_to_the_block(tmp_path):
+    def apply_components(kustomize, image):
+        """Applies the kustomization of the README of 0.6, without its rollout settings."""
+        names = ("all-workloads", "sidecar", "secret", "redis", "own-map")
+        rename = f"- {{op: replace, path: /metadata/name, value: {NAME}-peers}}"
+        kustomization = {
+            "resources": ["deployment.yaml"],
+            "components": [os.path.relpath(kustomize / "components" / name, tmp_path) for name in names],
+            "images": [{"name": "gossipcar", "newTag": image.partition(":")[2]}],
+            "patches": [{"target": {"kind": "Service", "name": "gossipcar-peers"}, "patch": rename}],
+        }
+        (tmp_path / "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
+        application.run("apply", "-k", str(tmp_path))
+
+    write_release("0.6.0", tmp_path, "deploy/kustomize")
+    (tmp_path / "deployment.yaml").write_text(yaml.safe_dump(deployment(replicas=3)))
+    with Application("move") as application:
+        application.shell(README_SETUP[1])
+        apply_components(tmp_path / "deploy" / "kustomize", TAGS["0.6.0"])
+        application.wait()
+        application.write_old_keys()
+        for step in (
+            lambda: apply_components(KUSTOMIZE, "gossipcar:latest"),
+            lambda: application.run("rollout", "undo", f"deployment/{NAME}"),
+            lambda: apply_block(application, deployment(replicas=3)),
+            lambda: application.run("set", "image", f"deployment/{NAME}", f"gossipcar={TAGS['0.6.0']}"),
+        ):
+            before = application.pod_names()
+            step()
+            assert_map_was_kept(application)
+            assert not {*before} & {*application.pod_names()}
