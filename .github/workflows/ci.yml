@@ -22,7 +22,7 @@ jobs:
   tests:
     name: ${{ matrix.stage }}, Python ${{ matrix.python }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 60
     permissions:
       contents: read
     strategy:
