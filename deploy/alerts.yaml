@@ -47,7 +47,7 @@ groups:
         # A network policy leaves open connections alone, so replication may work until the next rollout. But each
         # node keeps opening new ones for gossip. If the policy shuts Prometheus out, too, only `up` shows it.
         expr: |
-          sum without (kind) (increase(gossipcar_faults_total{kind="peer not reachable"}[2m])) > 0
+          sum without (kind) (increase(gossipcar_faults_total{kind="peer not reachable"}[2m])) > 10
             or up{instance=~".+:4674[78]"} == 0
             or up == 0 and on (job, instance) last_over_time(gossipcar_build_info[1d])
         for: 3m

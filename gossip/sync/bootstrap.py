@@ -7,7 +7,7 @@ the map as soon as one of these conditions holds:
    Discovery need not have found all peers, because this one peer has the cluster's map.
 2. No peer has more entries to offer, and discovery is sure that there are no other peers. So the nodes of a new cluster
    don't wait for each other. A peer has no more entries to offer if:
-   - it is dead, has left, or belongs to another cluster;
+   - it is dead, has left and gone, or belongs to another cluster;
    - an exchange with it brought no entries; or
    - it is still bootstrapping, and this node has all its entries.
 3. The map has not grown for too long. An incomplete map is better than a Deployment that never comes up.
@@ -40,6 +40,7 @@ from itertools import takewhile
 from gossip.address import Address
 from gossip.sync.discovery import AnyDiscovery
 from gossip.sync.membership import DNS_LAG_SECONDS, MAX_ANNOUNCED_PEERS, Membership
+from gossip.sync.readiness import COPIED
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NodeMeta, State, SyncResult
 
 STALL_TIMEOUT_SECONDS = 40.0
@@ -196,6 +197,8 @@ class Bootstrap:
         self._synced_with_staying_peer = False
         """Whether this node has all entries of a peer that has finished its own bootstrap, and is not leaving."""
         self._synced_with_leaving_peer = False
+        self._source: Address | None = None
+        """The last peer that has sent entries of a complete map; None before the first."""
         self._starting_refusers: set[Address] = set()
         """The peers that refuse this node, but have no map, because they are still bootstrapping."""
         self._shortfalls: dict[Address, str] = {}
@@ -260,7 +263,7 @@ class Bootstrap:
             return reason
         is_in_time = joining_seconds < JOIN_SECONDS or self._now() < self._join_deadline
         if is_in_time and (self._unsynced or self._unjoined_peers()):
-            return "this node has copied the map, and is joining its peers"
+            return f"{COPIED}, and is joining its peers"
         with self._changed:
             self._is_ready = True
             self._update_serves_reads()
@@ -318,16 +321,18 @@ class Bootstrap:
             reason = "this node has just started and is still looking for peers"
         if idle_seconds < timeout:
             return self._describe_refusal(self._starting_refusers) or reason
-        if timeout:
-            self._timeout_reason = reason
-            self._shortfalls = self._shortfalls | {
-                address: f"the peer at {address} did not give this node its map"
-                for address in self._peers.known()
-                if address not in self._exhausted
-                and address not in self._starting_refusers
-                and self._peers[address].state is not State.LEFT
-            }
+        self._give_up(reason if timeout else None)
         return None
+
+    def _give_up(self, timeout_reason: str | None) -> None:
+        """Records which peers' maps this node lacks, as it ends the copy without the map of a ready peer."""
+        self._timeout_reason = timeout_reason
+        unasked = set(self._peers.known() if timeout_reason else ()) - self._exhausted - self._starting_refusers
+        missed = {address for address in unasked if self._peers[address].state is not State.LEFT}
+        if self._source:
+            missed.add(self._source)
+        reasons = {address: f"the peer at {address} did not give this node its whole map" for address in sorted(missed)}
+        self._shortfalls = self._shortfalls or reasons
 
     def _cannot_be_asked(self, address: Address) -> bool:
         return self._peers[address].state is State.UNREACHABLE or address in self._starting_refusers
@@ -362,7 +367,8 @@ class Bootstrap:
         """Returns why a bootstrap with BOOTSTRAP_POLICY=strict waits for a running peer whose entries this node can't
         all store; None if there is no such peer, or the policy is best-effort."""
         for address, reason in self._shortfalls.items() if self._strict else ():
-            if address in self._peers and self._peers[address].is_awaited:
+            peer = self._peers[address]
+            if address in self._peers and (peer.is_awaited or peer.is_leaving):
                 return f"{reason} (BOOTSTRAP_POLICY=strict)"
         return None
 
@@ -372,7 +378,7 @@ class Bootstrap:
             return None
         if self._now() - self._copied_at >= self._search_seconds(self._peers.includes_self()):
             return None
-        return "this node has copied the map from a stopping peer, and is looking for other new nodes"
+        return f"{COPIED} from a stopping peer, and is looking for other new nodes"
 
     def log_progress(self) -> None:
         """Logs why the node is not ready if the bootstrap takes long, and how it ended if it took long or the map may
@@ -430,12 +436,14 @@ class Bootstrap:
         is_first_try = not (self._peers.failed_recently(address) if address else self._peers.known())
         return FAST_RETRY_SECONDS if is_first_try else None
 
-    def on_entries(self, peer: NodeMeta, size: int) -> bool:
-        """Records that a peer has sent entries, after which the map has `size` bytes.
+    def on_entries(self, address: Address, peer: NodeMeta, size: int) -> bool:
+        """Records that the peer at `address` has sent entries, after which the map has `size` bytes.
 
         Returns whether the map has grown by `PROGRESS_BYTES`, which restarts the bootstrap's timeout.
         """
         self._has_met_peer = True
+        if not peer.starting:
+            self._source = address
         if self.is_ready or size < self._next_progress_bytes:
             return False
         self._last_progress = self._now()
@@ -456,7 +464,7 @@ class Bootstrap:
             if not self.has_copied:
                 self._shortfalls = self._shortfalls | {address: shortfall}
                 has_everything &= not self._strict
-        elif has_everything and (address in self._shortfalls or (ready_peer and not self.has_copied)):
+        elif has_everything and (address in self._shortfalls or (ready_peer and not self.is_ready)):
             self._shortfalls = {}
         if peer and has_everything:
             # A ready peer that stays has the writes of all peers. Any other peer vouches only for its own.
@@ -534,8 +542,6 @@ class Bootstrap:
 
     def _candidates(self) -> list[Address]:
         """Returns the peers that may still have entries for this node, the healthy ones first."""
-        return [
-            address
-            for address in self._peers.best_first()
-            if address not in self._exhausted and not self._peers[address].is_dead_or_left
-        ]
+        peers = ((address, self._peers[address]) for address in self._peers.best_first())
+        running = (address for address, peer in peers if peer.is_leaving or not peer.is_dead_or_left)
+        return [address for address in running if address not in self._exhausted]

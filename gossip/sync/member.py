@@ -57,6 +57,8 @@ class Member(NamedTuple):
     """Since when discovery has not listed the address, in monotonic seconds; None while discovery lists it."""
     refusal: str = ""
     """Why the node at the address refused the latest request (`PeerFault.refusal`); empty if it did not."""
+    is_leaving: bool = False
+    """In the state LEFT: whether the node still runs, so that a new node can copy its map."""
 
     def answered(self, node_id: int, now: float) -> "Member":
         """Returns the membership record after the node with this ID has answered a request: alive, without failures."""
@@ -99,7 +101,12 @@ class Member(NamedTuple):
             last_failure=now,
             failed_since_answer=True,
             refusal=refusal,
+            is_leaving=False,
         )
+
+    def leaving(self, now: float) -> "Member":
+        """Returns the peer's membership record after its node has said that it is leaving."""
+        return self.failed(State.LEFT, now)._replace(is_leaving=True)
 
     @property
     def has_answered(self) -> bool:

@@ -286,6 +286,10 @@ class Membership:
         `refusal` is the cause if a running node refused the request."""
         self._update_member(address, lambda peer: peer.failed(state, self._now(), refusal))
 
+    def leaving(self, address: Address) -> None:
+        """Records that the node at the address is leaving, but still runs."""
+        self._update_member(address, lambda peer: peer.leaving(self._now()))
+
     def heard(self, sender: NodeMeta, host: str) -> None:
         """Records an incoming message from the IP address `host`: its sender is running, joining or leaving.
 
@@ -318,7 +322,7 @@ class Membership:
                 self._update_member(address, self._revive_if_restarted)
         for address in sender_addresses:
             if sender.leaving:
-                self.failed(address, State.LEFT)
+                self.leaving(address)
             else:
                 self._update_member(address, lambda peer: peer.heard(sender.node_id, sender.joining, self._now()))
 

@@ -140,7 +140,7 @@ class PeerClient:
             self.peers.mark_self(address)
             raise PeerIsSelf(f"{address} leads to this node itself")
         if peer.leaving:
-            self.peers.failed(address, State.LEFT)
+            self.peers.leaving(address)
         else:
             self.peers.succeeded(address, peer.node_id)
 
@@ -180,7 +180,10 @@ class PeerClient:
             return False
         peer = self.peers[address]
         has_left = _has_left(peer, fault)
-        self.peers.failed(address, State.LEFT if has_left else fault.state, fault.refusal)
+        if has_left and peer.is_leaving and not isinstance(fault, PeerUnreachable):
+            self.peers.leaving(address)  # it may only be busy; it has gone once it accepts no connection
+        else:
+            self.peers.failed(address, State.LEFT if has_left else fault.state, fault.refusal)
         if has_left or _may_be_starting(peer, fault):
             if isinstance(fault, NotAdmitted):
                 faults_log.info("peer does not admit this node yet", extra={"error": str(fault)})

@@ -13,18 +13,21 @@ from gossip.sync.wire.pool import PeerConnection
 STOPPING = "this node is stopping"
 """The text of a stopping node's 503. Such a node is unready, but still has its map. All releases send this text."""
 
+COPIED = "this node has copied the map"
+"""How the text of the 503 begins while a new node has the map, but still joins its peers."""
+
 _TIMEOUT_SECONDS = 0.5
 
 
 def is_starting(peer: Address, health_port: int) -> bool:
-    """Returns whether the node at `peer` says that it is still bootstrapping; False if it can't be asked.
+    """Returns whether the node at `peer` says that it has not copied a map yet; False if it can't be asked.
 
     A node with TLS answers on `health_port`, and other nodes on their peer port. Blocks for about a second at most.
     """
     for address in (peer, peer._replace(port=health_port)):
         with suppress(PeerFault, OSError, ValueError):
             status, text = _ask(address)
-            return status == 503 and STOPPING not in text
+            return status == 503 and not text.startswith((STOPPING, COPIED))
     return False
 
 

@@ -8,10 +8,9 @@
 {{ include "gossipcar.container" (dict "root" . "env" (dict "WAIT_FOR_SUCCESSOR" "off")) }}
 {{- end }}
 
-{{/* The sidecar of a hook. Helm runs pre-install hooks before it creates the Service, so the node starts without it. */}}
+{{/* The sidecar of a hook. Helm runs hooks before it creates the Service, so the node must start without it. */}}
 {{- define "gossipcar.hookSidecar" -}}
-{{- $env := dict "WAIT_FOR_SUCCESSOR" "off" -}}
-{{- if .Release.IsInstall }}{{ $_ := set $env "BOOTSTRAP_POLICY" "best-effort" }}{{ end -}}
+{{- $env := dict "WAIT_FOR_SUCCESSOR" "off" "BOOTSTRAP_POLICY" "best-effort" -}}
 {{ include "gossipcar.container" (dict "root" . "env" $env) }}
 {{- end }}
 

@@ -100,7 +100,7 @@ def test_hash_is_shown_as_json_with_the_pod_that_wrote_it(browser: Browser, node
 
 def test_open_peer_port_and_missing_readiness_are_shown(browser: Browser, node: FakeNode) -> None:
     node.stats |= {"peerPortWarning": "the port is open (PEER_ADMISSION=any)", "notReadyBecause": "DNS fails"}
-    node.stats["incompleteBecause"] = "the peer at 10.0.0.1:46747 did not give this node its map"
+    node.stats["incompleteBecause"] = "the peer at 10.0.0.1:46747 did not give this node its whole map"
     browser.open(node.url)
     browser.wait_for_text("#open-port", "Warning: the port is open (PEER_ADMISSION=any).")
     browser.wait_for_text("#not-ready", "Not ready: DNS fails.")

@@ -104,6 +104,21 @@ def test_last_node_keeps_the_map_for_a_successor_that_starts_later() -> None:
         assert 'msg="handed over"' in last.log
 
 
+def test_successor_is_ready_only_with_the_whole_map() -> None:
+    ports, flags = free_ports(2), ["--wait-for-successor=on", "--stop-seconds=120"]
+    with RunningNode(peers_flag(ports), *flags, peer_port=ports[0]) as last:
+        for batch in range(30):
+            values = {f"{batch}/{number}": {"value": "x" * 100} for number in range(1000)}
+            assert requests.post(f"{last.url}/map", json=values, timeout=60).ok
+        last.process.terminate()
+        wait_until(lambda: "waiting for a successor" in last.log)
+        with RunningNode(peers_flag(ports), "--bootstrap-policy=strict", peer_port=ports[1]) as successor:
+            wait_until(lambda: requests.get(f"{successor.peer_url}/readyz", timeout=10).ok, 60)
+            stats = successor.stats()
+            assert (stats["entries"], stats["incompleteBecause"]) == ("30000", "")
+            assert last.process.wait(timeout=30) == 0
+
+
 def test_wait_for_a_successor_ends_with_stop_seconds() -> None:
     with RunningNode("--wait-for-successor=on", "--stop-seconds=1") as last:
         assert last.put("session", b"ann") == 201

@@ -107,9 +107,13 @@ def test_chart_that_was_written_for_release_0_6_keeps_its_service_and_gets_no_bu
 
 @pytest.mark.parametrize(
     ("sidecar", "options", "policy"),
-    [("hookSidecar", [], "best-effort"), ("hookSidecar", ["--is-upgrade"], "strict"), ("jobSidecar", [], "strict")],
+    [
+        ("hookSidecar", [], "best-effort"),
+        ("hookSidecar", ["--is-upgrade"], "best-effort"),
+        ("jobSidecar", [], "strict"),
+    ],
 )
-def test_jobs_wait_for_no_successor_and_a_first_hook_for_no_service(tmp_path, sidecar, options, policy):
+def test_jobs_wait_for_no_successor_and_hooks_for_no_service(tmp_path, sidecar, options, policy):
     chart = write_chart(tmp_path, HELM_TEMPLATE.replace("gossipcar.sidecar", f"gossipcar.{sidecar}"))
     environ = render_release(chart, "shop", *options).environ
     assert (environ["WAIT_FOR_SUCCESSOR"], environ["BOOTSTRAP_POLICY"]) == ("off", policy)

@@ -46,7 +46,7 @@ def deployment(replicas, shutdown_seconds=0):
     environ = [{"name": "WAIT", "value": "redis"}, {"name": "SHUTDOWN_SECONDS", "value": str(shutdown_seconds)}]
     app = {"name": "app", "image": PUBLISHED, "command": ["python", "-c", PROGRAM], "env": environ}
     template = {"metadata": {"labels": labels}, "spec": {"containers": [app]}}
-    spec = {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}
+    spec = {"replicas": replicas, "selector": {"matchLabels": {**labels}}, "template": template}
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": NAME}, "spec": spec}
 
 
@@ -140,7 +140,7 @@ def test_eviction_of_a_single_replica(machines, shutdown_seconds):
             assert_map_was_kept(application)
 
 
-def test_default_rollout_with_a_full_map_that_stays_within_its_memory_request():
+def test_full_map_survives_default_rollouts_and_the_loss_of_its_last_pod_within_its_memory_request():
     def metrics(pod):
         text = application.in_pod(pod, METRICS)
         return {name: float(value) for name, value in re.findall(r"^(\w+) (\S+)$", text, re.MULTILINE)}
@@ -160,6 +160,11 @@ def test_default_rollout_with_a_full_map_that_stays_within_its_memory_request():
             application.run("rollout", "restart", f"deployment/{NAME}")
             assert_map_was_kept(application)
             assert_maps_are_full_and_within_the_request()
+        application.run("scale", f"deployment/{NAME}", "--replicas=1")
+        assert_map_was_kept(application)
+        application.run("delete", "pods", "-l", SELECTOR)
+        assert_map_was_kept(application)
+        assert_maps_are_full_and_within_the_request()
 
 
 def test_install_of_release_0_6_keeps_its_map_through_an_update_its_undo_and_the_move_to_the_block(tmp_path):

@@ -9,7 +9,7 @@ def test_successors_that_dns_lists_late_are_one_cluster_from_their_first_request
         return network.node(host, {"MY_POD_IP": network.address(host), "GOSSIP_INTERVAL": "1", **settings})
 
     network.dns.run(hosts=network.records(0), ttl=30)
-    last = start(0, WAIT_FOR_SUCCESSOR="on")
+    last = start(0, WAIT_FOR_SUCCESSOR="on", STOP_SECONDS="10")
     wait_until(last.is_ready)
     network.dns.hosts(*network.records(0, 8))  # also a pod that has gone; with two addresses, a node trusts the TTL
     assert last.put("session", b"ann") == 201

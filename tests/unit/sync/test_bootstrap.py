@@ -15,7 +15,6 @@ from gossip.sync.wire.messages import (
     PeerFault,
     PeerNoResponse,
     PeerUnreachable,
-    State,
     SyncResult,
 )
 from tests.support.fakes import NOON, FakeMonotonicClock
@@ -61,7 +60,7 @@ class Case:
     def receive(self, size: int, peer: NodeMeta = ESTABLISHED) -> None:
         """Receives entries by which the map grows."""
         self.bytes += size
-        self.sync.on_entries(peer, self.bytes)
+        self.sync.on_entries(A, peer, self.bytes)
 
     def exchange(self, address: Address, result: SyncResult) -> None:
         """Ends an exchange like the gossip thread, which then tells the peers that the node joins, and begins again."""
@@ -238,7 +237,7 @@ def test_lookups_stay_frequent_until_discovery_lists_the_node_or_for_a_minute() 
 
 def test_node_that_copies_from_a_leaving_peer_meets_the_other_new_nodes_before_it_is_ready() -> None:
     case = Case(A, search_seconds=40)
-    case.pool.failed(A, State.LEFT)
+    case.pool.leaving(A)
     case.exchange(A, SyncResult(LEAVING, in_sync=True))
     assert case.missing_after(30) == LOOKS_FOR_NEW_NODES
     case.found = [A, B, OWN]
@@ -249,7 +248,7 @@ def test_node_that_copies_from_a_leaving_peer_meets_the_other_new_nodes_before_i
 
 def test_node_that_copies_from_a_leaving_peer_starts_although_discovery_never_lists_it() -> None:
     case = Case(A, search_seconds=40)
-    case.pool.failed(A, State.LEFT)
+    case.pool.leaving(A)
     case.exchange(A, SyncResult(LEAVING, in_sync=True))
     assert (case.missing_after(39.9), case.missing_after(40)) == (LOOKS_FOR_NEW_NODES, None)
 
@@ -261,11 +260,21 @@ def test_node_that_starts_beside_peers_that_it_cannot_reach_says_so_until_it_has
     case.fail(B, fault)
     assert case.sync.incomplete_reason is None
     assert case.missing_after(40) is None
-    assert case.sync.incomplete_reason == "the peer at 10.0.0.1:1 did not give this node its map"
+    assert case.sync.incomplete_reason == "the peer at 10.0.0.1:1 did not give this node its whole map"
     case.exchange(C, SyncResult(ESTABLISHED, in_sync=True))  # a later pod, which has copied from this one
     assert case.sync.incomplete_reason
     case.exchange(B, SyncResult(ESTABLISHED, complete=True))
     assert case.sync.incomplete_reason is None
+
+
+def test_node_copies_from_a_leaving_peer_while_that_runs_and_says_if_it_has_gone_too_early() -> None:
+    case = Case(A, OWN)
+    case.pool.leaving(A)
+    case.receive(600_000, LEAVING)
+    assert (case.missing_after(30), case.sync.next_peer()) == (WAITS_FOR_THE_MAP, A)
+    case.fail(A, REFUSED)
+    assert case.sync.read_delay_reason() is None
+    assert case.sync.incomplete_reason == "the peer at 10.0.0.1:1 did not give this node its whole map"
 
 
 def test_first_node_of_a_cluster_lacks_nothing() -> None:

@@ -1,6 +1,6 @@
 # Separates this kustomization's map from other maps in the namespace. Its pods get the label `gossipcar: <name of the
 # Service>` instead of `gossipcar: sidecar`, so the Services and policies of other installs don't select them. List this
-# component last, and rename the Service with a patch, as the README shows. Adding this component to running pods loses
+# component last, and rename the Service with a patch, as the manual shows. Adding this component to running pods loses
 # their map, because the Service no longer selects them.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
