@@ -112,7 +112,7 @@ def test_successor_is_ready_only_with_the_whole_map() -> None:
             assert requests.post(f"{last.url}/map", json=values, timeout=60).ok
         last.process.terminate()
         wait_until(lambda: "waiting for a successor" in last.log)
-        with RunningNode(peers_flag(ports), "--bootstrap-policy=strict", peer_port=ports[1]) as successor:
+        with RunningNode(peers_flag(ports[:1]), "--bootstrap-policy=strict", peer_port=ports[1]) as successor:
             wait_until(lambda: requests.get(f"{successor.peer_url}/readyz", timeout=10).ok, 60)
             stats = successor.stats()
             assert (stats["entries"], stats["incompleteBecause"]) == ("30000", "")
