@@ -105,15 +105,14 @@ class Capacity:
         the lock itself.
         """
         table, thread = self._table, get_ident()
-        # A nested transaction: the outer one has already checked that its writes fit into the store.
-        if thread in self._admitted_threads:
+        # Without sizes nothing is checked here, so each write is. An outer transaction has checked for a nested one.
+        if not sizes or thread in self._admitted_threads:
             yield
             return
         growths = [table.growth(key, value=None, attributes=b"") for key in sizes]
-        if growths:
-            with table.lock:
-                new_bytes = sum(sizes.values()) + sum(size for size, _ in growths)
-                self.check_growth(new_bytes, sum(count for _, count in growths), sizes)
+        with table.lock:
+            new_bytes = sum(sizes.values()) + sum(size for size, _ in growths)
+            self.check_growth(new_bytes, sum(count for _, count in growths), sizes)
         self._admitted_threads.add(thread)
         try:
             yield

@@ -2,19 +2,18 @@
 
 import pytest
 
-from gossip.atomic.errors import KeysBusy, NoMajority, Unconfirmed
-from gossip.sync.acks import Acks
-from tests.support.atomic_stub import AtomicStub
-from tests.unit.api.api import Api
+from gossip.atomic.messages import Step
+from gossip.service import atomic
+from tests.unit.service.cluster import Cluster
 
 ANY = {"If_Match": "*"}
 
 
 @pytest.fixture
-def api() -> Api:
-    api = Api(confirmed=(1, True))
-    api.put("/map/a", b"1")
-    return api
+def cluster() -> Cluster:
+    cluster = Cluster(3)
+    cluster.write(b"a", b"1")
+    return cluster
 
 
 @pytest.mark.parametrize(
@@ -29,15 +28,15 @@ def api() -> Api:
         ("POST", "/take?k=a&wait=all", None, {}, 200),
     ],
 )
-def test_conditional_write_reserves_its_key_and_waits_once(api, method, target, body, headers, status) -> None:
-    atomic = AtomicStub(api.services)
+def test_conditional_write_reserves_its_key_and_waits_once(cluster, method, target, body, headers, status) -> None:
+    api = cluster.first
     response = api.request(method, target, body, **headers)
     assert (response.status, dict(response.headers)["Gossip-Confirmed"]) == (status, "2")
-    assert (atomic.reserved, api.waits) == ([([b"a"], "all")], [])
+    assert (cluster.reservations, api.waits) == (1, [])
 
 
-def test_other_requests_reserve_nothing(api) -> None:
-    atomic = AtomicStub(api.services)
+def test_other_requests_reserve_nothing(cluster) -> None:
+    api = cluster.first
     responses = [
         api.get("/map/a?wait=all", **ANY),
         api.put("/map/a?wait=all", b"1"),
@@ -49,19 +48,29 @@ def test_other_requests_reserve_nothing(api) -> None:
         api.delete("/map/a?wait=majority"),
     ]
     assert [response.status for response in responses] == [200, 204, 200, 404, 204, 204, 200, 404]
-    assert atomic.reserved == []
+    assert cluster.reservations == 0
 
 
-def test_win_without_all_acks_is_202(api) -> None:
-    AtomicStub(api.services, acks=Acks(1, is_enough=False))
-    response = api.put("/map/b?wait=all", If_None_Match="*")
+def test_win_without_all_acks_is_202(cluster) -> None:
+    cluster.is_lost = lambda node_id, step: node_id == 3
+    response = cluster.first.put("/map/b?wait=all", If_None_Match="*")
     assert (response.status, dict(response.headers)["Gossip-Confirmed"]) == (202, "1")
 
 
-@pytest.mark.parametrize(
-    ("failure", "status", "retry_after"), [(KeysBusy, 503, "1"), (NoMajority, 503, "1"), (Unconfirmed, 504, None)]
-)
-def test_failure_is_no_success(api, failure, status, retry_after) -> None:
-    AtomicStub(api.services, failure())
-    response = api.put("/map/b?wait=majority", If_None_Match="*")
+@pytest.mark.parametrize(("lost_step", "status", "retry_after"), [(Step.RESERVE, 503, "1"), (Step.RELEASE, 504, None)])
+def test_missed_majority_is_no_success(cluster, lost_step, status, retry_after, monkeypatch) -> None:
+    if lost_step is Step.RESERVE:
+        monkeypatch.setattr(atomic, "RESERVE_SECONDS", 0.1)
+    cluster.is_lost = lambda node_id, step: step is lost_step
+    response = cluster.first.put("/map/b?wait=majority", If_None_Match="*")
     assert (response.status, dict(response.headers).get("Retry-After")) == (status, retry_after)
+
+
+def test_busy_key_is_no_success(cluster, monkeypatch) -> None:
+    def put_while_reserved(_):
+        monkeypatch.setattr(atomic, "RESERVE_SECONDS", 0.1)
+        return cluster.first.put("/map/b?wait=majority", If_None_Match="*")
+
+    response = cluster.last.atomic.run([b"b"], put_while_reserved, wait="all")
+    assert (response.status, dict(response.headers).get("Retry-After")) == (503, "1")
+    assert cluster.values(b"b") == [None] * 3

@@ -3,20 +3,26 @@
 import pytest
 
 from gossip.atomic.errors import Unconfirmed
-from gossip.sync.acks import Acks
-from tests.support.atomic_stub import AtomicStub
+from gossip.atomic.messages import Step
 from tests.unit.api.api import Api
 from tests.unit.logged import logged
 from tests.unit.memcached.serving import replies_to
+from tests.unit.service.cluster import Cluster
 
 
 def reserves(command: str, wait: str = "all") -> bool:
     """Whether a command is atomic at a node where `a` has a TTL of 60 s, `stale` is stale, and `leased` is leased."""
-    api = Api(confirmed=(2, True))
+    cluster = Cluster(3)
+    api = cluster.first
     replies_to([b"set a 0 60 1\r\n1\r\nset stale 0 0 1\r\n1\r\nmd stale I\r\nmg leased N30\r\n"], api=api)
-    atomic = AtomicStub(api.services)
     assert b"ERROR" not in replies_to([command.replace("|", "\r\n").encode() + b"\r\n"], api=api, wait=wait)
-    return bool(atomic.reserved)
+    return cluster.reservations > 0
+
+
+def node_whose_commits_get_lost() -> Api:
+    cluster = Cluster(3)
+    cluster.is_lost = lambda node_id, step: step is Step.RELEASE
+    return cluster.first
 
 
 @pytest.mark.parametrize(
@@ -49,22 +55,20 @@ def test_wait_setting_decides(wait, is_atomic) -> None:
 
 
 def test_failure_is_a_server_error_except_with_noreply() -> None:
-    api = Api()
-    AtomicStub(api.services, Unconfirmed())
-    replies = replies_to([b"add a 0 0 1 noreply\r\nx\r\nms a 1 ME\r\nx\r\nmn\r\n"], api=api, wait="all")
+    api = node_whose_commits_get_lost()
+    replies = replies_to([b"add a 0 0 1 noreply\r\nx\r\nms b 1 ME\r\nx\r\nmn\r\n"], api=api, wait="majority")
     assert replies == f"SERVER_ERROR {Unconfirmed()}\r\nMN\r\n".encode()
 
 
 def test_failure_is_logged_but_not_counted_as_a_refusal(caplog) -> None:
-    api = Api()
-    AtomicStub(api.services, Unconfirmed())
-    replies_to([b"add a 0 0 1\r\nx\r\n"], api=api, wait="all")
+    api = node_whose_commits_get_lost()
+    replies_to([b"add a 0 0 1\r\nx\r\n"], api=api, wait="majority")
     assert api.services.metrics.refused_commands.totals == {}
     assert 'msg="atomic command failed" protocol=memcached command=add error="SERVER_ERROR ' in logged(caplog)[0]
 
 
 def test_win_without_all_acks_is_stored_and_counted() -> None:
-    api = Api()
-    AtomicStub(api.services, acks=Acks(1, is_enough=False))
+    cluster = Cluster(3)
+    api, cluster.is_lost = cluster.first, lambda node_id, step: node_id == 3
     assert replies_to([b"add a 0 0 1\r\nx\r\n"], api=api, wait="all") == b"STORED\r\n"
     assert api.services.metrics.unacked_writes.total == 1

@@ -1,0 +1,81 @@
+"""Nodes in this process that call each other's receivers directly, so that atomic commands run their real protocol."""
+
+from collections.abc import Callable
+
+from gossip.address import Address
+from gossip.atomic.messages import Step, decode_request
+from gossip.store.table import StoreLimits
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import NodeMeta, SyncResult
+from tests.unit.api.api import Api
+
+
+class Cluster:
+    """Bootstrapped nodes with the IDs 1, 2 and so on. A write reaches the peers only if its client waits for them."""
+
+    def __init__(self, size: int, limits: StoreLimits | None = None, is_bootstrapped: bool = True) -> None:
+        self._addresses = {node_id: Address(f"10.0.0.{node_id}", 46747) for node_id in range(1, size + 1)}
+        self.is_lost: Callable[[int, Step | None], bool] = lambda node_id, step: False
+        """Whether a request to a node gets lost. The step is that of an atomic command; None for a plain write."""
+        self.nodes = [self._node(node_id, limits) for node_id in self._addresses]
+        self.first, self.last = self.nodes[0], self.nodes[-1]
+        if is_bootstrapped:
+            self.bootstrap()
+
+    def _node(self, own_id: int, limits: StoreLimits | None) -> Api:
+        peers = {node_id: address for node_id, address in self._addresses.items() if node_id != own_id}
+        node = Api(node_id=own_id, limits=limits, peers=[*peers.values()], send=self._send)
+        for node_id, address in peers.items():
+            node.services.peers.succeeded(address, node_id)
+
+        def replicate(write) -> None:
+            node.note_wait(write)
+            node.store.flush_counters()
+            write.acked_by = [node_id for node_id in peers if not self.is_lost(node_id, None)]
+            for node_id in write.acked_by:
+                self.nodes[node_id - 1].store.merge(node.store.get_all_stored(write.keys))
+            needed = {"all": len(peers), "majority": (len(peers) + 1) // 2}.get(write.wanted)
+            write.finish(len(write.acked_by) >= (int(write.wanted) if needed is None else needed))
+
+        node.services.replicate = replicate
+        return node
+
+    def bootstrap(self) -> None:
+        """Lets each node sync with a ready peer, and join the others."""
+        for node in self.nodes:
+            for address in node.services.peers.known()[:1] * 2:
+                meta = NodeMeta("c", int(address.host.split(".")[-1]), 1, 1, 5, 9, leaving=False)
+                node.bootstrap.on_exchange(address, SyncResult(meta, in_sync=True))
+                node.bootstrap.on_joined(node.bootstrap.peers_to_join())
+            assert node.bootstrap.read_delay_reason() is None
+
+    def _send(self, messages, callbacks) -> None:
+        step = decode_request(messages[-1].atomic).step
+        for node_id, address in self._addresses.items():
+            for message in messages if address in callbacks else ():
+                if self.is_lost(node_id, step):
+                    callbacks[address](None)
+                    continue
+                host = self._addresses[message.sender.node_id].host
+                ack = self.nodes[node_id - 1].services.receiver.answer(message.encoded, host)
+                callbacks[address](codec.decode(ack))
+
+    def write(self, key: bytes, value: bytes, attributes: bytes = b"") -> None:
+        """Stores a value at all nodes."""
+        entry, _ = self.first.store.write(key, value, attributes)
+        for node in self.nodes[1:]:
+            node.store.merge([(key, entry)])
+
+    def values(self, key: bytes) -> list[bytes | None]:
+        """Returns the key's value at each node."""
+        return [entry and entry.value for entry in (node.store.get(key) for node in self.nodes)]
+
+    def advance(self, micros: int) -> None:
+        """Moves the wall clocks of all nodes."""
+        for node in self.nodes:
+            node.wall.now += micros
+
+    @property
+    def reservations(self) -> int:
+        """How many commands of the first node have tried to reserve their keys."""
+        return self.first.services.metrics.atomic_commands.total
