@@ -98,9 +98,8 @@ class AccessControl:
         endpoint = self._intercept(head, origin)
         if endpoint is None:
             endpoint = self._route(head)
-            # A streamed response may outlast the client's bearer token, so it must recheck the token. Only endpoints
-            # that run on a worker thread (`blocks`) can stream.
-            if endpoint.blocks and self._tokens():
+            # A streamed response may outlast the client's bearer token, so it must recheck the token.
+            if endpoint.streams and self._tokens():
                 endpoint = _with_token_check(endpoint, self._tokens)
         return _with_cors(endpoint, origin) if origin in self._origins else endpoint
 

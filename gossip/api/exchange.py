@@ -14,6 +14,7 @@ from functools import partial
 from gossip.api.services import ApiServices
 from gossip.http.request import BodyLimit, Request
 from gossip.http.response import Headers, HttpError, Response, text_response
+from gossip.net.blocking import require_worker
 from gossip.security.signing import SIGNATURE_HEADER, Challenge, SignatureError
 from gossip.sync.admission import STRANGER_REFUSED
 from gossip.sync.wire import codec
@@ -47,8 +48,8 @@ def exchange_limit(services: ApiServices) -> BodyLimit:
     )
 
 
-def needs_worker_thread(services: ApiServices, request: Request) -> bool:
-    """Returns whether a peer's message needs a worker thread.
+def _is_slow(services: ApiServices, request: Request) -> bool:
+    """Returns whether answering a peer's message may take too long for the event loop.
 
     The event loop answers only small, uncompressed messages that push writes or carry this store's Merkle root hash,
     and only while this node is bootstrapped and has synced recently. Verifying an unknown sender takes a thread, too.
@@ -77,6 +78,8 @@ def answer_peer(services: ApiServices, request: Request) -> Response:
     """
     if not _BROWSER_HEADERS.isdisjoint(request.head.headers):
         raise HttpError(403, "the request comes from a web page; this port is for peers only")
+    if not request.may_block and _is_slow(services, request):
+        require_worker()
     coding = _coding(request)
     host = _admit(services, request)
     try:

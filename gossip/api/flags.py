@@ -23,6 +23,7 @@ from gossip.api.watch import STREAM, Watcher
 from gossip.http.request import BodyLimit, Request
 from gossip.http.response import Headers, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.service.effect import NONE, READ
 from gossip.store.entry import Entry
 
 PREFIX = b"flags/"
@@ -83,13 +84,6 @@ def context_limit(_: ApiServices) -> BodyLimit:
     return BodyLimit(SMALL_BODY_BYTES, "the context is too long (limit {} bytes); send fewer attributes")
 
 
-def is_large_flag(services: ApiServices, request: Request) -> bool:
-    """Returns whether a feature flag's value or the request body is so large that parsing needs a worker thread."""
-    entry = services.keyspace.peek(parse_path_key(_encoded_key(request)))
-    has_large_context = (request.head.framing.length or 0) > _EVENT_LOOP_BYTES
-    return has_large_context or (entry is not None and len(entry.value or b"") > _EVENT_LOOP_BYTES)
-
-
 def evaluate_flag(services: ApiServices, request: Request) -> Response:
     """Returns the value of the feature flag in the path, in OpenFeature's format (OFREP); 404 if there is none."""
     name = request.head.path[len(FLAGS_PATH) + 1 :].decode("latin-1")
@@ -98,8 +92,10 @@ def evaluate_flag(services: ApiServices, request: Request) -> Response:
     except HttpError as error:
         return _json_response(400, {"key": name, "errorCode": "GENERAL", "errorDetails": str(error)})
     name = _name(key)
+    entry = services.executor.admit(READ).get(key)
+    size = max(request.head.framing.length or 0, len(entry.value or b"") if entry else 0)
+    services.executor.admit(NONE, is_slow=size > _EVENT_LOOP_BYTES)
     try:
-        entry = services.keyspace.get(key)
         _check_context(request)
         if entry is None:
             details = f"there is no such flag; to add it, write the key {key.decode()[:100]!r}"
@@ -115,7 +111,7 @@ def evaluate_flag(services: ApiServices, request: Request) -> Response:
 
 def evaluate_flags(services: ApiServices, request: Request) -> Response:
     """Returns all feature flags in OpenFeature's format (OFREP), or 304 if the client's ETag is still current."""
-    store, arrival = services.store, services.monotonic()
+    store, keyspace, arrival = services.store, services.executor.admit(READ), services.monotonic()
 
     def read() -> _Evaluation:
         """Builds the JSON of all feature flags, or reuses JSON that was read after this request had arrived.
@@ -126,7 +122,7 @@ def evaluate_flags(services: ApiServices, request: Request) -> Response:
         with _evaluation_lock:
             if _latest is None or _latest.store_id != id(store) or _latest.read_at <= arrival:
                 began = services.monotonic()
-                evaluation = _evaluate_all(tuple(entries_with_prefix(services.keyspace, PREFIX)))
+                evaluation = _evaluate_all(tuple(entries_with_prefix(keyspace, PREFIX)))
                 _latest = _Snapshot(store_id=id(store), read_at=began, evaluation=evaluation)
             return _latest.evaluation
 
@@ -187,7 +183,7 @@ def watch_flags(services: ApiServices, request: Request) -> Response:
     head, events = request.head, services.events
     services.store.changes.start(services.streamer.wake)
     last = events.parse_id(head.headers.get(b"last-event-id", b"").decode("latin-1"))
-    watcher = _FlagWatcher(events, KeyFilter(prefixes=(PREFIX,)), last, poll_until=None, bootstrap=services.bootstrap)
+    watcher = _FlagWatcher(events, KeyFilter(prefixes=(PREFIX,)), last, poll_until=None, executor=services.executor)
     raise services.streamer.open(head, STREAM, watcher)
 
 

@@ -10,12 +10,12 @@ from typing import NamedTuple
 from gossip.api.encoding import entry_to_json, json_response, max_json_bytes
 from gossip.api.parameters import all_values, parse_query
 from gossip.api.services import ApiServices
-from gossip.api.writes import Write, write_error
+from gossip.api.writes import Write
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response
+from gossip.service.effect import READ
 from gossip.service.keyspace import Keyspace
 from gossip.store.entry import Entry, entry_size
-from gossip.store.errors import WriteRefused
 from gossip.store.table import LOCK_BATCH_SIZE
 
 DEFAULT_LIMIT, MAX_LIMIT = 1_000, 10_000
@@ -48,10 +48,11 @@ def list_keys(services: ApiServices, request: Request) -> Response:
     if with_values is None:
         raise HttpError(422, "values must be 1 or 0: with 1, the response includes the values")
     prefix, after = parameters.get("prefix", "").encode(), parameters.get("after", "").encode()
+    keyspace = services.executor.admit(READ)
 
     def read() -> _Page:
         with _build_lock:
-            return _read_page(services.keyspace, prefix, after, limit or DEFAULT_LIMIT, with_values)
+            return _read_page(keyspace, prefix, after, limit or DEFAULT_LIMIT, with_values)
 
     def size(page: _Page) -> int:
         return max_json_bytes(keys=page.entries, entries=page.entries.items() if with_values else ())
@@ -123,16 +124,13 @@ def delete_prefix(services: ApiServices, request: Request) -> Response:
         raise HttpError(422, "say how the keys to delete begin: DELETE /keys?prefix=<text>")
     if len(all_values(request.head.query, "prefix")) > 1:
         raise HttpError(422, "give one prefix; send a request for each")
-    write = Write(services, parameters)
-    keyspace = write.keyspace
+    write = Write(services, parameters, READ)
+    keyspace = write.replica
     keys = itertools.islice(keyspace.sorted_keys(prefix, after.encode(), LOCK_BATCH_SIZE), limit)
     deleted = seen = 0
     last = b""
     while batch := list(itertools.islice(keys, LOCK_BATCH_SIZE)):
-        try:
-            deleted += keyspace.delete(batch)
-        except WriteRefused as error:
-            raise write_error(services.store, error) from None
+        deleted += keyspace.delete(batch)
         seen += len(batch)
         last = batch[-1]
         # Yield the GIL between batches, so that other requests are served during a long delete.

@@ -22,14 +22,16 @@ from gossip.api.negotiation import asks_for_json
 from gossip.api.parameters import parse_path_key, parse_query, parse_seconds
 from gossip.api.services import ApiServices
 from gossip.api.updates import add, renew
-from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes, write_error
+from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes
 from gossip.http.request import Request
 from gossip.http.response import OCTET_STREAM, HttpError, Response
+from gossip.net.blocking import require_worker
 from gossip.net.connection import COALESCE_BYTES
 from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.service.effect import OVERWRITE, READ
 from gossip.service.keyspace import Keyspace
 from gossip.store.entry import REVISED_SEED_TIME, Entry, entry_size
-from gossip.store.errors import StoreDraining, WriteRefused
+from gossip.store.errors import StoreDraining
 
 SMALL_VALUE_BYTES = 1024
 """Values under this many bytes are copied into their `key=value` response line. Larger values are sent without a copy.
@@ -40,6 +42,8 @@ _FEW_KEYS = COALESCE_BYTES // SMALL_VALUE_BYTES
 With more keys, the copies would have to be charged to the server's memory budget, and a slow reader could then keep
 other clients' large requests waiting for memory. So such a response only references the stored values.
 """
+_MAX_SHORT_KEYS = 100
+"""A read of more keys is slow."""
 MAX_JSON_VALUES = 16 * 2**20
 """Maximum total size in bytes of the values in one JSON response, which is built in memory before it is sent."""
 
@@ -54,8 +58,8 @@ def read_values(services: ApiServices, request: Request) -> Response:
     if not keys:
         raise HttpError(422, "no key given; name the keys to read: GET /map?k=<key>&k=<key>")
     if (parameters or b"accept" in head.headers) and asks_for_json(head):
-        return _read_json(services.keyspace, request, keys)
-    lines = _lines(request, services.keyspace.get_many(keys))
+        return _read_json(services.executor.admit(READ, is_slow=True), request, keys)
+    lines = _lines(request, services.executor.admit(READ, len(keys) > _MAX_SHORT_KEYS).get_many(keys))
     return Response(200, lines, OCTET_STREAM, SAME_ORIGIN_HEADER) if lines else ABSENT
 
 
@@ -87,7 +91,7 @@ def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None
     if size > MAX_JSON_BYTES and len(entries) > 1:
         raise HttpError(422, "the hashes and sets are too large for one response; read fewer keys at once")
     if size > SMALL_BODY_BYTES:
-        request.require_thread()
+        require_worker()
         request.reserve_memory(size)
 
 
@@ -115,13 +119,9 @@ def write_key(services: ApiServices, request: Request) -> Response:
         raise HttpError(422, "name exactly one key to write: PUT /map?k=<key>")
     if parameters or has_condition(request.head.headers):
         return _write(services, request, keys[0], parameters)
-    store = services.store
-    if store.draining:
-        raise write_error(store, StoreDraining())
-    try:
-        created = services.keyspace.put(keys[0], request.body)[1]
-    except WriteRefused as error:
-        raise write_error(store, error) from None
+    if services.store.draining:
+        raise StoreDraining
+    created = services.executor.admit(OVERWRITE).put(keys[0], request.body)[1]
     return _CREATED if created else _OVERWRITTEN
 
 
@@ -142,7 +142,8 @@ def write_many(services: ApiServices, request: Request) -> Response:
         return add(services, request, "add")
     if "renew" in parameters:
         return renew(services, request, "renew")
-    write, condition = Write(services, parameters), write_condition(request.head.headers)
+    condition = write_condition(request.head.headers)
+    write = Write(services, parameters, OVERWRITE, condition)
     if keys:
         raise HttpError(
             422,
@@ -156,7 +157,7 @@ def write_many(services: ApiServices, request: Request) -> Response:
     del body
     if not 1 <= len(items) <= MAX_ITEMS:
         raise HttpError(413 if items else 422, f"write 1 to {MAX_ITEMS} keys in one request, not {len(items)}")
-    created = write.run(items, lambda keyspace: keyspace.put_all(items, condition), condition is not None)
+    created = write.run(lambda keyspace: keyspace.put_all(items, condition), items)
     # Release the memory reserved for the request body: the values are stored, and the wait for acks may be long.
     request.reserve_memory(0)
     return write.respond(json_response({"created": created, "overwritten": len(items) - created}))
@@ -164,7 +165,7 @@ def write_many(services: ApiServices, request: Request) -> Response:
 
 def read_value(services: ApiServices, request: Request) -> Response:
     """Returns the raw value of the key in the path: 404 if it has none, or 304 if the client already has the value."""
-    key, keyspace = _path_key(request), services.keyspace
+    key, keyspace = _path_key(request), services.executor.admit(READ)
     entry = keyspace.get(key)
     if entry is None:
         return ABSENT
@@ -204,15 +205,14 @@ def _write(
 
     `parameters` are the query parameters, such as `ttl` and `wait`.
     """
-    store, write = services.store, Write(services, parameters)
+    store, condition = services.store, write_condition(request.head.headers)
+    write = Write(services, parameters, OVERWRITE, condition)
     if store.draining:
-        raise write_error(store, StoreDraining())
-    value, condition = request.body, write_condition(request.head.headers)
+        raise StoreDraining
+    value = request.body
     attributes = parse_attributes(store, parameters, content_type)
-    entry, created = write.run(
-        (key,), lambda keyspace: keyspace.put(key, value, attributes, condition), condition is not None
-    )
-    if write.waits:
+    entry, created = write.run(lambda keyspace: keyspace.put(key, value, attributes, condition), (key,))
+    if write.wait:
         # Release the memory reserved for the request body: the value is stored, and the wait for acks may be long.
         request.reserve_memory(0)
     return write.respond(Response(201 if created else 204, headers=(("ETag", etag(entry)),)))
@@ -221,6 +221,7 @@ def _write(
 def _delete(
     services: ApiServices, request: Request, keys: Collection[bytes], parameters: Mapping[str, str]
 ) -> Response:
-    write, condition = Write(services, parameters), write_condition(request.head.headers)
-    deleted = write.run(keys, lambda keyspace: keyspace.delete(keys, condition), condition is not None)
+    condition = write_condition(request.head.headers)
+    write = Write(services, parameters, OVERWRITE, condition)
+    deleted = write.run(lambda keyspace: keyspace.delete(keys, condition), keys)
     return write.respond(Response(204)) if deleted else ABSENT

@@ -44,11 +44,7 @@ def open_client_port(settings: Settings, services: ApiServices, credentials: Cre
     make = partial(
         HttpServer,
         route=with_json_errors(access),
-        route_version=lambda: (
-            access.version(),
-            services.bootstrap.read_delay_reason() is None,
-            services.bootstrap.holds,
-        ),
+        route_version=access.version,
         limits=client_limits(settings),
         requests=services.metrics.requests,
         connection_class=LoggedConnection if settings.access_log else Connection,

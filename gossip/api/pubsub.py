@@ -17,14 +17,13 @@ from gossip.api.negotiation import asks_for_json
 from gossip.api.parameters import all_values
 from gossip.api.services import ApiServices
 from gossip.api.watch import KEEPALIVE_SECONDS, STREAM
-from gossip.api.writes import write_error
 from gossip.http.backlog import SendQueue
 from gossip.http.request import BodyLimit, Request
 from gossip.http.response import HttpError, Response
+from gossip.net.blocking import require_worker
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Publication
 from gossip.pubsub.broker import MAX_UNREAD_BYTES, SUBSCRIPTION_BYTES, TooManySubscriptions, Wake
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
-from gossip.store.errors import WriteRefused
 
 _BOOTSTRAP_POLL_SECONDS = 0.1
 
@@ -56,30 +55,17 @@ def message_limit(services: ApiServices) -> BodyLimit:
     return BodyLimit(services.broker.bridge.max_message_bytes, _TOO_LONG)
 
 
-def publisher_must_wait(services: ApiServices, request: Request) -> bool:
-    """Returns whether publishing the request's message would block on backpressure, and so needs a worker thread."""
-    try:
-        return services.broker.must_wait(_parse_channel(request.head.query), request.body)
-    except WriteRefused:
-        # A refused message needs no worker thread: `publish` will hit this WriteRefused, too, and report it at once.
-        return False
-
-
 def publish(services: ApiServices, request: Request) -> Response:
-    """Publishes the request body to a channel's subscribers in all pods.
-
-    On a worker thread, the request waits if the broker applies backpressure. On the event loop it never waits.
-    """
-    store, broker, channel = services.store, services.broker, _parse_channel(request.head.query)
-    send = broker.publish if request.may_block else broker.publish_now
+    """Publishes the request body to a channel's subscribers in all pods. Waits if the broker applies backpressure."""
+    broker, channel = services.broker, _parse_channel(request.head.query)
     try:
-        send(channel, request.body)
+        if broker.try_publish(channel, request.body) is None:
+            require_worker()
+            broker.publish(channel, request.body)
     except PublicationTooLong:
         raise HttpError(413, _TOO_LONG.format(services.broker.bridge.max_message_bytes - len(channel))) from None
     except PublishBufferFull:
         raise HttpError(503, _TOO_MANY, (("Retry-After", "1"),)) from None
-    except WriteRefused as error:
-        raise write_error(store, error) from None
     return _SENT
 
 
@@ -137,7 +123,7 @@ class Subscription:
         `encode` turns pub/sub messages into server-sent events.
         """
         self._broker = services.broker
-        self._bootstrap = services.bootstrap
+        self._executor = services.executor
         self._backlog = services.streamer.backlog
         self._wake = services.streamer.reschedule
         self._names = names
@@ -195,7 +181,7 @@ class Subscription:
         return chunk
 
     def _connect(self, now: float) -> bytes:
-        if self._bootstrap.read_delay_reason():
+        if self._executor.read_delay_reason():
             self._keepalive_at = now + _BOOTSTRAP_POLL_SECONDS
             return b""
         self._backlog.open(self.queue)

@@ -9,10 +9,9 @@ from functools import lru_cache
 
 from gossip.api.parameters import parse_query
 from gossip.api.services import ApiServices
-from gossip.api.writes import write_error
 from gossip.http.request import Request
 from gossip.http.response import TEXT, HttpError, Response
-from gossip.store.errors import WriteRefused
+from gossip.service.effect import NONE
 from gossip.store.rate_limits import MAX_LIMIT_BYTES, MAX_WINDOW_SECONDS
 
 _NUMBER = re.compile(r"[0-9]{1,15}")
@@ -29,10 +28,7 @@ def limit_rate(services: ApiServices, request: Request) -> Response:
     quota, per, cost, policy = _parse_policy(
         parameters.get("max", ""), parameters.get("per", ""), parameters.get("cost", "1")
     )
-    try:
-        is_allowed, available, seconds = services.keyspace.count_request(keys[0], quota, per, cost)
-    except WriteRefused as error:
-        raise write_error(services.store, error) from None
+    is_allowed, available, seconds = services.executor.admit(NONE).count_request(keys[0], quota, per, cost)
     state = ("RateLimit", f'"default";a={available};w={min(seconds, per)}')
     if is_allowed:
         return Response(200, headers=(policy, state))

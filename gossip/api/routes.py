@@ -5,38 +5,36 @@ To add an endpoint, write its function, add its line here, and describe it in `o
 
 import re
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import NamedTuple
 
-from gossip.api.conditions import has_condition
 from gossip.api.encoding import json_response
-from gossip.api.exchange import answer_peer, exchange_limit, needs_worker_thread, token_hash
+from gossip.api.exchange import answer_peer, exchange_limit, token_hash
 from gossip.api.flags import (
     EVENTS_PATH,
     FLAGS_PATH,
     context_limit,
     evaluate_flag,
     evaluate_flags,
-    is_large_flag,
     watch_flags,
 )
 from gossip.api.keys import delete_prefix, list_keys
 from gossip.api.map import delete_keys, delete_value, read_value, read_values, write_key, write_many, write_value
 from gossip.api.metrics import prometheus_metrics
-from gossip.api.negotiation import asks_for_json
 from gossip.api.parameters import has_parameter
-from gossip.api.pubsub import message_limit, publish, publisher_must_wait, subscribe
+from gossip.api.pubsub import message_limit, publish, subscribe
 from gossip.api.rate_limit import limit_rate
 from gossip.api.services import ApiServices
 from gossip.api.status import alive, peers, ready, stats, status_page
 from gossip.api.transfer import cursor_limit, export_records, import_records, records_limit
-from gossip.api.updates import add_to_counter, is_bulk, is_update, renew_value, take_value, takes_large_value
+from gossip.api.updates import add_to_counter, is_bulk, renew_value, take_value
 from gossip.api.watch import watch
-from gossip.api.writes import json_limit, value_limit
+from gossip.api.writes import json_limit, refusal_error, value_limit
 from gossip.http.parser import RequestHead
 from gossip.http.request import NO_BODY, BodyLimit, Endpoint, Request
 from gossip.http.response import Headers, HttpError, Response
+from gossip.service.effect import NONE
 from gossip.settings import DEFAULT_PEER_PORT
+from gossip.store.errors import WriteRefused
 from gossip.sync.admission import TOKEN_HASH_PATH
 
 _NO_ETAG = "this request has no ETag that If-Match could match; leave it out, or use /map/<key>"
@@ -61,11 +59,7 @@ def openapi_document(services: ApiServices, request: Request) -> Response:
 
 
 class Route(NamedTuple):
-    """One row of a port's routing table: a method and a path, their handler, and the conditions for running it.
-
-    The fields `blocks` (needs a worker thread) and `reads_map` (must wait for the bootstrap) are either constant, or a
-    function of the request head.
-    """
+    """One row of a port's routing table: a method and a path, their handler, and the requests that it accepts."""
 
     method: str
     path: str
@@ -73,33 +67,17 @@ class Route(NamedTuple):
     itself.
     """
     endpoint: Callable[[ApiServices, Request], Response]
-    """The handler, which returns a response or raises HttpError."""
-    blocks: bool | Callable[[RequestHead], bool] = False
-    """Whether the handler takes more than a millisecond, waits, or streams its response.
-
-    Such a handler runs on a worker thread, because it would delay all other requests on the event loop.
-    """
-    blocks_now: Callable[[ApiServices, Request], bool] | None = None
-    """An optional check of whether one particular request needs a worker thread, given its body or the map's content.
-    """
+    """The handler, which returns a response, or raises HttpError or WriteRefused. It gets the map from the executor."""
+    is_slow: bool | Callable[[RequestHead], bool] = False
+    """Whether the handler may take more than about a millisecond; a constant, or a function of the request head."""
+    streams: bool = False
+    """Whether the handler streams its response. Opening a stream is slow."""
     body: Callable[[ApiServices], BodyLimit] | None = None
     """Returns the size limit for the request body. If this field is None, the route accepts no body."""
-    reads_map: bool | Callable[[RequestHead], bool] = False
-    """Whether the response depends on the map's content.
-
-    Such a request waits until the node's bootstrap is complete, so that no client gets a wrong 404. Conditional
-    requests always wait.
-    """
     has_etags: bool = False
     """Whether the handler evaluates conditional headers. On other routes, a request with If-Match gets 412."""
-    is_conditional: bool = False
-    """Whether the handler's write depends on the old value even without a conditional header."""
     decodes: bool = False
     """Whether the handler decompresses request bodies. On other routes, a compressed body gets 415."""
-
-
-def _is_large_read(head: RequestHead) -> bool:
-    return head.query.count(b"&") >= 100 or asks_for_json(head)
 
 
 def _is_large_delete(head: RequestHead) -> bool:
@@ -107,45 +85,43 @@ def _is_large_delete(head: RequestHead) -> bool:
 
 
 CLIENT_ROUTES = (
-    Route("GET", "/", status_page, blocks=True),
-    Route("GET", "/map", read_values, blocks=_is_large_read, reads_map=True),
+    Route("GET", "/", status_page, is_slow=True),
+    Route("GET", "/map", read_values),
     Route("PUT", "/map", write_key, body=value_limit, has_etags=True),
-    Route("DELETE", "/map", delete_keys, blocks=_is_large_delete, has_etags=True),
-    Route("POST", "/map", write_many, blocks=is_bulk, body=json_limit, reads_map=is_update, has_etags=True),
-    Route("GET", "/map/", read_value, reads_map=True, has_etags=True),
+    Route("DELETE", "/map", delete_keys, is_slow=_is_large_delete, has_etags=True),
+    Route("POST", "/map", write_many, is_slow=is_bulk, body=json_limit, has_etags=True),
+    Route("GET", "/map/", read_value, has_etags=True),
     Route("PUT", "/map/", write_value, body=value_limit, has_etags=True),
     Route("DELETE", "/map/", delete_value, has_etags=True),
-    Route("POST", "/add", add_to_counter, reads_map=True, has_etags=True),
-    Route("POST", "/renew", renew_value, reads_map=True, has_etags=True),
-    Route(
-        "POST", "/take", take_value, blocks_now=takes_large_value, reads_map=True, has_etags=True, is_conditional=True
-    ),
+    Route("POST", "/add", add_to_counter, has_etags=True),
+    Route("POST", "/renew", renew_value, has_etags=True),
+    Route("POST", "/take", take_value, has_etags=True),
     Route("POST", "/limit", limit_rate),
-    Route("GET", "/keys", list_keys, blocks=True, reads_map=True),
-    Route("DELETE", "/keys", delete_prefix, blocks=True, reads_map=True),
-    Route("POST", "/export", export_records, blocks=True, body=cursor_limit, reads_map=True),
-    Route("POST", "/import", import_records, blocks=True, body=records_limit, reads_map=True),
-    Route("GET", "/watch", watch, blocks=True),
-    Route("POST", "/publish", publish, blocks_now=publisher_must_wait, body=message_limit),
-    Route("GET", "/subscribe", subscribe, blocks=True),
-    Route("POST", FLAGS_PATH, evaluate_flags, blocks=True, body=context_limit, reads_map=True),
-    Route("POST", f"{FLAGS_PATH}/", evaluate_flag, blocks_now=is_large_flag, body=context_limit, reads_map=True),
-    Route("GET", EVENTS_PATH, watch_flags, blocks=True),
-    Route("GET", "/stats", stats, blocks=True),
-    Route("GET", "/peers", peers, blocks=True),
-    Route("GET", "/openapi.json", openapi_document, blocks=True),
+    Route("GET", "/keys", list_keys, is_slow=True),
+    Route("DELETE", "/keys", delete_prefix, is_slow=True),
+    Route("POST", "/export", export_records, is_slow=True, body=cursor_limit),
+    Route("POST", "/import", import_records, is_slow=True, body=records_limit),
+    Route("GET", "/watch", watch, streams=True),
+    Route("POST", "/publish", publish, body=message_limit),
+    Route("GET", "/subscribe", subscribe, streams=True),
+    Route("POST", FLAGS_PATH, evaluate_flags, is_slow=True, body=context_limit),
+    Route("POST", f"{FLAGS_PATH}/", evaluate_flag, body=context_limit),
+    Route("GET", EVENTS_PATH, watch_flags, streams=True),
+    Route("GET", "/stats", stats, is_slow=True),
+    Route("GET", "/peers", peers, is_slow=True),
+    Route("GET", "/openapi.json", openapi_document, is_slow=True),
 )
 
 HEALTH_ROUTES = (
     Route("GET", "/healthz", alive),
     Route("GET", "/readyz", ready),
-    Route("GET", "/peers", peers, blocks=True),
-    Route("GET", "/metrics", prometheus_metrics, blocks=True),
+    Route("GET", "/peers", peers, is_slow=True),
+    Route("GET", "/metrics", prometheus_metrics, is_slow=True),
 )
 
 PEER_ROUTES = (
     *HEALTH_ROUTES,
-    Route("POST", "/exchange", answer_peer, blocks_now=needs_worker_thread, body=exchange_limit, decodes=True),
+    Route("POST", "/exchange", answer_peer, body=exchange_limit, decodes=True),
     Route("GET", TOKEN_HASH_PATH, token_hash),
 )
 
@@ -163,16 +139,12 @@ class Router:
     def __init__(self, routes: Sequence[Route], services: ApiServices) -> None:
         self._routes: dict[bytes, dict[str, tuple[Route, Endpoint]]] = {}
         for route in routes:
-            endpoint = Endpoint(
-                partial(route.endpoint, services),
-                blocks_now=_blocks_now(route, services),
-                limit=route.body(services) if route.body else NO_BODY,
-            )
+            limit = route.body(services) if route.body else NO_BODY
+            endpoint = Endpoint(_answer_of(route, services), limit, streams=route.streams)
             methods = self._routes.setdefault(route.path.encode(), {})
             methods[route.method] = route, endpoint
             if route.method == "GET":
                 methods["HEAD"] = methods["GET"]
-        self._services = services
         self._prefixes = [path for path in self._routes if path.endswith(b"/") and path != b"/"]
         paths = ", ".join(dict.fromkeys(route.path for route in routes))
         self._not_found = f"no such path on this port; use one of {paths}"
@@ -191,17 +163,7 @@ class Router:
             return failing_endpoint(412, _NO_ETAG)
         if route.body and not route.decodes and (refusal := _refuse_body(head)):
             return refusal
-        if not self._services.bootstrap.serves_reads and (
-            _applies(route.reads_map, head) or has_condition(head.headers)
-        ):
-            return _after_bootstrap(self._services, endpoint)
-        if _applies(route.blocks, head):
-            return endpoint._replace(blocks=True)
-        if not has_parameter(head.query, "wait"):
-            return endpoint
-        # A conditional write that waits may run as an atomic command, which blocks (`Write.run`).
-        is_conditional = route.is_conditional or has_condition(head.headers)
-        return endpoint._replace(waits=True, blocks=is_conditional)
+        return endpoint._replace(waits=True) if has_parameter(head.query, "wait") else endpoint
 
     def _find_methods(self, path: bytes) -> dict[str, tuple[Route, Endpoint]] | None:
         """Returns the route and the endpoint for each method that a path supports; None if the path is unknown."""
@@ -234,43 +196,19 @@ def _covers_whole_body(content_range: bytes, body_length: int | None) -> bool:
     return covered == int(match[2]) and body_length in (covered, None)
 
 
-def _blocks_now(route: Route, services: ApiServices) -> Callable[[Request], bool] | None:
-    """Returns a predicate that says whether a request to `route` needs a worker thread; None if no check is needed."""
-    rule, long_transactions = route.blocks_now, services.keyspace.long_transactions
-    uses_keys = route.has_etags or route.reads_map
-    if not (rule or uses_keys):
-        return None
-
-    def blocks_now(request: Request) -> bool:
-        # A slow transaction on another thread may have locked the request's keys, and the event loop must not wait.
-        if uses_keys and long_transactions:
-            return True
-        try:
-            return rule is not None and rule(services, request)
-        except HttpError:
-            # An invalid request does not block. The handler raises the same error, which becomes the response.
-            return False
-
-    return blocks_now
-
-
-def _applies(rule: bool | Callable[[RequestHead], bool], head: RequestHead) -> bool:
-    """Evaluates a field of a `Route` that is either a constant or a function of the request head."""
-    return rule if isinstance(rule, bool) else rule(head)
-
-
-def _after_bootstrap(services: ApiServices, endpoint: Endpoint) -> Endpoint:
-    """Returns a copy of an endpoint that first waits for the node's bootstrap, and answers 503 on a timeout.
-
-    The copy also works after the bootstrap, which matters because the server may cache it for repeated requests.
-    """
+def _answer_of(route: Route, services: ApiServices) -> Callable[[Request], Response]:
+    """Returns the function that calls a route's handler, and turns the refusals of the executor into HTTP errors."""
+    handler, is_slow = route.endpoint, route.is_slow or route.streams
 
     def answer(request: Request) -> Response:
-        if reason := services.bootstrap.wait():
-            raise HttpError(503, f"{reason}; try again later", (("Retry-After", "1"),))
-        return endpoint.answer(request)
+        try:
+            if is_slow and (is_slow is True or is_slow(request.head)):
+                services.executor.admit(NONE, is_slow=True)
+            return handler(services, request)
+        except WriteRefused as error:
+            raise refusal_error(services.store, error) from None
 
-    return endpoint._replace(answer=answer, blocks=True)
+    return answer
 
 
 def failing_endpoint(status: int, message: str, headers: Headers = ()) -> Endpoint:

@@ -23,9 +23,10 @@ from gossip.api.json_input import MAX_ITEMS, check_structure, parse_item, parse_
 from gossip.api.keys import entries_with_prefix
 from gossip.api.parameters import parse_query, validate_key
 from gossip.api.services import ApiServices
-from gossip.api.writes import Write, expiry_after, write_error
+from gossip.api.writes import Write, expiry_after
 from gossip.http.request import BodyLimit, Request
 from gossip.http.response import OCTET_STREAM, HttpError, Response
+from gossip.service.effect import READ
 from gossip.service.keyspace import Item, Keyspace
 from gossip.store.collection import to_json
 from gossip.store.entry import (
@@ -79,7 +80,7 @@ def export_records(services: ApiServices, request: Request) -> Response:
 
     An empty page ends the export. The cursor is in the body, because a key can be longer than a URL.
     """
-    keyspace, after = services.keyspace, request.body
+    keyspace, after = services.executor.admit(READ), request.body
 
     def read_page() -> list[tuple[bytes, Entry]]:
         page, size = [], 0
@@ -126,23 +127,21 @@ def import_records(services: ApiServices, request: Request) -> Response:
     is the number of the body's first line.
     """
     parameters = parse_query(request.head.query).parameters
-    write, first_line = Write(services, parameters), parameters.get("line", "1")
+    write, first_line = Write(services, parameters, READ), parameters.get("line", "1")
     if not _LINE_NUMBER.fullmatch(first_line):
         raise HttpError(422, "line must be the number of the body's first line, for example line=1")
+    keyspace = write.replica
     with parse_lock:
         records = _parse_records(services, request.body, int(first_line))
-    now = write.keyspace.now()
+    now = keyspace.now()
     live = [record for record in records if not 0 < expiry_of(record.item.attributes) <= now]
-    try:
-        write.keyspace.put_all({record.key: record.item for record in live})
-    except WriteRefused as error:
-        raise write_error(services.store, error) from None
+    keyspace.put_all({record.key: record.item for record in live})
     # A counter is imported as an ordinary number, to which all nodes can add, and which is smaller than a PN-counter.
     # Only a negative total becomes a PN-counter, because memcached's `incr` refuses other negative numbers.
     for record in live:
         if record.is_counter and record.item.value.startswith(b"-"):
             with suppress(WriteRefused):
-                write.keyspace.add(record.key, 0)
+                keyspace.add(record.key, 0)
     # Release the memory reserved for the request body: the values are stored, and the wait for acks may be long.
     request.reserve_memory(0)
     return write.respond(json_response({"imported": len(live), "expired": len(records) - len(live)}))

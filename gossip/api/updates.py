@@ -4,6 +4,7 @@
 """
 
 import re
+from functools import partial
 
 from gossip.api.collections_json import max_collection_bytes
 from gossip.api.conditions import write_condition
@@ -14,7 +15,9 @@ from gossip.api.writes import ABSENT, Write, expiry_after, parse_attributes
 from gossip.http.parser import RequestHead
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response, text_response
+from gossip.net.blocking import require_worker
 from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.service.effect import CONDITIONAL, IN_PLACE
 from gossip.service.keyspace import Keyspace
 from gossip.store.entry import Entry
 from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
@@ -23,14 +26,9 @@ from gossip.store.store import Condition
 _AMOUNT = re.compile(r"-?[0-9]{1,18}")
 
 
-def is_update(head: RequestHead) -> bool:
-    """Returns whether a `POST /map` request adds to a counter or renews a TTL, and so is no bulk write."""
-    return has_parameter(head.query, "add") or has_parameter(head.query, "renew")
-
-
 def is_bulk(head: RequestHead) -> bool:
-    """Returns whether a `POST /map` request is a bulk write of JSON entries."""
-    return not is_update(head)
+    """Returns whether a `POST /map` request is a bulk write of JSON entries, and neither adds nor renews."""
+    return not (has_parameter(head.query, "add") or has_parameter(head.query, "renew"))
 
 
 def add_to_counter(services: ApiServices, request: Request) -> Response:
@@ -45,7 +43,8 @@ def add(services: ApiServices, request: Request, parameter: str) -> Response:
     """
     store = services.store
     keys, parameters = parse_query(request.head.query)
-    write, condition = Write(services, parameters), write_condition(request.head.headers)
+    condition = write_condition(request.head.headers)
+    write = Write(services, parameters, IN_PLACE, condition)
     if len(keys) != 1 or len(keys[0]) > MAX_COUNTER_KEY_BYTES:
         raise HttpError(
             422,
@@ -55,13 +54,11 @@ def add(services: ApiServices, request: Request, parameter: str) -> Response:
     if not _AMOUNT.fullmatch(amount):
         raise HttpError(422, f"{parameter} must be a whole number of up to 18 digits, for example {parameter}=5")
     attributes = parse_attributes(store, parameters)
-    total = write.run(
-        keys, lambda keyspace: keyspace.add(keys[0], int(amount), attributes, condition), condition is not None
-    )
+    total = write.run(lambda keyspace: keyspace.add(keys[0], int(amount), attributes, condition), keys)
 
     def with_latest_total(response: Response) -> Response:
         # Peers may have added to the counter during the wait for acks.
-        latest = write.keyspace.peek(keys[0])
+        latest = write.replica.peek(keys[0])
         return response._replace(body=(latest.value or b"", b"\n")) if latest else response
 
     return write.respond(text_response(200, str(total)), after_wait=with_latest_total)
@@ -77,21 +74,13 @@ def renew(services: ApiServices, request: Request, parameter: str) -> Response:
     """Sets a value's TTL to the seconds in the query parameter named `parameter`: 204, or 404 if there is no value."""
     store = services.store
     keys, parameters = parse_query(request.head.query)
-    write, condition = Write(services, parameters), write_condition(request.head.headers)
+    condition = write_condition(request.head.headers)
+    write = Write(services, parameters, IN_PLACE, condition)
     if len(keys) != 1:
         raise HttpError(422, f"name one key to renew: POST {_path(request)}?k=<key>&{parameter}=30")
     expiry = expiry_after(store, parse_seconds(parameters.get(parameter, "")), parameter)
-    entry = write.run(keys, lambda keyspace: keyspace.set_expiry(keys[0], expiry, condition), condition is not None)
+    entry = write.run(lambda keyspace: keyspace.set_expiry(keys[0], expiry, condition), keys)
     return write.respond(Response(204, headers=(("ETag", etag(entry)),))) if entry else ABSENT
-
-
-def takes_large_value(services: ApiServices, request: Request) -> bool:
-    """Returns whether `POST /take` (get and delete) would return a large value, and so needs a worker thread.
-
-    The deleted value has left the store, so the response must first reserve memory for it, which may block.
-    """
-    entries = map(services.keyspace.peek, parse_query(request.head.query).keys)
-    return any(_response_bytes(entry) > SMALL_BODY_BYTES for entry in entries)
 
 
 def _response_bytes(entry: Entry | None) -> int:
@@ -108,11 +97,16 @@ def take_value(services: ApiServices, request: Request) -> Response:
     """
     _refuse_body(request)
     keys, parameters = parse_query(request.head.query)
-    write, condition = Write(services, parameters), write_condition(request.head.headers)
+    condition = write_condition(request.head.headers)
+    write = Write(services, parameters, CONDITIONAL, condition)
     if len(keys) != 1:
         raise HttpError(422, "name one key to take: POST /take?k=<key>")
-    request.read_within_budget(lambda: write.keyspace.peek(keys[0]), _response_bytes)
-    entry = write.run(keys, lambda keyspace: _take(keyspace, keys[0], condition), is_conditional=True)
+    read = partial(write.replica.peek, keys[0])
+    # The deleted value leaves the store, so a large one must first get its share of the memory budget, which may block.
+    if _response_bytes(read()) > SMALL_BODY_BYTES:
+        require_worker()
+        request.read_within_budget(read, _response_bytes)
+    entry = write.run(lambda keyspace: _take(keyspace, keys[0], condition), keys)
     return write.respond(value_response(entry)) if entry else ABSENT
 
 

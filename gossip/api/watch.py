@@ -9,7 +9,7 @@ from gossip.api.services import ApiServices
 from gossip.http.request import Request
 from gossip.http.response import HttpError, Response
 from gossip.http.streaming import StreamMessages
-from gossip.sync.bootstrap import Bootstrap
+from gossip.service.executor import Executor
 
 KEEPALIVE_SECONDS = 15.0
 """Seconds without events after which a stream gets a comment, which keeps proxies from closing the connection."""
@@ -40,13 +40,13 @@ class Watcher:
     """The event stream of one client that watches keys: yields matching changes as server-sent events."""
 
     def __init__(
-        self, events: EventEncoder, filter: KeyFilter, last: int | None, poll_until: float | None, bootstrap: Bootstrap
+        self, events: EventEncoder, filter: KeyFilter, last: int | None, poll_until: float | None, executor: Executor
     ) -> None:
         """Creates a stream of the map changes that match `filter`, starting after the sequence number `last`.
 
         If `last` is None, the stream begins with a `reset` event, which tells the client to read its keys again.
         `poll_until` is when a long poll ends without events, in monotonic seconds, or None for an endless stream. No
-        events are sent until `bootstrap` is complete.
+        events are sent until `executor` admits reads.
         """
         self.events = events
         self._filter = filter
@@ -55,7 +55,7 @@ class Watcher:
         self._polls = poll_until is not None
         self._keepalive_at = poll_until or 0.0
         """When to send a keep-alive comment unless an event is sent earlier, in monotonic seconds."""
-        self._bootstrap = bootstrap
+        self._executor = executor
         self.deadline = self._keepalive_at
         self.ended = False
 
@@ -65,7 +65,7 @@ class Watcher:
         `now` is in monotonic seconds. No events are sent until the node's bootstrap is complete, because a `reset`
         event makes clients read the whole map.
         """
-        encoded, is_bootstrapping = b"", self._bootstrap.read_delay_reason() is not None
+        encoded, is_bootstrapping = b"", self._executor.read_delay_reason() is not None
         if not is_bootstrapping:
             encoded, self.last = self.events.since(self.last, self._filter)
         if not encoded and now >= self._keepalive_at:
@@ -91,7 +91,7 @@ def watch(services: ApiServices, request: Request) -> Response:
     poll_until = services.monotonic() + _poll_seconds(parameters["timeout"]) if "timeout" in parameters else None
     services.store.changes.start(services.streamer.wake)
     last = events.parse_id(last_id) if last_id else services.store.changes.latest
-    watcher = Watcher(events, KeyFilter(frozenset(keys), prefixes), last, poll_until, services.bootstrap)
+    watcher = Watcher(events, KeyFilter(frozenset(keys), prefixes), last, poll_until, services.executor)
     filter_bytes = sum(_FILTER_BYTES + len(name) for name in (*keys, *prefixes))
     raise services.streamer.open(head, STREAM, watcher, filter_bytes)
 

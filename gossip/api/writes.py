@@ -16,13 +16,14 @@ from gossip.atomic.errors import AtomicFailed, Unconfirmed
 from gossip.clock import MICROS
 from gossip.http.request import BodyLimit
 from gossip.http.response import HttpError, Response, text_response
-from gossip.metrics import Metrics
-from gossip.service.keyspace import Keyspace
+from gossip.service.effect import CONDITIONAL, OVERWRITE, Effect
+from gossip.service.executor import Client, Executor, NotBootstrapped
+from gossip.service.keyspace import MAX_SHORT_WRITES, Keyspace
 from gossip.service.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS, WriteRecord
 from gossip.settings import PEER_COUNT
 from gossip.store.entry import MAX_TTL_SECONDS, encode_attributes
 from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, StoreFull, WriteRefused
-from gossip.store.store import Store
+from gossip.store.store import Condition, Store
 from gossip.sync.acks import Acks, PendingWrite
 
 T = TypeVar("T")
@@ -44,8 +45,8 @@ def json_limit(services: ApiServices) -> BodyLimit:
     return BodyLimit(limit, "the body is too long (limit {} bytes); write fewer values at once")
 
 
-def write_error(store: Store, error: WriteRefused) -> HttpError:
-    """Returns the HTTP error for a write that the store has refused."""
+def refusal_error(store: Store, error: WriteRefused) -> HttpError:
+    """Returns the HTTP error for a request that the executor or the store has refused."""
     if isinstance(error, StoreFull):
         limits = (
             f"keys and values may take {store.limits.store_bytes} bytes, and there may be {store.limits.entries} keys"
@@ -59,7 +60,7 @@ def write_error(store: Store, error: WriteRefused) -> HttpError:
         return condition_failed()
     if isinstance(error, Unconfirmed):
         return HttpError(504, str(error))
-    if isinstance(error, AtomicFailed):
+    if isinstance(error, (AtomicFailed, NotBootstrapped)):
         return HttpError(503, str(error), _RETRY_SOON)
     return HttpError(503, "this node is stopping and accepts no more writes; try again at another node", _RETRY_SOON)
 
@@ -102,52 +103,42 @@ def _parse_wait(parameters: Mapping[str, str]) -> _Wait:
 
 
 class Write:
-    """An HTTP request that writes: the keyspace to write to, and the wait for acks that `wait=` asks for."""
+    """An HTTP request that writes: its executor, and the wait for acks that `wait=` asks for."""
 
-    def __init__(self, services: ApiServices, parameters: Mapping[str, str]) -> None:
-        """Parses the URL parameters `wait` (how many peers must ack) and `timeout` (seconds). Raises HttpError 422."""
-        self._services = services
-        self.keyspace = services.keyspace
-        self._pending: _AckWait | None = None
-        self._atomic_acks: Acks | None = None
-        """The acks of a write that has run as an atomic command, which waits for them itself."""
-        if "wait" in parameters:
-            record = services.new_write_record()
-            self.keyspace = services.keyspace.recording(record)
-            self._pending = _AckWait(record, _parse_wait(parameters), services.metrics)
+    def __init__(
+        self, services: ApiServices, parameters: Mapping[str, str], effect: Effect, condition: Condition | None = None
+    ) -> None:
+        """Parses the URL parameters `wait` (how many peers must ack) and `timeout` (seconds). Raises HttpError 422.
 
-    @property
-    def waits(self) -> bool:
-        """Whether the response waits for the acks of peers."""
-        return self._pending is not None
-
-    def run(self, keys: Collection[bytes], command: Callable[[Keyspace], T], is_conditional: bool) -> T:
-        """Returns the result of `command`, which writes `keys`. Raises HttpError if the write is refused.
-
-        A conditional write may reserve its keys at all nodes, and must then be on a worker thread (`routes.py`).
+        `effect` is the one that the write has without a `condition`. The request is admitted here, so that it neither
+        holds its body nor begins its TTL during a wait for the bootstrap.
         """
-        atomic, wait = self._services.atomic, self._pending and self._pending.wait
-        try:
-            if is_conditional and wait and atomic.decides(wait.wanted) and atomic.fits(keys):
-                return atomic.run(keys, command, wait=wait.wanted, on_acks=self._note_acks)
-            return command(self.keyspace)
-        except WriteRefused as error:
-            raise write_error(self._services.store, error) from None
+        self._executor, self._effect = services.executor, CONDITIONAL if condition else effect
+        self.wait = wait = _parse_wait(parameters) if "wait" in parameters else None
+        """The acks that the response waits for, if any."""
+        if wait:
+            self._record, unacked = services.new_write_record(), services.metrics.unacked_writes
+            client = Client(wait.wanted, self._record, on_missing_acks=lambda writes, _: unacked.add("http", writes))
+            self._executor = services.executor.for_client(client)
+        self.replica = self._executor.admit(self._effect)
 
-    def _note_acks(self, acks: Acks) -> None:
-        self._atomic_acks = acks
+    def run(self, command: Callable[[Keyspace], T], keys: Collection[bytes]) -> T:
+        """Returns the result of `command`, which writes `keys`."""
+        if self._effect is OVERWRITE:  # admitted already, which is all that it needs
+            return command(self.replica)
+        return self._executor.run(command, keys, self._effect, len(keys) > MAX_SHORT_WRITES)
 
     def respond(self, response: Response, after_wait: Callable[[Response], Response] | None = None) -> Response:
         """Returns the response to the write. With `wait=`, the connection holds it back until peers have acked.
 
         `after_wait` is called with the response after the wait for acks, and returns the response to send.
         """
-        if self._pending is None:
+        if self.wait is None:
             return response
-        self._pending.after_wait = after_wait
-        if self._atomic_acks is not None:
-            return self._pending.with_acks(response, self._atomic_acks)
-        return response._replace(pending=self._pending)
+        acks = self._executor.atomic_acks
+        if acks is None and self._executor.needs_acks():
+            return response._replace(pending=_AckWait(self._executor, self._record, self.wait, after_wait))
+        return _with_acks(response, acks or Acks(peers=0, is_enough=True))
 
 
 class _AckWait:
@@ -155,18 +146,20 @@ class _AckWait:
 
     _write: PendingWrite
 
-    def __init__(self, record: WriteRecord, wait: _Wait, metrics: Metrics) -> None:
-        self.after_wait: Callable[[Response], Response] | None = None
-        self.wait = wait
+    def __init__(
+        self, executor: Executor, record: WriteRecord, wait: _Wait, after_wait: Callable[[Response], Response] | None
+    ) -> None:
+        self._executor = executor
         self._record = record
-        self._metrics = metrics
+        self._wait = wait
+        self._after_wait = after_wait
 
     def start(self, on_done: Callable[[], object] | None = None) -> float:
         """Sends the write to the peers, and returns the deadline for their acks, in monotonic seconds.
 
         `on_done` is called on the replicator thread if the wait ends before the deadline.
         """
-        self._write = self._record.start(self.wait.wanted, time.monotonic() + self.wait.seconds, on_done)
+        self._write = self._record.start(self._wait.wanted, time.monotonic() + self._wait.seconds, on_done)
         return self._write.deadline
 
     @property
@@ -176,13 +169,13 @@ class _AckWait:
 
     def complete(self, response: Response) -> Response:
         """Blocks until the wait for acks has ended, and returns the response to send."""
-        return self.with_acks(response, self._write.wait())
+        acks = self._write.wait()
+        self._executor.report_acks(acks)
+        response = _with_acks(response, acks)
+        return self._after_wait(response) if self._after_wait else response
 
-    def with_acks(self, response: Response, acks: Acks) -> Response:
-        """Returns the response with the number of acks in a header, and with status 202 if they are too few."""
-        if not acks.is_enough:
-            self._metrics.unacked_writes.add("http")
-        status = response.status if acks.is_enough else 202
-        headers = (*response.headers, ("Gossip-Confirmed", str(acks.peers)))
-        response = Response(status, response.body, response.content_type, headers)
-        return self.after_wait(response) if self.after_wait else response
+
+def _with_acks(response: Response, acks: Acks) -> Response:
+    """Returns the response with the number of acks in a header, and with status 202 if they are too few."""
+    headers = (*response.headers, ("Gossip-Confirmed", str(acks.peers)))
+    return Response(response.status if acks.is_enough else 202, response.body, response.content_type, headers)

@@ -2,17 +2,17 @@
 
 Invariants:
 
-- Run once: a command is parsed once and runs once, through the protocol's `_dispatch` or on the fast path.
-- Non-blocking event loop: a step that may block is returned as a `Deferred`, and a worker thread takes over the
-  connection at that step. No input is read or run again.
+- Parse once: a command is parsed once, and runs through the protocol's `_dispatch` or on the fast path.
+- Non-blocking event loop: each command is first tried without blocking. If it requires a worker thread
+  (`gossip.net.blocking`), the client's earlier writes are sent, and a worker thread dispatches the command again.
 - Parking: a client whose writes wait for acks stays on the event loop, and needs no thread. Its later commands still
   run, and their replies are held in order.
 - Backpressure: while the socket does not accept the replies, no further command runs, so a slow reader costs little
   memory.
 - Pipelining: many clients send a whole pipeline before they read. If input piles up behind unsent replies, commands run
   despite the backpressure, and their replies are queued within the limits of `memory.py`.
-- Large writes: a command keeps its memory reservation while it waits for acks, because the messages to the peers hold
-  its values until then. So slow peers delay further large commands, instead of letting these messages pile up.
+- Large writes: a command keeps its share of the memory budget while it waits for acks, because the messages to the
+  peers hold its values until then. So slow peers delay further large commands, instead of letting messages pile up.
 - Load shedding: if the client still doesn't read when that queue is full, its remaining commands get an error instead
   of running. The connection stays open, because clients resend a pipeline whose connection was lost.
 """
@@ -35,9 +35,12 @@ from gossip.command_port.output import Output
 from gossip.command_port.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Request
 from gossip.command_port.port import Port
 from gossip.command_port.replies import Call, Replies
+from gossip.net.blocking import blocking_allowed
 from gossip.net.connection import COALESCE_BYTES, RECEIVE_BYTES, TURN_SECONDS, ClientConnection, Host
 from gossip.net.errors import ClientGone, NeedsThread, Overloaded
 from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.service.effect import NONE, READ
+from gossip.service.executor import Client
 from gossip.store.errors import WriteRefused
 
 Reply = TypeVar("Reply")
@@ -58,15 +61,6 @@ NO_MAJORITY = "the write is stored in this pod, but a majority of the pods has n
 BACKLOG = "not run, because too many replies are waiting; read them while you send, or send shorter pipelines"
 
 log = logging.getLogger("gossipcar.serving")
-
-
-class Deferred(Generic[Reply]):
-    """The rest of a command, which may block. A worker thread calls `finish`, which returns the command's reply."""
-
-    __slots__ = ("finish",)
-
-    def __init__(self, finish: Callable[[], Reply]) -> None:
-        self.finish = finish
 
 
 FastCommand = tuple[str, Callable[..., Reply], Sequence[object], bytes]
@@ -93,12 +87,18 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._port = port
         self._parser = parser
         self._login = login
-        self._bootstrap = port.services.bootstrap
         self._account = Account(port.memory, self._disconnect)
         self._output = Output(client, self._account)
         self._loop_tally = server.requests.of_this_thread
-        self._replies = Replies(port, self._output, self._account, self._loop_tally, str(Address(*address[:2])))
-        self._keyspace = port.services.keyspace.recording(self._replies.record)
+        record = port.services.new_write_record()
+        self._executor = port.services.executor.for_client(
+            Client(port.wait, record, port.report_missing_acks, before_bootstrap_wait=self._await_acks)
+        )
+        self._replies = Replies(
+            port, self._executor, record, self._output, self._account, self._loop_tally, str(Address(*address[:2]))
+        )
+        self._keyspace = self._executor.admit(NONE)
+        """The local replica, for the handlers of the commands that the executor has admitted."""
         self._budget = server.memory_budgets.for_client(address)
         self._reserved = 0
         """Bytes that the current command has reserved in the server's memory budget for large requests."""
@@ -136,11 +136,11 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     # Hooks that the Redis and memcached subclasses implement
 
     @abstractmethod
-    def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
+    def _dispatch(self, request: Request) -> Reply:
         """Runs a request, and records its command name and keys in `_call`, for metrics and the access log.
 
-        Returns the reply, or a `Deferred` if a worker thread must finish the command. Raises WriteRefused if the
-        command fails without changing anything.
+        Returns the reply. Raises WriteRefused if the command fails, or NeedsThread to be called again on a worker
+        thread. The command has then changed nothing.
         """
 
     @abstractmethod
@@ -167,7 +167,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Returns the command in a packet that is exactly one GET or SET of a key; otherwise None.
 
         The command then skips `_dispatch`, so it may need only the checks of `_run_fast_path`: the client is logged in,
-        the node has bootstrapped, and no transaction could block the command.
+        and the executor admits a read.
         """
 
     def _session_bytes(self) -> int:
@@ -218,10 +218,12 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         Skips the incremental parser, the dispatcher, and the flow control that one command on an idle connection does
         not need. The handler, and the reply's errors, acks, metrics and logs, are those of the general path.
         """
-        if not self._bootstrap.serves_reads or self._keyspace.long_transactions or not self._login.is_valid():
-            return False
-        command = self._match_fast_path(packet)
+        command = self._match_fast_path(packet) if self._login.is_valid() else None
         if command is None:
+            return False
+        try:
+            self._executor.admit(READ)
+        except NeedsThread:
             return False
         label, handler, args, key = command
         self._call = Call(time.monotonic(), label, (key,))
@@ -279,7 +281,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 self._blocking_step = None
                 self._send()  # replies to earlier commands go out before this worker thread blocks
                 step()
-            self._run_commands()
+            with blocking_allowed(False):
+                self._run_commands()
             if self.server.stopping:  # the event loop has ended, so this thread sends the remaining replies
                 self._await_acks()
                 self._is_closing = True
@@ -297,6 +300,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._release_input()
         self._release_acked_input()
         self._parser.close()
+        self._executor.close()
         # Breaks reference cycles, which would never be collected once the store has called `gc.freeze`.
         self._blocking_step, self._account.disconnect = None, lambda: None
 
@@ -452,25 +456,32 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._errors_owed += 1
             self._replies.count_and_log(self._call, 503, (self.backlog_error,))
             self._release_input()
-        else:
+            return True
+        try:
             self._run_and_reply(self._dispatch, request)
+        except NeedsThread:
+            pass  # the worker's turn begins outside this handler, so that the first attempt's frames are freed
+        else:
+            return True
+        self._block(partial(self._run_blocking, request))
         return True
 
-    def _run_and_reply(self, run: Callable[..., Reply | Deferred[Reply]], *args: object) -> None:
-        """Calls `run(*args)`, which runs or finishes the current command, and queues the reply or the error reply."""
+    def _run_blocking(self, request: Request) -> None:
+        """Runs the current command, which has required a worker thread, and queues its reply."""
+        self._run_and_reply(self._dispatch, request)
+
+    def _run_and_reply(self, run: Callable[..., Reply], *args: object) -> None:
+        """Calls `run(*args)`, which runs the current command, and queues the reply or the error reply."""
         try:
             reply = run(*args)
         except WriteRefused as error:
             reply = self._refusal(error)
-        except OSError:  # the client has disconnected during a long reply
+        except (NeedsThread, OSError):  # with OSError, the client has disconnected during a long reply
             raise
         except Exception:
             log.exception("command failed")
             self._is_closing = True
             reply = self._error(500, "the node failed to process the command; see its log")
-        if isinstance(reply, Deferred):
-            self._block(partial(self._finish, reply))
-            return
         self._before_reply()
         chunks, status = self._encode(reply)
         self._replies.add(chunks, self._call, status)
@@ -479,15 +490,12 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         elif self._reserved:
             self._release_input()
 
-    def _finish(self, rest: Deferred[Reply]) -> None:
-        """Runs the blocking rest of the current command on a worker thread, and queues the reply."""
-        self._run_and_reply(rest.finish)
-
     def _block(self, step: Callable[[], None]) -> None:
         """Calls `step`, which may block. On the event loop, saves it for a worker thread and raises NeedsThread."""
         self._send_writes()
         if self._may_block:
-            step()
+            with blocking_allowed(True):
+                step()
             return
         self._count_memory()
         self._blocking_step = step
@@ -507,13 +515,6 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._release_acked_input()
         self.deadline = math.inf
         self._send()
-
-    def _wait_for_bootstrap(self) -> str | None:
-        """Blocks until the node has bootstrapped. Returns None, or after a timeout the reason for the delay."""
-        if self._bootstrap.serves_reads:
-            return None
-        self._await_acks()
-        return self._bootstrap.wait()
 
     def _fail(self, error: ProtocolError | ForeignProtocol) -> None:
         """Logs unparsable input, queues a final error reply, and marks the connection for closing."""

@@ -41,7 +41,7 @@ class Port(NamedTuple):
         log.warning("command refused", extra={"protocol": self.protocol, "command": command, "error": reason})
 
     def report_atomic_failure(self, command: str, reason: str) -> None:
-        """Logs an atomic command that could not reserve its keys or got too few acks. `AtomicCommands` counts it."""
+        """Logs an atomic command that could not reserve its keys or got too few acks. It is counted already."""
         log.warning("atomic command failed", extra={"protocol": self.protocol, "command": command, "error": reason})
 
     def report_missing_acks(self, writes: int, acks: int) -> None:

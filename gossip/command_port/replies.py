@@ -19,7 +19,8 @@ from gossip.command_port.memory import Account
 from gossip.command_port.output import SHARED_BYTES, Output, with_sizes
 from gossip.command_port.port import Port
 from gossip.metrics import OTHER_METHOD, Tally
-from gossip.service.write_record import WAIT_SECONDS
+from gossip.service.executor import Executor
+from gossip.service.write_record import WAIT_SECONDS, WriteRecord
 from gossip.sync.acks import Acks, PendingWrite
 
 MAX_HELD_BYTES = 1024 * 1024
@@ -66,15 +67,25 @@ class _Held(NamedTuple):
 class Replies:
     """The replies of one connection, held in order while they wait for acks. Not thread-safe."""
 
-    def __init__(self, port: Port, output: Output, account: Account, tally: Tally, client: str) -> None:
-        """`client` is the client's address, for the access log."""
+    def __init__(
+        self,
+        port: Port,
+        executor: Executor,
+        record: WriteRecord,
+        output: Output,
+        account: Account,
+        tally: Tally,
+        client: str,
+    ) -> None:
+        """`record` has the writes that `executor` makes. `client` is the client's address, for the access log."""
         self._port = port
+        self._executor = executor
         self._output = output
         self._account = account
         self._client = client
         self.tally = tally
         """The request metrics of the thread that is serving the connection now."""
-        self.record = port.services.new_write_record()
+        self.record = record
         self._writes_seen = 0
         self.held: deque[_Held] = deque()
         """The reply of the oldest write that waits for acks, and all replies after it."""
@@ -113,25 +124,15 @@ class Replies:
             self.count_and_log(call, status, chunks)
 
     def _needs_acks(self, call: Call) -> bool:
-        """Whether the reply to `call`, a command that has just written, must wait for acks from peers.
-
-        If not, notes that in the record of the client's writes, for a later Redis WAIT.
-        """
+        """Whether the reply to `call`, a command that has just written, must wait for acks from peers."""
         self._writes_seen = self.record.count
-        wait = self._port.wait
         if self.held and call.wants_acks:
             return True
         if self._unsent_deadline < math.inf:
             # This write gets no reply (`noreply`), so there is nothing to hold back. It goes to the peers together with
             # the client's earlier writes that are not sent yet.
             return False
-        if wait in ("all", "majority") and self._port.services.peers.is_alone():
-            self.record.mark_acked()
-            return False
-        if wait == "0" or not call.wants_acks:
-            self.record.mark_unacked()
-            return False
-        return True
+        return self._executor.needs_acks(call.wants_acks)
 
     def _hold(self, chunks: Sequence[bytes], call: Call | None, status: int, is_write: bool) -> None:
         size = sum(map(len, chunks))
@@ -241,7 +242,7 @@ class Replies:
                 self._account.release(shared)
             if is_write and not acks.is_enough:
                 unacked_writes += 1
-                if self._port.wait == "majority":
+                if self._executor.fails_without_acks:
                     chunks, status = no_majority, 503
             self._output.add(chunks)
             if call:
@@ -249,7 +250,7 @@ class Replies:
         if not self.held:
             self.input_bytes = 0
         if unacked_writes:
-            self._port.report_missing_acks(unacked_writes, acks.peers)
+            self._executor.report_acks(acks, unacked_writes)
 
     def count_and_log(self, call: Call, status: int, chunks: Sequence[bytes]) -> None:
         """Counts a command in the metrics, and writes it to the access log if that is on. `chunks` is its reply."""

@@ -8,8 +8,8 @@ paths share the parser, the router and the request cache.
   NeedsThread moves the connection to a worker thread: a large body, a slow endpoint, or a client that reads slowly.
 - Parking: a response that waits for acks leaves its connection on the event loop, without a thread. If the client
   sends more meanwhile, a worker thread takes over, because later requests must wait, too.
-- Endpoints run once: an endpoint is never interrupted and restarted, so the connection decides beforehand whether the
-  request needs a worker thread. Only a read may ask for its own restart, with `Request.require_thread`.
+- Endpoints take effect once: an endpoint that requires a worker thread (`gossip.net.blocking`) has changed nothing, and
+  that thread reads the request again from its start.
 """
 
 import logging
@@ -130,11 +130,12 @@ class Connection(PipelinedConnection):
             body = None if head.framing.length is None else received[body_start:end]
             request = Request(head, self.reader, received_body=body)
             try:
-                if endpoint.blocks_now and endpoint.blocks_now(request):
-                    break
                 response = endpoint.answer(request)
             except NeedsThread:
-                break
+                if start or not self.partial:  # otherwise `prepare_for_thread` passes the bytes on
+                    self.partial = None
+                    self.reader.feed(received[start:])
+                raise
             except HttpError as error:
                 response, self.lingering = error.response, error.close
             except Exception:
@@ -237,7 +238,7 @@ class Connection(PipelinedConnection):
         self._send(response, request.head if request else None, connection, without_body=raw.startswith(b"HEAD "))
 
     def _prepare(self, endpoint: Endpoint, request: Request) -> None:
-        """Receives a small request body, and checks that the endpoint can run on the event loop without blocking.
+        """Receives a small request body, and checks that neither the body nor a wait for acks would block the loop.
 
         Raises IncompleteRequest if more bytes must arrive first, and NeedsThread if a worker thread must serve the
         request. In both cases the request is later read again from its start.
@@ -249,8 +250,7 @@ class Connection(PipelinedConnection):
         body_needs_thread = limit.bytes > 0 if framing.chunked else limit.buffered_bytes < length <= limit.bytes
         if length and limit.is_buffered(length):
             request.receive_body()
-        needs_thread = body_needs_thread or endpoint.blocks or endpoint.waits
-        if needs_thread or (endpoint.blocks_now and endpoint.blocks_now(request)):
+        if body_needs_thread or endpoint.waits:
             self.reader.restart_in_thread()
 
     def _begin_stream(self, stream: StreamResponse, request: Request, method_label: str) -> None:

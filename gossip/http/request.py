@@ -11,7 +11,6 @@ from typing import NamedTuple, TypeVar
 from gossip.http.parser import RequestHead
 from gossip.http.reader import Reader
 from gossip.http.response import HttpError, Response, StreamResponse
-from gossip.net.errors import NeedsThread
 from gossip.net.limits import SMALL_BODY_BYTES
 
 T = TypeVar("T")
@@ -83,11 +82,6 @@ class Request:
         """
         return self._reader is not None and self._reader.may_block
 
-    def require_thread(self) -> None:
-        """On the event loop, ends the endpoint's call, so that a worker thread calls it again. Only for reads."""
-        if self._reader and not self._reader.may_block:
-            raise NeedsThread
-
     def reserve_memory(self, count: int) -> None:
         """Replaces the body's reservation in the memory budget by `count` bytes for the response. Raises HttpError 503.
 
@@ -142,25 +136,20 @@ class Request:
 
 
 class Endpoint(NamedTuple):
-    """A request handler, with the information that the server needs to choose a thread and to limit the body.
+    """A request handler, with the information that the server needs to limit the body and to hold the response back.
 
-    The handler runs once for each request, so it may have side effects in any order, unless it calls
-    `Request.require_thread`.
+    The handler is first called on the event loop. If it waits, takes more than a millisecond or streams its response,
+    it calls `require_worker` before it changes anything, and is then called again on a worker thread.
     """
 
     answer: Callable[[Request], Response]
     """The handler: returns the response to a request, or raises HttpError to answer with an error."""
-    blocks: bool = False
-    """Whether the handler waits, takes more than a millisecond, or streams its response.
-
-    Such a handler runs on a worker thread, because it would delay all other requests on the event loop.
-    """
-    blocks_now: Callable[[Request], bool] | None = None
-    """An optional check of whether one particular request needs a worker thread, given its body or the current data."""
     limit: BodyLimit = NO_BODY
     waits: bool = False
     """Whether the handler may return a response that is held back until an event, such as the acks of a write. Small
     requests wait for the event on the event loop; others need a worker thread."""
+    streams: bool = False
+    """Whether the handler may raise StreamResponse, so that its response outlasts the request."""
 
     def map_responses(self, change: Callable[[Response], Response]) -> "Endpoint":
         """Returns a copy of the endpoint that passes each response through `change`, including errors and

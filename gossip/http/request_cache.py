@@ -34,11 +34,11 @@ class RoutedHead:
             head.minor >= 1
             and head.method != "HEAD"
             and framing.keep_alive
-            and not (framing.chunked or framing.expects_continue or endpoint.blocks)
+            and not (framing.chunked or framing.expects_continue)
             and (self.body_length == 0 or endpoint.limit.is_buffered(self.body_length))
         )
-        """Whether the connection's fast path can serve the request: the endpoint does not block, the body is small or
-        absent, the response needs no special framing, and the connection stays open."""
+        """Whether the connection's fast path can serve the request: the body is small or absent, the response needs no
+        special framing, and the connection stays open."""
 
 
 class RequestCache(BoundedDict[bytes, RoutedHead]):

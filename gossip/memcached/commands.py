@@ -11,6 +11,7 @@ from typing import NamedTuple
 from gossip.memcached import arguments, meta, statistics
 from gossip.memcached.arguments import Command, CommandError
 from gossip.memcached.items import EXISTS, NOT_FOUND, STORED, Found, Items, Reply, cas_id
+from gossip.service.effect import CONDITIONAL, IN_PLACE, NONE, OVERWRITE, READ, Effect
 from gossip.service.keyspace import is_absent, is_present
 from gossip.store.entry import flags_of
 from gossip.store.store import Condition
@@ -111,26 +112,26 @@ def _has_several_keys(command: Command) -> bool:
 
 
 class CommandSpec(NamedTuple):
-    """The parser and handler of a memcached command, and the properties that the dispatcher needs to know."""
+    """The parser and handler of a memcached command, and the properties that the executor needs to know."""
 
     parse: Callable[[list[bytes]], Command]
     """Validates the command line, which is split at spaces. Raises CommandError."""
     run: Handler
     """The command's handler. Raises WriteRefused if the command fails and changes nothing."""
+    effect: Effect = READ
+    """What the command does with its keys at least."""
     length_index: int = 0
     """Index of the argument that gives the length of the value after the command line; 0 if no value follows."""
     accepts_noreply: bool = False
     """Whether the command may end with `noreply`, which tells the server to send no reply."""
-    always_waits: bool = False
-    """Whether the command waits for acks from all peers even with MEMCACHED_WAIT=0."""
+    is_flush: bool = False
+    """Whether the command is a flush, which waits for acks from all peers even with MEMCACHED_WAIT=0."""
     overwrites: Predicate = _never
     """Whether the command writes unconditionally. If its value is too large, the outdated old value is deleted."""
-    is_conditional: Callable[[Items, Command], bool] = _never
-    """Whether the command's write depends on the key's value, so that only one of several clients may succeed."""
-    is_blocking: Predicate = _never
-    """Whether the command may be slow, so that it runs on a worker thread instead of the event loop."""
-    needs_bootstrap: bool = True
-    """Whether the reply depends on existing data, so that the command waits until a new node has bootstrapped."""
+    refine_effect: Callable[[Items, Command], Effect] | None = None
+    """Returns the effect of a meta command, which depends on its flags and may depend on the key's value."""
+    is_slow: Predicate = _never
+    """Whether the command may take more than about a millisecond."""
     closes_connection: bool = False
     """Whether the connection is closed after the command, as after `quit`."""
 
@@ -161,23 +162,23 @@ def _store(run: Handler) -> CommandSpec:
 
 def _store_if(run: Handler) -> CommandSpec:
     """Returns the command table's entry for a conditional write such as `add`. `run` is its handler."""
-    return _store(run)._replace(is_conditional=_always)
+    return _store(run)._replace(effect=CONDITIONAL)
 
 
-def _change(parse: Callable[[list[bytes]], Command], run: Handler) -> CommandSpec:
+def _change(parse: Callable[[list[bytes]], Command], run: Handler, effect: Effect = IN_PLACE) -> CommandSpec:
     """Returns the command table's entry for a command such as `incr`, which modifies a key and sends no value.
 
     `parse` validates the command line, and `run` is the handler.
     """
-    return CommandSpec(parse, _counted(run), accepts_noreply=True)
+    return CommandSpec(parse, _counted(run), effect, accepts_noreply=True)
 
 
 COMMANDS: dict[bytes, CommandSpec] = {
     b"get": CommandSpec(arguments.read, read),
     b"gets": CommandSpec(arguments.read, read),
-    b"gat": CommandSpec(arguments.read_and_touch, read, is_blocking=_has_several_keys),
-    b"gats": CommandSpec(arguments.read_and_touch, read, is_blocking=_has_several_keys),
-    b"set": _store(write)._replace(overwrites=_always, needs_bootstrap=False),
+    b"gat": CommandSpec(arguments.read_and_touch, read, IN_PLACE, is_slow=_has_several_keys),
+    b"gats": CommandSpec(arguments.read_and_touch, read, IN_PLACE, is_slow=_has_several_keys),
+    b"set": _store(write)._replace(overwrites=_always, effect=OVERWRITE),
     b"add": _store_if(partial(write, condition=is_absent)),
     b"replace": _store_if(partial(write, condition=is_present)),
     b"append": _store_if(partial(extend, at_end=True)),
@@ -186,24 +187,20 @@ COMMANDS: dict[bytes, CommandSpec] = {
     b"incr": _change(arguments.add, partial(add, sign=1)),
     b"decr": _change(arguments.add, partial(add, sign=-1)),
     b"touch": _change(arguments.touch, touch),
-    b"delete": _change(arguments.delete, delete),
-    b"flush_all": CommandSpec(arguments.flush, flush, accepts_noreply=True, always_waits=True, is_blocking=_always),
-    b"version": CommandSpec(arguments.other, _constant_reply(_VERSION), needs_bootstrap=False),
-    b"verbosity": CommandSpec(
-        arguments.verbosity, _constant_reply(*_OK_REPLY), accepts_noreply=True, needs_bootstrap=False
-    ),
-    b"cache_memlimit": CommandSpec(
-        arguments.verbosity, _constant_reply(*_OK_REPLY), accepts_noreply=True, needs_bootstrap=False
-    ),
-    b"stats": CommandSpec(arguments.other, statistics.stats, is_blocking=_lists_keys, needs_bootstrap=False),
-    b"lru_crawler": CommandSpec(arguments.other, statistics.metadump, is_blocking=_always),
-    b"quit": CommandSpec(arguments.other, _constant_reply(), needs_bootstrap=False, closes_connection=True),
-    b"mg": CommandSpec(arguments.meta, meta.get, is_conditional=meta.may_win_lease),
+    b"delete": _change(arguments.delete, delete, READ),
+    b"flush_all": CommandSpec(arguments.flush, flush, accepts_noreply=True, is_flush=True, is_slow=_always),
+    b"version": CommandSpec(arguments.other, _constant_reply(_VERSION), effect=NONE),
+    b"verbosity": CommandSpec(arguments.verbosity, _constant_reply(*_OK_REPLY), accepts_noreply=True, effect=NONE),
+    b"cache_memlimit": CommandSpec(arguments.verbosity, _constant_reply(*_OK_REPLY), accepts_noreply=True, effect=NONE),
+    b"stats": CommandSpec(arguments.other, statistics.stats, effect=NONE, is_slow=_lists_keys),
+    b"lru_crawler": CommandSpec(arguments.other, statistics.metadump, is_slow=_always),
+    b"quit": CommandSpec(arguments.other, _constant_reply(), effect=NONE, closes_connection=True),
+    b"mg": CommandSpec(arguments.meta, meta.get, refine_effect=meta.effect_of_get),
     b"ms": CommandSpec(
-        arguments.meta, meta.change, length_index=2, overwrites=meta.overwrites, is_conditional=meta.is_conditional_set
+        arguments.meta, meta.change, length_index=2, overwrites=meta.overwrites, refine_effect=meta.effect_of_set
     ),
-    b"md": CommandSpec(arguments.meta, meta.change, is_conditional=meta.is_conditional_delete),
-    b"ma": CommandSpec(arguments.meta, meta.change, is_conditional=meta.is_conditional_arithmetic),
-    b"mn": CommandSpec(arguments.other, _constant_reply(b"MN\r\n"), needs_bootstrap=False),
+    b"md": CommandSpec(arguments.meta, meta.change, refine_effect=meta.effect_of_delete),
+    b"ma": CommandSpec(arguments.meta, meta.change, refine_effect=meta.effect_of_arithmetic),
+    b"mn": CommandSpec(arguments.other, _constant_reply(b"MN\r\n"), effect=NONE),
 }
 """The spec of each supported command, by the command's name."""

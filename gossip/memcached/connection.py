@@ -13,31 +13,27 @@ import socket
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, cast
+from typing import Any, NoReturn, cast
 
 from gossip.atomic.errors import AtomicFailed
-from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, Deferred, FastCommand
+from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, FastCommand
 from gossip.command_port.login import Login
 from gossip.command_port.memory import ClientMemory
 from gossip.command_port.port import Port, open_command_port
 from gossip.command_port.replies import Call
 from gossip.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, CommandError
 from gossip.memcached.commands import CHUNKS_PER_VALUE, STORED_REPLY, CommandSpec, values
-from gossip.memcached.items import TOO_LARGE, Items, Outcomes, Reply, error_reply
+from gossip.memcached.items import MAX_UNSTREAMED_BYTES, TOO_LARGE, Items, Outcomes, Reply, error_reply
 from gossip.memcached.parser import Line, MemcachedParser, Request, match_get, match_set
 from gossip.metrics import OTHER_METHOD
 from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.server import Server
 from gossip.security.credentials import Credentials
-from gossip.service.keyspace import Keyspace
+from gossip.service.effect import NONE, OVERWRITE, READ
+from gossip.service.executor import NotBootstrapped
 from gossip.service.services import Services
-from gossip.service.write_record import WAIT_SECONDS
 from gossip.settings import Settings
 from gossip.store.errors import StoreDraining, WriteRefused
-from gossip.sync.acks import Acks
-
-_MAX_WHOLE_BYTES = 8 * 2**20
-"""The reply to a multi-key read is streamed, at the pace at which the client reads, if it has more bytes than this."""
 
 
 class MemcachedConnection(CommandConnection[Request, Reply]):
@@ -49,13 +45,13 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
 
     def __init__(self, port: Port, outcomes: Outcomes, client: socket.socket, address: Any, server: Host) -> None:
         login = Login(port.tokens)
-        parser = MemcachedParser(port.services.keyspace.max_value_bytes, login.is_valid)
+        parser = MemcachedParser(port.services.store.limits.value_bytes, login.is_valid)
         super().__init__(port, parser, login, client, address, server)
         self._items = Items(port.services, self._keyspace, outcomes)
         self._noreply_call: Call | None = None
         """The latest command that had `noreply`. `_encode` drops the reply if this is the current command, `_call`."""
 
-    def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
+    def _dispatch(self, request: Request) -> Reply:
         line, command, value = request
         call = self._call
         if line.spec:
@@ -69,27 +65,37 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         if not self._login.is_valid():
             return self._log_in(line, value)
         if line.batches:
-            return Deferred(partial(self._read_many, line.batches))
+            return self._read_many(line.batches)
         if isinstance(command, CommandError):
             raise CommandError(command.reply)
         assert line.spec, "a line that was validated has a known command"
         call.keys, call.wants_acks = command.keys, not (line.is_noreply or command.is_quiet)
-        if self._needs_thread(line.spec, command):
-            return Deferred(partial(self._run_blocking, line.spec, command, value))
-        reply = cast(Reply, self._run(line.spec, command, value))  # only blocking commands return iterators
-        return Deferred(partial(self._stream_reply, _split_values(reply))) if _is_large(command, reply) else reply
+        if value is None:
+            self._refuse_oversized(line.spec, command)
+        reply = self._run(line.spec, command, value)
+        if line.spec.is_flush:
+            self._executor.await_acks_of_flush()
+        self._is_closing = self._is_closing or line.spec.closes_connection
+        if isinstance(reply, Iterator):
+            return self._stream_reply((line,) for line in reply)
+        return self._stream_reply(_split_values(reply)) if _is_large(reply) else reply
 
-    def _needs_thread(self, spec: CommandSpec, command: Command) -> bool:
-        """Whether a command is slow, or may wait for the bootstrap, another client's transaction or peers."""
-        if spec.needs_bootstrap and not self._bootstrap.serves_reads:
-            return True
-        if command.keys and self._keyspace.long_transactions:
-            return True
-        return spec.is_blocking(command) or self._is_atomic(spec, command)
+    def _run(self, spec: CommandSpec, command: Command, value: bytes) -> Reply | Iterator[bytes]:
+        """Hands a command to the executor. If an atomic command runs again, `stats` counts its hit or miss again."""
+        items, effect = self._items, spec.effect
+        if spec.refine_effect:
+            self._executor.admit(effect)  # the effect may depend on the key's value
+            effect = spec.refine_effect(items, command)
+        return self._executor.run(
+            lambda keyspace: spec.run(items.on(keyspace), command, value), command.keys, effect, spec.is_slow(command)
+        )
 
-    def _is_atomic(self, spec: CommandSpec, command: Command) -> bool:
-        """Whether a command must reserve its key at all nodes. May block during another client's long transaction."""
-        return spec.is_conditional(self._items, command) and self._port.services.atomic.decides(self._port.wait)
+    def _refuse_oversized(self, spec: CommandSpec, command: Command) -> NoReturn:
+        """Raises CommandError for a command whose value the parser has skipped."""
+        if spec.overwrites(command):
+            self._executor.admit(OVERWRITE)
+            self._items.discard(command.key)
+        raise CommandError(TOO_LARGE)
 
     def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
         if (get := match_get(packet)) and get.end() == len(packet):
@@ -108,57 +114,16 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         self._items.write(key, value, flags, exptime)
         return STORED_REPLY
 
-    def _run(self, spec: CommandSpec, command: Command, value: bytes | None) -> Reply | Iterator[bytes]:
-        """Calls a command's handler. `value` is None if the parser has skipped an oversized value."""
-        if value is None:
-            if spec.overwrites(command):
-                self._items.discard(command.key)
-            raise CommandError(TOO_LARGE)
-        self._is_closing = spec.closes_connection
-        return spec.run(self._items, command, value)
-
-    def _run_blocking(self, spec: CommandSpec, command: Command, value: bytes | None) -> Reply:
-        if spec.needs_bootstrap:
-            self._require_bootstrap()
-        if value is not None and self._is_atomic(spec, command):
-            return self._run_atomically(spec, command, value)
-        reply = self._run(spec, command, value)
-        if spec.always_waits and self._port.wait == "0":
-            self._replies.record.replicate("all", WAIT_SECONDS)
-        if isinstance(reply, Iterator):
-            return self._stream_reply((line,) for line in reply)
-        return self._stream_reply(_split_values(reply)) if _is_large(command, reply) else reply
-
-    def _run_atomically(self, spec: CommandSpec, command: Command, value: bytes) -> Reply:
-        """Calls a command's handler while its key is reserved at all nodes. Blocks until they have acked the write.
-
-        After a concurrent plain write, the handler is called again, so `stats` may count its hit or miss twice.
-        """
-        services = self._port.services
-
-        def run(keyspace: Keyspace) -> Reply:
-            return cast(Reply, spec.run(Items(services, keyspace, self._items.outcomes), command, value))
-
-        return services.atomic.run(command.keys, run, wait=self._port.wait, on_acks=self._on_acks)
-
-    def _on_acks(self, acks: Acks) -> None:
-        if not acks.is_enough:
-            self._port.report_missing_acks(1, acks.peers)
-
-    def _require_bootstrap(self) -> None:
-        """Blocks until the node has bootstrapped. Raises CommandError if the wait times out."""
-        if missing := self._wait_for_bootstrap():
-            raise _NotBootstrapped(f"SERVER_ERROR {missing}; try again later".encode())
-
     def _read_many(self, batches: Callable[[], Iterator[Line]]) -> Reply:
         """Runs a read of many keys, and streams the values to the client. Blocks.
 
         `batches` yields the read as several command lines, each with some of the keys.
         """
+        self._executor.admit(NONE, is_slow=True)
         for part in batches():  # validates all keys first: an error can't follow values that were sent
             keys = part.parse().keys
             self._call.keys = self._call.keys or keys
-        self._require_bootstrap()
+        self._executor.admit(READ)
 
         def value_replies() -> Iterator[Reply]:
             for part in batches():
@@ -207,7 +172,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
             self._port.report_refusal(OTHER_METHOD, "the command is unknown")
         elif isinstance(error, AtomicFailed):
             self._port.report_atomic_failure(self._call.label, reply.decode())
-        elif reply.startswith((b"SERVER_ERROR", NOT_UTF8)) and not isinstance(error, (StoreDraining, _NotBootstrapped)):
+        elif reply.startswith((b"SERVER_ERROR", NOT_UTF8)) and not isinstance(error, (StoreDraining, NotBootstrapped)):
             self._port.report_refusal(self._call.label, reply.decode())
         return (reply, b"\r\n")
 
@@ -226,17 +191,14 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         return (() if is_noreply else reply), status
 
 
-def _is_large(command: Command, reply: Reply) -> bool:
-    return len(command.keys) > 1 and sum(map(len, reply)) > _MAX_WHOLE_BYTES
+def _is_large(reply: Reply) -> bool:
+    """Whether a reply has several values that must be streamed. `Items.read` has then required a worker thread."""
+    return len(reply) > 2 * CHUNKS_PER_VALUE and sum(map(len, reply[1::CHUNKS_PER_VALUE])) > MAX_UNSTREAMED_BYTES
 
 
 def _split_values(reply: Reply) -> Iterator[Reply]:
     """Splits the reply to a read into one reply for each value (VALUE line, value, CRLF), and drops the final END."""
     return (reply[start : start + CHUNKS_PER_VALUE] for start in range(0, len(reply) - 1, CHUNKS_PER_VALUE))
-
-
-class _NotBootstrapped(CommandError):
-    """A command was refused because the node has not finished copying the map from its peers."""
 
 
 def open_memcached_port(

@@ -5,7 +5,7 @@ Invariants:
 - One map: a memcached value is an ordinary entry, with the client's flags as an attribute. Having flags makes it a
   cache entry, which LRU may evict.
 - Conditions: `add`, `replace`, `cas`, `append` and `prepend` check only the keyspace that they are given. To have one
-  winner among all nodes, `connection.py` runs them as atomic commands.
+  winner among all nodes, the executor runs them as atomic commands.
 - Counters: `incr` and `decr` change a PN-counter CRDT, so that increments at several nodes add up.
 - Strings only: a hash or set of a Redis client is a miss, as for Redis' MGET. `set`, `touch` and `delete` still apply.
 """
@@ -20,6 +20,8 @@ from gossip.atomic.errors import AtomicFailed
 from gossip.clock import MICROS
 from gossip.memcached.arguments import CommandError
 from gossip.metrics import LabelledCounter
+from gossip.net.blocking import require_worker
+from gossip.service.executor import NotBootstrapped
 from gossip.service.keyspace import Item, Keyspace, is_absent
 from gossip.service.services import Services
 from gossip.store.collection import MIN_ATTRIBUTES_BYTES, ValueType, type_of
@@ -43,6 +45,9 @@ from gossip.store.store import Condition
 
 MAX_RELATIVE_SECONDS = 30 * 24 * 3600
 """The greatest expiration time (exptime) that memcached reads as a TTL in seconds; a greater one is a Unix time."""
+
+MAX_UNSTREAMED_BYTES = 8 * 2**20
+"""The reply to a read of several keys is streamed, as the client reads it, if their values exceed these bytes."""
 
 STORED, NOT_STORED, EXISTS, NOT_FOUND = b"STORED", b"NOT_STORED", b"EXISTS", b"NOT_FOUND"
 TOO_LARGE = b"SERVER_ERROR object too large for cache"
@@ -112,18 +117,27 @@ class Items:
         self._count_hits = services.metrics.cache_hits.add
         self.count_miss = services.metrics.cache_misses.add
 
+    def on(self, keyspace: Keyspace) -> "Items":
+        """Returns the same client's view of another keyspace, such as the draft of an atomic command."""
+        return self if keyspace is self._keyspace else Items(self.services, keyspace, self.outcomes)
+
     def find(self, key: bytes) -> Entry | None:
         """Returns a key's entry, or None, without counting a hit or miss and without touching the key for LRU."""
         entry = self._keyspace.peek(key)
         return entry if entry and _is_string(entry) else None
 
     def read(self, keys: Sequence[bytes]) -> Found:
-        """Returns (key, entry) for each key that has a value, in the order given, and counts hits and misses."""
+        """Returns (key, entry) for each key that has a value, in the order given, and counts hits and misses.
+
+        Raises NeedsThread if the values must be streamed.
+        """
         found = self._keyspace.get_many(keys)
         for _, entry in found:
             if len(entry.attributes) >= MIN_ATTRIBUTES_BYTES:  # rare, so the usual read builds no second list
                 found = [hit for hit in found if _is_string(hit[1])]
                 break
+        if len(found) > 1 and sum([len(entry.value or b"") for _, entry in found]) > MAX_UNSTREAMED_BYTES:
+            require_worker()
         if found:
             self._count_hits(len(found))
         if len(found) < len(keys):
@@ -360,6 +374,6 @@ def _with_value(old: Entry, value: bytes, expires_at: int, lease_flags: int = 0)
 
 def error_reply(error: WriteRefused) -> bytes:
     """Returns memcached's reply line, without CRLF, for an exception from the keyspace or a command handler."""
-    if isinstance(error, AtomicFailed):
+    if isinstance(error, (AtomicFailed, NotBootstrapped)):
         return f"SERVER_ERROR {error}".encode()
     return error.reply if isinstance(error, CommandError) else _REFUSALS.get(type(error), _FULL)

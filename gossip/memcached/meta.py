@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 
 from gossip.memcached.arguments import Command, CommandError
 from gossip.memcached.items import CLAIMED, EXISTS, NOT_FOUND, NOT_STORED, STALE, Items, Reply, cas_id, error_reply
+from gossip.service.effect import CONDITIONAL, IN_PLACE, OVERWRITE, READ, Effect
 from gossip.service.keyspace import is_absent, is_present
 from gossip.store.entry import Entry, expiry_of, flags_of, lease_flags_of
 from gossip.store.errors import WriteRefused
@@ -41,23 +42,31 @@ def overwrites(command: Command) -> bool:
     return command.options.get(b"M", b"S") == b"S" and b"C" not in command.options
 
 
-def is_conditional_set(_: Items, command: Command) -> bool:
-    """Whether a meta set command (`ms`) acts as `add`, `replace`, `append`, `prepend` or `cas`."""
-    return not overwrites(command)
+def effect_of_set(_: Items, command: Command) -> Effect:
+    """Returns the effect of meta set (`ms`), which may act as `add`, `replace`, `append`, `prepend` or `cas`."""
+    return OVERWRITE if overwrites(command) else CONDITIONAL
 
 
-def is_conditional_delete(_: Items, command: Command) -> bool:
-    """Whether a meta delete command (`md`) compares a CAS ID (C), or writes the old value again as stale (I)."""
-    return b"C" in command.options or b"I" in command.options
+def effect_of_delete(_: Items, command: Command) -> Effect:
+    """Returns the effect of meta delete (`md`), which may compare a CAS ID (C), or mark the value as stale (I)."""
+    return CONDITIONAL if b"C" in command.options or b"I" in command.options else READ
 
 
-def is_conditional_arithmetic(items: Items, command: Command) -> bool:
-    """Whether a meta arithmetic command (`ma`) compares a CAS ID (C), or would create its key (N)."""
-    return b"C" in command.options or (b"N" in command.options and items.find(command.key) is None)
+def effect_of_arithmetic(items: Items, command: Command) -> Effect:
+    """Returns the effect of meta arithmetic (`ma`), which may compare a CAS ID (C), or create its key (N)."""
+    is_conditional = b"C" in command.options or (b"N" in command.options and items.find(command.key) is None)
+    return CONDITIONAL if is_conditional else IN_PLACE
 
 
-def may_win_lease(items: Items, command: Command) -> bool:
-    """Whether a meta get command (`mg`) would take the lease, judged by the local replica. Other `mg` stay local."""
+def effect_of_get(items: Items, command: Command) -> Effect:
+    """Returns the effect of meta get (`mg`), which may take the lease, or set the TTL (T)."""
+    if _may_win_lease(items, command):
+        return CONDITIONAL
+    return IN_PLACE if b"T" in command.options else READ
+
+
+def _may_win_lease(items: Items, command: Command) -> bool:
+    """Whether a meta get command (`mg`) would take the lease, judged by the local replica."""
     entry = items.find(command.key)
     if entry is None:
         return b"N" in command.options

@@ -21,6 +21,7 @@ from typing import Any
 
 from gossip.address import ALL_INTERFACES
 from gossip.metrics import OTHER_METHOD, RequestMetrics
+from gossip.net.blocking import blocking_allowed
 from gossip.net.connection import ClientConnection
 from gossip.net.errors import NeedsThread, Takeover
 from gossip.net.limits import Limits, MemoryBudgets, open_files_limit
@@ -131,6 +132,7 @@ class Server(socketserver.ThreadingTCPServer):
             with suppress(OSError):  # the client may have disconnected
                 socket.socket.shutdown(client, socket.SHUT_RD)  # `SSLSocket.shutdown` would also turn off encryption
 
+    @blocking_allowed(False)
     def serve_forever(self, poll_interval: float = _SWEEP_SECONDS) -> None:
         """Runs the event loop until `stop` is called, sweeping for timeouts every `poll_interval` seconds."""
         next_sweep = 0.0

@@ -15,16 +15,17 @@ from itertools import islice
 from typing import NamedTuple
 
 from gossip.atomic.errors import KeysBusy, NoMajority, Unconfirmed
-from gossip.command_port.port import Port
+from gossip.metrics import Metrics
 from gossip.redis.commands import COMMANDS
 from gossip.redis.database import Database
-from gossip.redis.executor import AtomicCall, Executor, error_for_failure, finished
 from gossip.redis.replies import Reply, error_for, size_of
+from gossip.redis.runner import CommandRunner
 from gossip.redis.session import Session
 from gossip.redis.spec import Args, CommandSpec
+from gossip.service.effect import ATOMIC
+from gossip.service.executor import Executor
 from gossip.service.keyspace import Keyspace
 from gossip.store.errors import StoreFull, WriteRefused
-from gossip.sync.acks import Acks
 
 _MAX_COMMANDS = 100
 """The most commands in a batch."""
@@ -57,27 +58,33 @@ class _Command(NamedTuple):
 class Batcher:
     """Forms and runs the batches of one connection."""
 
-    def __init__(self, port: Port, session: Session, keyspace: Keyspace, executor: Executor) -> None:
-        self._port = port
+    def __init__(self, session: Session, executor: Executor, runner: CommandRunner, metrics: Metrics) -> None:
         self._session = session
-        self._keyspace = keyspace
         self._executor = executor
+        self._runner = runner
+        self._metrics = metrics
         self.replies: deque[Reply] = deque()
         """The replies of the commands that have run and are not answered yet, in order. Errors are not reported yet."""
         self._unbatched = 0
         """Number of atomic commands that still run one by one, because their batch was refused."""
 
-    def run(self, first: AtomicCall, upcoming: Iterable[list[bytes]]) -> Reply:
-        """Runs an atomic command, and with it the leading `upcoming` requests that can share its reservation. Blocks.
+    def run(self, spec: CommandSpec, args: Args, upcoming: Iterable[list[bytes]]) -> Reply:
+        """Runs a command, and with it the leading `upcoming` requests that can share its reservation, if it has one.
 
-        Returns the first command's reply, or raises WriteRefused. Leaves the other commands' replies in `replies`.
+        Returns the first command's reply, and leaves the other commands' replies in `replies`. Raises NeedsThread or
+        WriteRefused.
         """
+        self._executor.admit(spec.effect(args))
+        first = _Command(spec, args, self._session.database.keys(args[spec.keys]))
+        if not self._is_short_and_reserves(first):
+            return self._runner.run(spec, args)
+        self._executor.admit(ATOMIC, is_slow=True)
         if self._unbatched:
             self._unbatched -= 1
-            return first.finish()
-        batch = [_Command(first.command, first.args, first.keys), *self._followers(first, upcoming)]
+            return self._runner.run(spec, args)
+        batch = [first, *self._followers(first, upcoming)]
         if len(batch) == 1:
-            return first.finish()
+            return self._runner.run(spec, args)
         keys = {key for command in batch for key in command.keys}
         try:
             self.replies += self._run_atomically(batch, keys)
@@ -85,8 +92,8 @@ class Batcher:
             self._unbatched = sum(command.is_atomic for command in batch[1:])
             # Alone, the first command would fail in the same way, and the client would wait for that a second time.
             if isinstance(error, NoMajority) or (isinstance(error, KeysBusy) and keys == first.keys):
-                raise error_for_failure(error) from None
-            return first.finish()
+                raise
+            return self._runner.run(spec, args)
         return self.next_reply()
 
     def next_reply(self) -> Reply:
@@ -96,7 +103,7 @@ class Batcher:
             raise reply
         return reply
 
-    def _followers(self, first: AtomicCall, upcoming: Iterable[list[bytes]]) -> Iterator[_Command]:
+    def _followers(self, first: _Command, upcoming: Iterable[list[bytes]]) -> Iterator[_Command]:
         """Yields the commands of the leading requests that may join the batch of `first`."""
         database, batch_keys = self._session.database, {*first.keys}
         with suppress(WriteRefused):  # a command with an invalid key ends the batch, and gets its error when it runs
@@ -104,50 +111,44 @@ class Batcher:
                 spec = COMMANDS.get(name.upper())
                 if not (spec and spec.is_on_database and spec.min_args <= len(args) <= spec.max_args):
                     return
-                command = _Command(spec, args, {*map(database.key, args[spec.keys])})
-                if not (self._is_short_and_atomic(command) if command.is_atomic else command.keys <= batch_keys):
+                command = _Command(spec, args, database.keys(args[spec.keys]))
+                if not (self._is_short_and_reserves(command) if command.is_atomic else command.keys <= batch_keys):
                     return
                 # A batch needs all its keys at the same moment, and would starve if other nodes kept several busy.
-                if self._port.services.atomic.is_reserved(command.keys - batch_keys):
+                if self._executor.is_reserved(command.keys - batch_keys):
                     return
                 batch_keys |= command.keys
                 yield command
 
-    def _is_short_and_atomic(self, command: _Command) -> bool:
+    def _is_short_and_reserves(self, command: _Command) -> bool:
         spec, args, keys = command
-        if not self._executor.needs_reservation(spec.atomicity(args), keys, is_long=False):
-            return False
-        return len(args) <= spec.max_nonblocking_args and not spec.is_slow(self._session.database, args)
+        return self._executor.reserves(spec.effect(args), keys) and not spec.is_slow(self._session.database, args)
 
     def _run_atomically(self, batch: Sequence[_Command], keys: set[bytes]) -> list[Reply]:
         """Returns the replies of the batch's leading commands, at least one. If it raises, nothing was written."""
-        port, started = self._port, time.monotonic()
+        executor, started = self._executor, time.monotonic()
         replies: list[Reply] = []
 
         def run_on(draft: Keyspace) -> None:
             replies[:] = self._run_on_draft(batch, self._session.database.on(draft))
 
-        def on_acks(acks: Acks) -> None:
-            if not acks.is_enough:
-                port.report_missing_acks(len(replies), acks.peers)
-
         outcome = "ok"
         try:
-            port.services.atomic.run(
-                keys, run_on, wait=port.wait, on_acks=on_acks, on_unacked=self._keyspace.note_unacked
-            )
+            executor.run(run_on, keys, ATOMIC, is_slow=True)
         except Unconfirmed as failure:
             # The writes are stored here, so no command may run again. Like any plain write that lacks acks, a TTL
             # change fails only with the wait setting `majority`.
             outcome = "unconfirmed"
-            self._keyspace.note_unacked(keys)
             for index, command in enumerate(batch[: len(replies)]):
-                if command.is_atomic or port.wait == "majority":
-                    replies[index] = error_for_failure(failure)
-        for command in batch[1 : len(replies)]:  # `atomic.run` has counted the first command
+                if command.is_atomic or executor.fails_without_acks:
+                    replies[index] = error_for(failure)
+        else:
+            assert executor.atomic_acks
+            executor.report_acks(executor.atomic_acks, writes=len(replies) - 1)
+        for command in batch[1 : len(replies)]:  # the executor has counted the first command
             if command.is_atomic:
-                port.services.metrics.atomic_commands.add(outcome)
-                port.services.metrics.atomic_seconds.add(time.monotonic() - started)
+                self._metrics.atomic_commands.add(outcome)
+                self._metrics.atomic_seconds.add(time.monotonic() - started)
         return replies
 
     @staticmethod
@@ -157,7 +158,7 @@ class Batcher:
         for spec, args, keys in batch:
             assert spec.run
             try:
-                reply = finished(spec.run(database, *args))
+                reply = spec.run(database, *args)
             except StoreFull:
                 raise  # the earlier commands' values count, too, so this command might fit by itself
             except WriteRefused as error:

@@ -4,13 +4,11 @@ Invariants:
 
 - One value: a collection is one entry (`gossip.store.collection`), so it has one TTL, and at most MAX_VALUE_BYTES.
 - No idle writes: a command that changes nothing writes nothing, and so replicates nothing.
-- Large collections don't stall other clients: `is_slow` tells the dispatcher to use a worker thread, and a slow change
-  locks only its own keys.
+- Large collections don't stall other clients: the command table calls a command on them slow (`is_large`).
 """
 
 import random
-from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Collection, Sequence
 
 from gossip.redis.arguments import parse_cursor, parse_scan_options
 from gossip.redis.database import Database
@@ -24,7 +22,7 @@ MAX_SAMPLES = 100_000
 """The most elements that HRANDFIELD and SRANDMEMBER return for a negative count, which allows repetitions."""
 
 
-def is_slow(database: Database, names: Sequence[bytes], named_fields: int | None = None) -> bool:
+def is_large(database: Database, names: Sequence[bytes], named_fields: int | None = None) -> bool:
     """Whether a command on these keys handles too many fields for the event loop.
 
     `named_fields` is the number of fields that the command names; None if it uses all fields.
@@ -53,7 +51,7 @@ def read(database: Database, name: bytes, value_type: ValueType) -> Fields:
 
 
 class Edit:
-    """A change of one key's collection. Its methods must be called while the key is isolated."""
+    """A change of one key's collection."""
 
     def __init__(self, database: Database, name: bytes, value_type: ValueType) -> None:
         """Reads the collection. Raises WrongType."""
@@ -67,13 +65,6 @@ class Edit:
         if fields.encoded != self.old.encoded:
             store(self._database, self._name, self._value_type, fields, stored_expiry(self._entry))
         return abs(len(fields) - len(self.old))
-
-
-@contextmanager
-def editing(database: Database, name: bytes, value_type: ValueType, named_fields: int | None = 1) -> Iterator[Edit]:
-    """Isolates a key for a read-modify-write of `named_fields` fields of its collection; None stands for all fields."""
-    with database.isolate([name], is_long=is_slow(database, [name], named_fields)):
-        yield Edit(database, name, value_type)
 
 
 def store(database: Database, name: bytes, value_type: ValueType, fields: Fields, expires_at: int) -> None:

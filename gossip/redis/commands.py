@@ -9,12 +9,13 @@ from functools import partial
 from gossip.redis.key_commands import KEY_COMMANDS
 from gossip.redis.replies import Reply
 from gossip.redis.session import Session
-from gossip.redis.spec import ALL_ARGS, ANY_NUMBER, Args, Atomicity, CommandSpec, InTransaction, always
+from gossip.redis.spec import ALL_ARGS, ANY_NUMBER, Args, CommandSpec, InTransaction, always, having
+from gossip.service.effect import ATOMIC, READ
 
 
 def _subscription(run: Callable[..., Reply], min_args: int) -> CommandSpec:
     """Returns the command table's entry for a command with the handler `run` that subscribes or unsubscribes."""
-    return CommandSpec(run, min_args, ANY_NUMBER, needs_bootstrap=always, in_transaction=InTransaction.REFUSED)
+    return CommandSpec(run, min_args, ANY_NUMBER, effect=having(READ), in_transaction=InTransaction.REFUSED)
 
 
 def _control(max_args: int = 0) -> CommandSpec:
@@ -24,24 +25,23 @@ def _control(max_args: int = 0) -> CommandSpec:
 
 def _script(writes: bool) -> CommandSpec:
     """Returns the command table's entry for EVAL or one of its variants, which `scripts/call.py` handles."""
-    spec = CommandSpec(None, 2, ANY_NUMBER, needs_bootstrap=always, is_blocking=True)
-    return spec._replace(atomicity=lambda _: Atomicity.ALWAYS, writes=writes)
+    return CommandSpec(None, 2, ANY_NUMBER, effect=having(ATOMIC), writes=writes, is_slow=always)
 
 
 # The two numbers after a handler are the least and the most arguments that the command takes.
 _SPECS: dict[bytes, CommandSpec] = {
     **KEY_COMMANDS,
-    b"PUBLISH": CommandSpec(Session.publish, 2, 2, may_defer=True),
+    b"PUBLISH": CommandSpec(Session.publish, 2, 2),
     b"SUBSCRIBE": _subscription(Session.subscribe, 1),
-    b"PSUBSCRIBE": _subscription(partial(Session.subscribe, is_pattern=True), 1)._replace(is_blocking=True),
+    b"PSUBSCRIBE": _subscription(partial(Session.subscribe, is_pattern=True), 1)._replace(is_slow=always),
     b"UNSUBSCRIBE": _subscription(Session.unsubscribe, 0),
     b"PUNSUBSCRIBE": _subscription(partial(Session.unsubscribe, is_pattern=True), 0),
-    b"PUBSUB": CommandSpec(Session.pubsub, 1, ANY_NUMBER, needs_bootstrap=always, is_blocking=True),
+    b"PUBSUB": CommandSpec(Session.pubsub, 1, ANY_NUMBER, effect=having(READ), is_slow=always),
     b"EVAL": _script(writes=True),
     b"EVALSHA": _script(writes=True),
     b"EVAL_RO": _script(writes=False),
     b"EVALSHA_RO": _script(writes=False),
-    b"SCRIPT": CommandSpec(Session.script, 1, ANY_NUMBER, is_blocking=True),
+    b"SCRIPT": CommandSpec(Session.script, 1, ANY_NUMBER, is_slow=always),
     b"MULTI": _control(),
     b"EXEC": _control(),
     b"DISCARD": _control(),
@@ -64,7 +64,7 @@ _SPECS: dict[bytes, CommandSpec] = {
 COMMANDS = {name: spec._replace(label=name.decode().lower()) for name, spec in _SPECS.items()}
 """The spec of each supported command, by the command's name in upper case."""
 
-SELECT, SCRIPT = COMMANDS[b"SELECT"], COMMANDS[b"SCRIPT"]
+PUBLISH, SELECT, SCRIPT = COMMANDS[b"PUBLISH"], COMMANDS[b"SELECT"], COMMANDS[b"SCRIPT"]
 
 RUNS_SCRIPT = frozenset(("eval", "evalsha", "eval_ro", "evalsha_ro"))
 """The labels of the commands that run a script."""

@@ -10,12 +10,13 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
-from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, Deferred, FastCommand
+from gossip.command_port.connection import BACKLOG, NO_MAJORITY, CommandConnection, FastCommand
 from gossip.command_port.login import Login
 from gossip.command_port.memory import ClientMemory
 from gossip.command_port.output import SHARED_BYTES
 from gossip.command_port.port import Port, open_command_port
 from gossip.command_port.replies import Call
+from gossip.net.blocking import require_worker
 from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.errors import ClientGone
 from gossip.net.server import Server
@@ -24,10 +25,10 @@ from gossip.redis.arguments import parse_integer
 from gossip.redis.batch import Batcher
 from gossip.redis.commands import COMMANDS, RUNS_SCRIPT, keys_of
 from gossip.redis.database import Database
-from gossip.redis.executor import AtomicCall, Executor
 from gossip.redis.multi import TransactionRunner
 from gossip.redis.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
 from gossip.redis.replies import OK, AtomicFailure, CommandError, OverLimit, Reply, Unsupported, encode_messages
+from gossip.redis.runner import CommandRunner
 from gossip.redis.scripts.call import run_script
 from gossip.redis.scripts.engine import ScriptEngine
 from gossip.redis.session import Session
@@ -35,6 +36,7 @@ from gossip.redis.spec import Args, CommandSpec, InTransaction
 from gossip.redis.subscriber import Subscriber
 from gossip.redis.unsupported import ENDING_THE_CONNECTION, PROBES, UNSUPPORTED
 from gossip.security.credentials import Credentials
+from gossip.service.effect import CONDITIONAL
 from gossip.service.services import Services
 from gossip.service.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.settings import Settings
@@ -72,35 +74,36 @@ class RedisConnection(CommandConnection[Request, Reply]):
         server: Host,
     ) -> None:
         login = Login(port.tokens)
-        parser = RedisParser(port.services.keyspace.max_value_bytes, server.limits.large_bytes, login.is_valid)
+        parser = RedisParser(port.services.store.limits.value_bytes, server.limits.large_bytes, login.is_valid)
         super().__init__(port, parser, login, client, address, server)
         self._subscriber = Subscriber(port.services.broker, self._account, self._wake)
         database = Database(self._keyspace, port.services.metrics)
         self._session = Session(port, next(client_ids), database, login, self._subscriber, scripts)
-        self._executor = Executor(port, self._session, self._keyspace, self._account, self._wait_for_bootstrap)
-        self._transactions = TransactionRunner(port, self._session, self._keyspace, self._executor)
-        self._batcher = Batcher(port, self._session, self._keyspace, self._executor)
+        self._runner = CommandRunner(port, self._session, self._executor, self._account)
+        self._transactions = TransactionRunner(port, self._session, self._executor, self._runner)
+        self._batcher = Batcher(self._session, self._executor, self._runner, port.services.metrics)
 
     # Dispatching
 
-    def _dispatch(self, request: Request) -> Reply | Deferred[Reply]:
+    def _dispatch(self, request: Request) -> Reply:
         command, args = self._admit(request)
         if self._transactions.open and command.in_transaction is not InTransaction.RUNS:
             return self._transactions.queue(command, args)
         if command.run is not None:
-            return self._executor.run(command, args)
+            if command.writes and self._parser.has_upcoming and command.effect(args) >= CONDITIONAL:
+                return self._batcher.run(command, args, self._parser.upcoming())
+            return self._runner.run(command, args)
         if command.label in RUNS_SCRIPT:
-            return run_script(self._port, self._session, self._executor, command, args)
+            return run_script(self._port, self._session, self._executor, self._runner, command, args)
         if command.label in _TRANSACTION_COMMANDS:
             return _TRANSACTION_COMMANDS[command.label](self._transactions, *args)
         return _CONNECTION_COMMANDS[command.label](self, *args)
 
-    def _finish(self, rest: Deferred[Reply]) -> None:
-        """Also runs and answers the pipeline's next commands, if they can share an atomic command's reservation."""
-        if not (isinstance(rest, AtomicCall) and self._parser.has_upcoming and self._login.is_valid()):
-            self._run_and_reply(rest.finish)
+    def _run_blocking(self, request: Request) -> None:
+        """Also answers the pipeline's next commands, if they have run in a batch with this one."""
+        super()._run_blocking(request)
+        if not self._batcher.replies:
             return
-        self._run_and_reply(self._batcher.run, rest, self._parser.upcoming())
         for name, *args in itertools.islice(self._parser.upcoming(), len(self._batcher.replies)):
             self._parser.next_request()
             command = COMMANDS[name.upper()]
@@ -161,7 +164,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return Unsupported(UNSUPPORTED[name])
 
     def _refusal(self, error: WriteRefused) -> Reply:
-        refusal = self._executor.report(error, self._call.label)
+        refusal = self._runner.report(error, self._call.label)
         if isinstance(refusal, AtomicFailure):
             self._port.report_atomic_failure(self._call.label, str(refusal))
         self._transactions.on_refusal(self._call.label, refusal)
@@ -175,7 +178,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
 
     # WAIT, RESET and QUIT
 
-    def _wait(self, peers: bytes, milliseconds: bytes) -> Deferred[Reply]:
+    def _wait(self, peers: bytes, milliseconds: bytes) -> Reply:
         """WAIT: blocks until `peers` peers have acked all writes of this connection, or the timeout passes.
 
         The reply is the number of peers that have acked.
@@ -184,12 +187,9 @@ class RedisConnection(CommandConnection[Request, Reply]):
         if timeout < 0:
             raise CommandError("ERR timeout is negative")
         seconds = min(timeout / 1000 or MAX_WAIT_SECONDS, MAX_WAIT_SECONDS if wanted else WAIT_SECONDS)
-
-        def wait() -> Reply:
-            self._await_acks()
-            return self._replies.record.replicate_all(wanted, seconds)
-
-        return Deferred(wait)
+        require_worker()
+        self._await_acks()
+        return self._replies.record.replicate_all(wanted, seconds)
 
     def _reset(self) -> Reply:
         self._transactions.close()
@@ -217,7 +217,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         if type(reply) is int:
             return (b":%d\r\n" % reply,), 200
         status = reply.status if isinstance(reply, CommandError) else 200
-        return self._executor.encode(reply, self._call.label), status
+        return self._runner.encode(reply, self._call.label), status
 
     # Pub/sub
 
@@ -264,10 +264,9 @@ class RedisConnection(CommandConnection[Request, Reply]):
         super().on_close()
         self._subscriber.close()
         self._transactions.close()
-        self._executor.close()
 
 
-_TRANSACTION_COMMANDS: dict[str, Callable[..., Reply | Deferred[Reply]]] = {
+_TRANSACTION_COMMANDS: dict[str, Callable[..., Reply]] = {
     "multi": TransactionRunner.multi,
     "exec": TransactionRunner.exec,
     "discard": TransactionRunner.discard,
@@ -275,7 +274,7 @@ _TRANSACTION_COMMANDS: dict[str, Callable[..., Reply | Deferred[Reply]]] = {
 }
 """The handlers of the commands that control a transaction, by lower-case command name."""
 
-_CONNECTION_COMMANDS: dict[str, Callable[..., Reply | Deferred[Reply]]] = {
+_CONNECTION_COMMANDS: dict[str, Callable[..., Reply]] = {
     "reset": RedisConnection._reset,
     "quit": RedisConnection._quit,
     "wait": RedisConnection._wait,

@@ -9,13 +9,12 @@ Invariants:
 - One map: HTTP and memcached clients see database 0 under the same keys. The keys of databases 1 to 15 are stored with
   the prefixes `db1:` to `db15:`, so database 0 refuses keys with these prefixes.
 - Refusals: a handler that raises WriteRefused, such as CommandError, has changed nothing.
-- Atomic on one node: a handler isolates its reads and writes from this node's other clients. It knows nothing of other
-  nodes; the command table says when the dispatcher must reserve its keys there.
+- No locks: a handler knows nothing of other clients or nodes. The command table names its effect, by which the executor
+  isolates it.
 """
 
 import re
 from collections.abc import Iterable, Sequence
-from contextlib import AbstractContextManager
 
 from gossip.metrics import Metrics
 from gossip.redis.arguments import parse_integer
@@ -46,7 +45,7 @@ class Database:
 
     def on(self, keyspace: Keyspace) -> "Database":
         """Returns the database with the same number on another keyspace, such as the draft of an atomic command."""
-        return Database(keyspace, self.metrics, self.number)
+        return self if keyspace is self.keyspace else Database(keyspace, self.metrics, self.number)
 
     def key(self, name: bytes) -> bytes:
         """Returns the map's key for a client's key, by adding the database's prefix.
@@ -62,6 +61,10 @@ class Database:
                 "prefix"
             )
         return name
+
+    def keys(self, names: Iterable[bytes]) -> set[bytes]:
+        """Returns the map's keys for a client's keys. Raises Unsupported as `key` does."""
+        return {*map(self.key, names)}
 
     def includes(self, key: bytes) -> bool:
         """Whether a key of the map belongs to this database."""
@@ -85,7 +88,3 @@ class Database:
         if len(found) == len(keys):
             return [entry for _, entry in found]
         return [*map(dict(found).get, keys)]
-
-    def isolate(self, names: Iterable[bytes], is_long: bool = False) -> AbstractContextManager[None]:
-        """Keeps this node's other clients away from the keys during a `with` block. Slow work needs `is_long`."""
-        return self.keyspace.transaction([*map(self.key, names)], sizes={}, is_long=is_long)

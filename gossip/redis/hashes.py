@@ -11,7 +11,7 @@ from gossip.redis.arguments import (
     parse_integer,
     parse_pairs,
 )
-from gossip.redis.collection import editing, read, sample
+from gossip.redis.collection import Edit, read, sample
 from gossip.redis.database import Database
 from gossip.redis.replies import OK, CommandError, MapReply, PairsReply, Reply
 from gossip.store.collection import ValueType
@@ -93,31 +93,31 @@ def hmset(database: Database, name: bytes, *pairs: bytes) -> Reply:
 
 
 def _update(database: Database, name: bytes, fields: Mapping[bytes, bytes]) -> int:
-    with editing(database, name, _HASH, len(fields)) as edit:
-        return edit.save(edit.old.updated(fields))
+    edit = Edit(database, name, _HASH)
+    return edit.save(edit.old.updated(fields))
 
 
 def hsetnx(database: Database, name: bytes, field: bytes, value: bytes) -> int:
     """HSETNX: stores a field unless the hash has it. Returns 1 if the field was stored, or else 0."""
-    with editing(database, name, _HASH) as edit:
-        return edit.save(edit.old.updated({field: value})) if edit.old.get(field) is None else 0
+    edit = Edit(database, name, _HASH)
+    return edit.save(edit.old.updated({field: value})) if edit.old.get(field) is None else 0
 
 
 def hdel(database: Database, name: bytes, *fields: bytes) -> int:
     """HDEL: deletes the fields, and returns how many existed."""
-    with editing(database, name, _HASH, len(fields)) as edit:
-        return edit.save(edit.old.without(fields))
+    edit = Edit(database, name, _HASH)
+    return edit.save(edit.old.without(fields))
 
 
 def hincrby(database: Database, name: bytes, field: bytes, amount: bytes) -> int:
     """HINCRBY: adds an integer to a field's value, and returns the sum. A missing field counts as 0."""
     added = parse_integer(amount)
-    with editing(database, name, _HASH) as edit:
-        value = edit.old.get(field)
-        total = added + (0 if value is None else parse_integer(value, "ERR hash value is not an integer"))
-        if not is_int64(total):
-            raise CommandError(OVERFLOW)
-        edit.save(edit.old.updated({field: b"%d" % total}))
+    edit = Edit(database, name, _HASH)
+    value = edit.old.get(field)
+    total = added + (0 if value is None else parse_integer(value, "ERR hash value is not an integer"))
+    if not is_int64(total):
+        raise CommandError(OVERFLOW)
+    edit.save(edit.old.updated({field: b"%d" % total}))
     return total
 
 
@@ -128,8 +128,8 @@ def hincrbyfloat(database: Database, name: bytes, field: bytes, amount: bytes) -
     added = parse_float(amount)
     if not added.is_finite():
         raise CommandError("ERR value is NaN or Infinity")
-    with editing(database, name, _HASH) as edit:
-        value = edit.old.get(field)
-        total = add_floats(parse_float(b"0" if value is None else value, "ERR hash value is not a float"), added)
-        edit.save(edit.old.updated({field: total}))
+    edit = Edit(database, name, _HASH)
+    value = edit.old.get(field)
+    total = add_floats(parse_float(b"0" if value is None else value, "ERR hash value is not a float"), added)
+    edit.save(edit.old.updated({field: total}))
     return total

@@ -14,13 +14,15 @@ from gossip.redis.spec import (
     FIRST_ARG,
     NO_KEYS,
     Args,
-    Atomicity,
     CommandSpec,
+    IsSlow,
     Sizes,
     always,
-    never,
+    having,
+    more_args_than,
     no_sizes,
 )
+from gossip.service.effect import ATOMIC, CONDITIONAL, IN_PLACE, OVERWRITE, READ, Effect
 from gossip.service.keyspace import MAX_SHORT_READS
 from gossip.store.collection import encoded_bytes
 
@@ -42,55 +44,59 @@ def _read(run: Handler, min_args: int, max_args: int, names: slice = FIRST_ARG) 
         max_args,
         is_on_database=True,
         keys=names,
-        needs_bootstrap=always,
-        max_nonblocking_args=MAX_SHORT_READS,
+        effect=having(READ),
+        is_slow=more_args_than(MAX_SHORT_READS),
     )
 
 
 def _all_keys(run: Handler, min_args: int, max_args: int, writes: bool = False) -> CommandSpec:
     """Returns the row of a command such as KEYS, which iterates over the whole database."""
-    return _read(run, min_args, max_args, NO_KEYS)._replace(uses_all_keys=True, is_blocking=True, writes=writes)
+    return _read(run, min_args, max_args, NO_KEYS)._replace(uses_all_keys=True, is_slow=always, writes=writes)
 
 
 def _write(
     run: Handler, min_args: int, max_args: int, sizes: Sizes = no_sizes, names: slice = FIRST_ARG
 ) -> CommandSpec:
-    """Returns the row of a command such as DEL, which depends on existing values but needs no reservation."""
+    """Returns the row of a command such as DEL, whose reply depends on existing values."""
     return CommandSpec(
-        run, min_args, max_args, is_on_database=True, keys=names, sizes=sizes, needs_bootstrap=always, writes=True
+        run, min_args, max_args, is_on_database=True, keys=names, sizes=sizes, effect=having(READ), writes=True
     )
 
 
 def _in_place(run: Handler, min_args: int, max_args: int, sizes: Sizes = no_sizes) -> CommandSpec:
     """Returns the row of a command such as INCR or EXPIRE, which changes a value without replacing it."""
-    return _write(run, min_args, max_args, sizes)._replace(changes_in_place=True)
+    return _write(run, min_args, max_args, sizes)._replace(effect=having(IN_PLACE))
 
 
 def _overwrite(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
     """Returns the row of a command such as SETEX, which does not depend on existing values."""
-    return _write(run, min_args, max_args, sizes, names)._replace(needs_bootstrap=never)
+    return _write(run, min_args, max_args, sizes, names)._replace(effect=having(OVERWRITE))
 
 
 def _conditional(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
-    """Returns the row of a command such as SETNX, which reserves its keys at all nodes if writes wait for them."""
-    return _write(run, min_args, max_args, sizes, names)._replace(atomicity=lambda _: Atomicity.IF_WAITING)
+    """Returns the row of a command such as SETNX, whose write depends on the existing value."""
+    return _write(run, min_args, max_args, sizes, names)._replace(effect=having(CONDITIONAL))
 
 
 def _atomic(
     run: Handler, min_args: int, max_args: int, sizes: Sizes = no_sizes, names: slice = FIRST_ARG
 ) -> CommandSpec:
-    """Returns the row of a command such as HSET, which always reserves its keys at all nodes."""
-    return _write(run, min_args, max_args, sizes, names)._replace(atomicity=lambda _: Atomicity.ALWAYS)
+    """Returns the row of a command such as HSET, which is always atomic."""
+    return _write(run, min_args, max_args, sizes, names)._replace(effect=having(ATOMIC))
+
+
+def _also_slow(row: CommandSpec, is_slow: IsSlow) -> CommandSpec:
+    return row._replace(is_slow=lambda database, args: row.is_slow(database, args) or is_slow(database, args))
 
 
 def _all_fields(row: CommandSpec) -> CommandSpec:
     """Marks a command such as HGETALL, which decodes the whole collection of each of its keys."""
-    return row._replace(is_slow=lambda database, args: collection.is_slow(database, args[row.keys]))
+    return _also_slow(row, lambda database, args: collection.is_large(database, args[row.keys]))
 
 
 def _named_fields(row: CommandSpec) -> CommandSpec:
     """Marks a command such as HMGET, which decodes its whole collection if it names many fields."""
-    return row._replace(is_slow=lambda database, args: collection.is_slow(database, args[:1], len(args) - 1))
+    return _also_slow(row, lambda database, args: collection.is_large(database, args[:1], len(args) - 1))
 
 
 def _random_fields(row: CommandSpec) -> CommandSpec:
@@ -98,9 +104,9 @@ def _random_fields(row: CommandSpec) -> CommandSpec:
 
     def is_slow(database: Database, args: Args) -> bool:
         repeats_many = len(args) > 1 and is_integer(args[1]) and -int(args[1]) > MAX_SHORT_READS
-        return repeats_many or collection.is_slow(database, args[:1])
+        return repeats_many or collection.is_large(database, args[:1])
 
-    return row._replace(is_slow=is_slow)
+    return _also_slow(row, is_slow)
 
 
 def _combine(operation: sets.Operation) -> CommandSpec:
@@ -114,13 +120,8 @@ def _combine_and_store(operation: sets.Operation) -> CommandSpec:
     return _all_fields(_atomic(run, 2, ANY_NUMBER, _sum_of_sources, ALL_ARGS))
 
 
-def _reads_old_value(args: Args) -> bool:
-    """Whether the arguments of SET include an option that depends on the key's current value."""
-    return not _OPTIONS_THAT_READ.isdisjoint(map(bytes.upper, args[2:]))
-
-
-def _atomicity_of_set(args: Args) -> Atomicity:
-    return Atomicity.IF_WAITING if len(args) > 2 and _reads_old_value(args) else Atomicity.NEVER
+def _effect_of_set(args: Args) -> Effect:
+    return OVERWRITE if _OPTIONS_THAT_READ.isdisjoint(map(bytes.upper, args[2:])) else CONDITIONAL
 
 
 # Upper bounds for the sizes of written values. `stored` returns the bytes of a key's value before the command.
@@ -204,9 +205,7 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"GETRANGE": _read(strings.getrange, 3, 3),
     b"GETEX": _in_place(strings.getex, 1, ANY_NUMBER),
     b"GETDEL": _atomic(strings.getdel, 1, 1),
-    b"SET": _write(strings.set_, 2, ANY_NUMBER, _argument(1))._replace(
-        needs_bootstrap=_reads_old_value, atomicity=_atomicity_of_set
-    ),
+    b"SET": _write(strings.set_, 2, ANY_NUMBER, _argument(1))._replace(effect=_effect_of_set),
     b"SETEX": _overwrite(strings.setex, 3, 3, _argument(2)),
     b"PSETEX": _overwrite(partial(strings.setex, unit=b"PX", command="psetex"), 3, 3, _argument(2)),
     b"MSET": _overwrite(strings.mset, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG),

@@ -58,14 +58,13 @@ def renamenx(database: Database, source: bytes, destination: bytes) -> int:
 
 
 def _move(database: Database, source: bytes, destination: bytes, replaces: bool) -> bool:
-    with database.isolate([source, destination]):
-        entry = database.peek(source)
-        if entry is None:
-            raise CommandError("ERR no such key")
-        if source == destination or (database.peek(destination) and not replaces):
-            return False
-        _write_copy(database, source, entry, destination)  # before the delete, because only the write can be refused
-        delete(database, source)
+    entry = database.peek(source)
+    if entry is None:
+        raise CommandError("ERR no such key")
+    if source == destination or (database.peek(destination) and not replaces):
+        return False
+    _write_copy(database, source, entry, destination)  # before the delete, because only the write can be refused
+    delete(database, source)
     return True
 
 
@@ -81,11 +80,10 @@ def copy(database: Database, source: bytes, destination: bytes, *options: bytes)
             raise Unsupported("Gossipcar has no COPY to another database; read the value, and write it after SELECT")
     if source == destination:
         raise CommandError("ERR source and destination objects are the same")
-    with database.isolate([source, destination]):
-        entry = database.peek(source)
-        if entry is None or (database.peek(destination) and not replaces):
-            return 0
-        _write_copy(database, source, entry, destination)
+    entry = database.peek(source)
+    if entry is None or (database.peek(destination) and not replaces):
+        return 0
+    _write_copy(database, source, entry, destination)
     return 1
 
 

@@ -1,9 +1,9 @@
-"""MULTI, EXEC, DISCARD and WATCH: runs a client's transactions, on the local replica or atomically across nodes.
+"""MULTI, EXEC, DISCARD and WATCH: runs a client's transactions, on the local replica or on a draft.
 
 Invariants:
 
 - All or nothing: if a command is refused or shed between MULTI and EXEC, no command of the transaction runs.
-- Side effects happen once: in a transaction that is atomic across nodes, the commands on keys may run several times on
+- Side effects happen once: in a transaction that is an atomic command, the commands on keys may run several times on
   drafts. The other commands, such as PUBLISH and SELECT, take effect in their order after the commit.
 """
 
@@ -12,38 +12,38 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 
-from gossip.command_port.connection import Deferred
 from gossip.command_port.output import coalesce
 from gossip.command_port.port import Port
 from gossip.redis.commands import RUNS_SCRIPT, SCRIPT, SELECT
 from gossip.redis.database import Database
-from gossip.redis.executor import Executor, finished
 from gossip.redis.replies import OK, CommandError, EncodedReply, Reply, SimpleString, Unsupported, error_for, size_of
+from gossip.redis.runner import CommandRunner
 from gossip.redis.scripts.call import ScriptCall
 from gossip.redis.scripts.limits import Budget, ScriptStopped
 from gossip.redis.session import Session
 from gossip.redis.spec import Args, CommandSpec, InTransaction
 from gossip.redis.transaction import Plan, Transaction
+from gossip.service.effect import READ
+from gossip.service.executor import Executor
 from gossip.service.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES, Keyspace
 from gossip.store.errors import WriteRefused
 
 _QUEUED = SimpleString(b"QUEUED")
 _NULL_ARRAY = EncodedReply((b"*-1\r\n",))
 
-_Step = Callable[[], Reply | Deferred[Reply]]
+_Step = Callable[[], Reply]
 """Runs what is left to do of one command in a transaction, and returns the command's reply."""
 
 
 class TransactionRunner:
     """The open transaction of one connection, and the handlers of MULTI, EXEC, DISCARD and WATCH."""
 
-    def __init__(self, port: Port, session: Session, keyspace: Keyspace, executor: Executor) -> None:
+    def __init__(self, port: Port, session: Session, executor: Executor, runner: CommandRunner) -> None:
         self._port = port
         self._session = session
         self._watched = session.watched
-        self._keyspace = keyspace
         self._executor = executor
-        self._bootstrap = port.services.bootstrap
+        self._runner = runner
         self.open: Transaction | None = None
         """The commands queued since MULTI; None outside a transaction."""
 
@@ -86,18 +86,13 @@ class TransactionRunner:
 
     # Command handlers
 
-    def watch(self, *names: bytes) -> Reply | Deferred[Reply]:
+    def watch(self, *names: bytes) -> Reply:
         """WATCH: makes the next EXEC run only if no client of any node changes one of the keys before it."""
         if self.open:
             return CommandError("ERR WATCH inside MULTI is not allowed")  # raising would abort the transaction
-
-        def add() -> Reply:
-            self._executor.require_bootstrap()
-            self._watched.add(map(self._session.database.key, names), self._keyspace)
-            return OK
-
-        may_block = not self._bootstrap.serves_reads or self._keyspace.long_transactions or len(names) > MAX_SHORT_READS
-        return Deferred(add) if may_block else add()
+        keyspace = self._executor.admit(READ, is_slow=len(names) > MAX_SHORT_READS)
+        self._watched.add(map(self._session.database.key, names), keyspace)
+        return OK
 
     def multi(self) -> Reply:
         """MULTI: opens a transaction."""
@@ -113,7 +108,7 @@ class TransactionRunner:
         self.close()
         return OK
 
-    def exec(self) -> Reply | Deferred[Reply]:
+    def exec(self) -> Reply:
         """EXEC: runs the queued commands, and returns the array of their replies; null if a watched key has changed.
 
         Runs no command if the store lacks capacity or a key is invalid. Otherwise, as in Redis, a command that fails
@@ -126,48 +121,30 @@ class TransactionRunner:
             raise CommandError("EXECABORT Transaction discarded, because Gossipcar has refused the WATCH before it.")
         if transaction.is_aborted:
             raise CommandError("EXECABORT Transaction discarded because of previous errors.")
-        needs_bootstrap = transaction.needs_bootstrap and not self._bootstrap.serves_reads
-        is_long = transaction.is_long or len(self._watched.versions) > MAX_SHORT_READS
-        if not (needs_bootstrap or is_long or self._keyspace.long_transactions):
-            return self._run(transaction, is_long)
-
-        def run_blocking() -> Reply:
-            if needs_bootstrap:
-                self._executor.require_bootstrap()
-            return finished(self._run(transaction, is_long))
-
-        return Deferred(run_blocking)
+        plan = self._plan(transaction)
+        finish = self._executor.run(partial(self._run_on, transaction, plan), plan.keys, plan.effect, plan.is_slow)
+        return finish()
 
     # Running a transaction
 
-    def _run(self, transaction: Transaction, is_long: bool) -> Reply | Deferred[Reply]:
+    def _plan(self, transaction: Transaction) -> Plan:
+        self._executor.admit(transaction.effect, is_slow=transaction.is_large)  # planning reads the keys
         try:
-            plan = transaction.plan(self._session.database, self._watched.versions)
+            return transaction.plan(self._session.database, self._watched.versions)
         except WriteRefused as error:
             raise CommandError(
                 f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True
             ) from None
-        if plan.is_slow and not is_long:
-            return Deferred(lambda: finished(self._run(transaction, is_long=True)))
-        if self._executor.needs_reservation(plan.atomicity, plan.keys, is_long):
-            return Deferred(partial(self._run_atomically, transaction, plan))
-        if not is_long and any(command.changes_in_place for command, _ in transaction.commands):
-            return self._executor.change_in_place(plan.keys, partial(self._run_locally, transaction, plan, is_long))
-        return self._run_locally(transaction, plan, is_long)
 
-    def _run_locally(self, transaction: Transaction, plan: Plan, is_long: bool) -> Reply:
-        with self._keyspace.transaction(None if plan.uses_all_keys else plan.keys, plan.sizes, is_long):
-            if self._watched.have_changed(self._keyspace):
-                return self._conflict()
-            steps = (partial(self._executor.call, command, args) for command, args in transaction.commands)
-            return self._finish(transaction, steps)
-
-    def _run_atomically(self, transaction: Transaction, plan: Plan) -> Reply:
-        def run_on(draft: Keyspace) -> list[_Step] | None:
-            return None if self._watched.have_changed(draft) else [*self._run_on_draft(transaction, draft)]
-
-        steps = self._executor.run_atomically(plan.keys, run_on)
-        return self._conflict() if steps is None else self._finish(transaction, steps)
+    def _run_on(self, transaction: Transaction, plan: Plan, keyspace: Keyspace) -> _Step:
+        """Runs a transaction on a draft or on the local replica. Returns the step that makes the reply of EXEC."""
+        if self._watched.have_changed(keyspace):
+            return self._conflict
+        if keyspace.is_draft:
+            return partial(self._finish, transaction, [*self._run_on_draft(transaction, keyspace)])
+        with keyspace.transaction(None if plan.uses_all_keys else plan.keys, plan.sizes, plan.is_slow):
+            steps = (partial(self._runner.call, command, args) for command, args in transaction.commands)
+            return partial(_reply_or_raise, self._finish(transaction, steps))
 
     def _run_on_draft(self, transaction: Transaction, draft: Keyspace) -> Iterator[_Step]:
         """Runs the commands that use keys on the draft. Yields one step for each command, to run after the commit."""
@@ -181,20 +158,20 @@ class TransactionRunner:
                 continue
             # SCRIPT LOAD can't wait for the commit, because an EVALSHA may follow it.
             if not command.is_on_database and command is not SCRIPT:
-                yield partial(self._executor.call, command, args)
+                yield partial(self._runner.call, command, args)
                 continue
             assert command.run
             try:
-                reply = finished(command.run(database if command.is_on_database else self._session, *args))
+                reply = command.run(database if command.is_on_database else self._session, *args)
             except WriteRefused as error:
                 reply = error_for(error)
             if reply_bytes + (size := size_of(reply)) > self._port.memory.max_reply_bytes:
-                reply, size = self._executor.reply_too_large(), 0
+                reply, size = self._runner.reply_too_large(), 0
             reply_bytes += size
             yield partial(_reply_or_raise, reply)
 
     def _run_script(self, command: CommandSpec, args: Args, database: Database, budget: Budget) -> _Step:
-        call = ScriptCall(self._port, self._session, self._executor, database, budget)
+        call = ScriptCall(self._port, self._session, self._runner, database, budget)
         try:
             call.run(command, args)
         except ScriptStopped:
@@ -208,13 +185,13 @@ class TransactionRunner:
         chunks, size = [b"*%d\r\n" % len(transaction.commands)], 0
         for number, ((command, _), step) in enumerate(zip(transaction.commands, steps, strict=True), 1):
             try:
-                reply = finished(step())
+                reply = step()
             except WriteRefused as error:
-                reply = self._executor.report(error, command.label)
-            encoded = self._executor.encode(reply, command.label, size)
+                reply = self._runner.report(error, command.label)
+            encoded = self._runner.encode(reply, command.label, size)
             size += sum(map(len, encoded))
             chunks += encoded
-            if not number % MAX_SHORT_WRITES and transaction.is_long:
+            if not number % MAX_SHORT_WRITES and transaction.is_large:
                 time.sleep(0)  # releases the GIL, so that other clients are served
         self.close()
         return EncodedReply(coalesce(chunks))

@@ -6,10 +6,12 @@ Command handlers return a `Reply`, a plain Python object, and `encode` turns it 
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias, cast
 
+from gossip.atomic.errors import AtomicFailed, KeysBusy, TooManyKeys
 from gossip.bounded import BoundedDict
 from gossip.command_port.output import SHARED_BYTES, coalesce
 from gossip.net.connection import COALESCE_BYTES
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
+from gossip.service.executor import NotBootstrapped
 from gossip.service.keys import InvalidKey, KeyProblem
 from gossip.store.collection import DamagedCollection
 from gossip.store.errors import StoreDraining, WriteRefused
@@ -76,6 +78,10 @@ def error_for(error: WriteRefused) -> CommandError:
         return Unsupported(f"keys have 1 to {MAX_COUNTER_KEY_BYTES} bytes here, and don't begin with a zero byte")
     if isinstance(error, DamagedCollection):
         return CommandError("WRONGTYPE the key holds a damaged hash or set; delete it", is_reported=True)
+    if isinstance(error, AtomicFailed):
+        return _error_for_failure(error)
+    if isinstance(error, NotBootstrapped):
+        return CommandError(f"LOADING {error}", 503)
     if isinstance(error, StoreDraining):
         return CommandError("LOADING this node is stopping; try again at another one", 503)
     if isinstance(error, PublicationTooLong):
@@ -85,6 +91,15 @@ def error_for(error: WriteRefused) -> CommandError:
     return CommandError(
         "OOM the map is full; delete keys, or raise MAX_STORE_BYTES on all nodes", 507, is_reported=True
     )
+
+
+def _error_for_failure(failure: AtomicFailed) -> CommandError:
+    """Returns the error reply for a failed atomic command. No code is ERR, which phpredis would turn into `false`."""
+    if isinstance(failure, TooManyKeys):
+        return Unsupported(str(failure))
+    # Some clients resend a command after TRYAGAIN, so that code is only for a command that has written nothing.
+    code = "TRYAGAIN" if isinstance(failure, KeysBusy) else "NOREPLICAS"
+    return AtomicFailure(f"{code} {failure}")
 
 
 Reply: TypeAlias = bytes | int | CommandError | Sequence["Reply"] | Mapping[bytes, "Reply"] | None

@@ -1,11 +1,10 @@
 """The state of a Redis connection (database, RESP version, name), and the commands that do not access keys."""
 
 import logging
-from functools import partial
 
-from gossip.command_port.connection import Deferred
 from gossip.command_port.login import Login
 from gossip.command_port.port import Port
+from gossip.net.blocking import require_worker
 from gossip.pubsub.broker import TooManyChannels, TooManySubscriptions
 from gossip.redis.arguments import check_pattern
 from gossip.redis.database import Database
@@ -106,13 +105,16 @@ class Session:
 
     # Pub/sub
 
-    def publish(self, channel: bytes, data: bytes) -> Reply | Deferred[Reply]:
+    def publish(self, channel: bytes, data: bytes) -> Reply:
         """PUBLISH: sends a message to a channel, and returns the number of receivers.
 
-        If the broker is at capacity, returns a `Deferred` that waits: clients expect backpressure, not an error.
+        If the broker is at capacity, the command waits: clients expect backpressure, not an error.
         """
         receivers = self._broker.try_publish(channel, data)
-        return Deferred(partial(self._broker.publish, channel, data)) if receivers is None else receivers
+        if receivers is not None:
+            return receivers
+        require_worker()
+        return self._broker.publish(channel, data)
 
     def subscribe(self, *names: bytes, is_pattern: bool = False) -> Reply:
         """SUBSCRIBE and PSUBSCRIBE: subscribes to channels or patterns, and returns a confirmation for each."""

@@ -5,7 +5,7 @@ from itertools import filterfalse
 
 from gossip.redis import collection
 from gossip.redis.arguments import SYNTAX_ERROR, parse_integer
-from gossip.redis.collection import Edit, editing, fields_of, is_slow, read, sample, store
+from gossip.redis.collection import Edit, fields_of, read, sample, store
 from gossip.redis.database import Database
 from gossip.redis.expiry import stored_expiry
 from gossip.redis.replies import CommandError, OverLimit, Reply, SetReply
@@ -58,14 +58,14 @@ def srandmember(database: Database, name: bytes, *count: bytes) -> Reply:
 
 def sadd(database: Database, name: bytes, *members: bytes) -> int:
     """SADD: adds the members, and returns how many are new."""
-    with editing(database, name, _SET, len(members)) as edit:
-        return edit.save(edit.old.updated(_as_fields(members)))
+    edit = Edit(database, name, _SET)
+    return edit.save(edit.old.updated(_as_fields(members)))
 
 
 def srem(database: Database, name: bytes, *members: bytes) -> int:
     """SREM: removes the members, and returns how many existed."""
-    with editing(database, name, _SET, len(members)) as edit:
-        return edit.save(edit.old.without(members))
+    edit = Edit(database, name, _SET)
+    return edit.save(edit.old.without(members))
 
 
 def spop(database: Database, name: bytes, *count: bytes) -> Reply:
@@ -73,24 +73,23 @@ def spop(database: Database, name: bytes, *count: bytes) -> Reply:
     if len(count) > 1:
         raise CommandError(SYNTAX_ERROR)
     wanted = parse_integer(count[0], "ERR value is out of range, must be positive", minimum=0) if count else 1
-    with editing(database, name, _SET, named_fields=None) as edit:
-        chosen = sample(edit.old.decode(), wanted)
-        edit.save(edit.old.without(chosen))
+    edit = Edit(database, name, _SET)
+    chosen = sample(edit.old.decode(), wanted)
+    edit.save(edit.old.without(chosen))
     return SetReply(chosen) if count else next(iter(chosen), None)
 
 
 def smove(database: Database, source: bytes, destination: bytes, member: bytes) -> int:
     """SMOVE: moves a member to another set. Returns 1, or 0 if the source does not have the member."""
-    with database.isolate([source, destination]):
-        removal = Edit(database, source, _SET)
-        if not removal.old:
-            return 0
-        addition = Edit(database, destination, _SET)
-        if removal.old.get(member) is None:
-            return 0
-        if source != destination:
-            addition.save(addition.old.updated(_as_fields([member])))  # first, because only growth can be refused
-            removal.save(removal.old.without([member]))
+    removal = Edit(database, source, _SET)
+    if not removal.old:
+        return 0
+    addition = Edit(database, destination, _SET)
+    if removal.old.get(member) is None:
+        return 0
+    if source != destination:
+        addition.save(addition.old.updated(_as_fields([member])))  # first, because only growth can be refused
+        removal.save(removal.old.without([member]))
     return 1
 
 
@@ -141,11 +140,10 @@ def combine_and_store(database: Database, destination: bytes, *names: bytes, ope
 
     Returns the number of members of the result.
     """
-    with database.isolate([destination, *names], is_long=is_slow(database, names)):
-        result = Fields.of(_as_fields(combine(database, *names, operation=operation)))
-        old = database.peek(destination)
-        if not (old and type_of(old) is _SET and old.value == result.encoded and not stored_expiry(old)):
-            store(database, destination, _SET, result, expires_at=0)
+    result = Fields.of(_as_fields(combine(database, *names, operation=operation)))
+    old = database.peek(destination)
+    if not (old and type_of(old) is _SET and old.value == result.encoded and not stored_expiry(old)):
+        store(database, destination, _SET, result, expires_at=0)
     return len(result)
 
 

@@ -74,20 +74,18 @@ def getex(database: Database, name: bytes, *args: bytes) -> bytes | None:
     option = args[0].upper() if args else b""
     if args and not (option == b"PERSIST" and len(args) == 1) and not (option in UNITS and len(args) == 2):
         raise CommandError(SYNTAX_ERROR)
-    with database.isolate([name]):
-        value = get(database, name)
-        if value is not None and args:
-            expires_at = 0 if option == b"PERSIST" else parse_expiry(database, args[1], option, "getex")
-            set_expiry(database, name, expires_at, is_present)
+    value = get(database, name)
+    if value is not None and args:
+        expires_at = 0 if option == b"PERSIST" else parse_expiry(database, args[1], option, "getex")
+        set_expiry(database, name, expires_at, is_present)
     return value
 
 
 def getdel(database: Database, name: bytes) -> bytes | None:
     """GETDEL: returns the value or None, and deletes the key."""
-    with database.isolate([name]):
-        value = get(database, name)
-        if value is not None:
-            database.keyspace.delete([database.key(name)])
+    value = get(database, name)
+    if value is not None:
+        database.keyspace.delete([database.key(name)])
     return value
 
 

@@ -1,7 +1,7 @@
 """Runs a front end's keyspace operations as one atomic command across all nodes (see `gossip.atomic`).
 
 Conditional writes, hashes, sets, transactions and scripts all use this one primitive. Their handlers don't know it:
-they get a `Keyspace`, as always.
+they get a `Keyspace`, as always. Only the executor calls this module, and decides which commands are atomic.
 """
 
 import random
@@ -46,6 +46,10 @@ MAX_RUNS = 10
 _OUTCOMES = {KeysBusy: "busy", NoMajority: "no_majority", Unconfirmed: "unconfirmed", EntriesRefused: "entry_refused"}
 
 
+class DraftOutdated(Exception):
+    """A peer's write has overtaken a command that ran without a reservation. Nothing was written."""
+
+
 class AtomicCommands:
     """Runs the atomic commands of this node's clients. Thread-safe."""
 
@@ -82,7 +86,7 @@ class AtomicCommands:
 
     @property
     def is_alone(self) -> bool:
-        """Whether a short operation on the ordinary keyspace is atomic without `run`.
+        """Whether a short command is atomic without a reservation, so that `run_alone` may replace `run`.
 
         That is so if no atomic command is running here, and the node has no peers. A node that has lately reserved keys
         here counts as a peer, even if discovery doesn't list it.
@@ -90,10 +94,6 @@ class AtomicCommands:
         if not (self._queue.is_empty and self._node.peers.is_alone()):
             return False
         return time.monotonic() > self.participant.last_request + DNS_LAG_SECONDS
-
-    def decides(self, wait: str | None) -> bool:
-        """Whether a conditional write with this wait setting goes through `run`, rather than to the local replica."""
-        return wait in ("all", "majority") and not self.is_alone
 
     def fits(self, keys: Collection[bytes]) -> bool:
         """Whether one reservation can hold these keys. Otherwise `run` raises TooManyKeys."""
@@ -107,6 +107,10 @@ class AtomicCommands:
         """
         return self._node.reservations.is_reserved(keys)
 
+    def wait_until_unreserved(self, keys: Collection[bytes]) -> None:
+        """Blocks until no atomic command holds one of the keys, but at most for the length of one lease."""
+        self._node.reservations.wait_until_free(keys, time.monotonic() + LEASE_SECONDS)
+
     def run_when_unreserved(self, keys: Collection[bytes], operation: Callable[[], T]) -> T:
         """Returns the result of `operation`, a short increment or TTL change on the ordinary keyspace.
 
@@ -118,6 +122,28 @@ class AtomicCommands:
             with self._locks.lock(keys):
                 if not reservations.is_reserved(keys) or time.monotonic() >= deadline:
                     return operation()
+
+    def run_alone(
+        self, keys: Collection[bytes], command: Callable[[Keyspace], T], on_written: Callable[[list[bytes]], object]
+    ) -> T:
+        """Returns the result of a short `command`, which runs on a draft while this node's other clients wait.
+
+        `on_written` gets the changed keys, if any. Raises DraftOutdated, StoreFull or StoreDraining.
+        """
+        store = self._node.store
+        with self._locks.lock(keys):
+            draft = Draft(store, filter(is_valid, keys), store.issue_timestamp())
+            result = command(DraftKeyspace(store, self._bootstrap, draft))
+            if not draft.has_writes:
+                return result
+            if draft.is_outdated:
+                raise DraftOutdated
+            written = draft.apply()
+        with store.lock:
+            for key in written:
+                store.outbox.add(key)  # for a peer that is joining just now
+        on_written(written)
+        return result
 
     def run(
         self,

@@ -20,6 +20,8 @@ class DraftKeyspace(Keyspace):
     Listings show this node's keys with the command's changes. They reserve no key, and so are not atomic.
     """
 
+    is_draft = True
+
     def __init__(self, store: Store, bootstrap: Bootstrap, draft: Draft) -> None:
         super().__init__(store, bootstrap)
         self._draft = draft

@@ -1,6 +1,6 @@
 """The keyspace: the only way from a front end (HTTP, Redis, memcached) to the keys in the store.
 
-A front end parses a request, calls the keyspace, and encodes the result. So these invariants hold for every protocol:
+A command gets its keyspace from the executor (`executor.py`). These invariants hold for every protocol:
 
 - Validation: only valid keys are written, and internal entries are never read (`keys.py`).
 - LRU: reading a value touches its key, which delays its eviction. Checking a key's existence or TTL does not.
@@ -21,7 +21,7 @@ from typing import NamedTuple, TypeVar
 from gossip.service.isolation import KeyLocks, Keys
 from gossip.service.keys import check_key, is_internal, is_valid
 from gossip.service.write_record import WriteRecord
-from gossip.store.entry import Entry, expiry_of, has_value, write_of
+from gossip.store.entry import INTERNAL, Entry, expiry_of, has_value, write_of
 from gossip.store.errors import ConditionFailed, StoreDraining
 from gossip.store.eviction import FLUSH_KEY
 from gossip.store.merkle import LEAVES
@@ -75,6 +75,9 @@ class Keyspace:
     that client.
     """
 
+    is_draft = False
+    """Whether writes are collected for an atomic command, which may run again, instead of being stored at once."""
+
     def __init__(
         self, store: Store, bootstrap: Bootstrap, locks: KeyLocks | None = None, record: WriteRecord | None = None
     ) -> None:
@@ -112,7 +115,7 @@ class Keyspace:
             if self.long_transactions:
                 self._locks.wait_to_read((key,))
             entry = self._store.get(key)
-        if entry is None or is_internal(key):
+        if entry is None or key[0] == INTERNAL:
             return None
         if touch:
             self._store.touch(key)
@@ -248,7 +251,8 @@ class Keyspace:
             if self.long_transactions:
                 self._locks.wait_for((key,))
             written = self._store.write(key, value, attributes, condition)
-        self._record_write((key,))
+        if self._record:
+            self._record.add((key,))
         return written
 
     def update(self, key: bytes, change: Callable[[Entry | None], Item | None]) -> Update:
@@ -287,7 +291,7 @@ class Keyspace:
             if self.long_transactions:
                 self._locks.wait_for((key,))
             total = self._store.add(key, amount, attributes, condition, accepts=accepts)
-        self._record_write((key,))
+        self.record_write((key,))
         return total
 
     def change_attributes(
@@ -312,7 +316,7 @@ class Keyspace:
         with self._locks.lock((key,)):
             entry = change()
         if entry is not None:
-            self._record_write((key,))
+            self.record_write((key,))
         return entry
 
     def count_request(self, key: bytes, quota: int, seconds: int, cost: int) -> tuple[bool, int, int]:
@@ -341,7 +345,7 @@ class Keyspace:
                 with self._store.capacity.admit(sizes):
                     batches = _batches(items.items(), MAX_SHORT_WRITES)
                     created = sum(self._store.put_all(dict(batch)) for batch in batches)
-        self._record_write(items)
+        self.record_write(items)
         return created
 
     def delete(self, keys: Collection[bytes], condition: Condition | None = None) -> int:
@@ -360,7 +364,7 @@ class Keyspace:
                 self._check_all(keys, condition)
                 deleted = sum(map(delete, _batches(keys, MAX_SHORT_WRITES)))
         if deleted:
-            self._record_write(keys)
+            self.record_write(keys)
         return deleted
 
     def _check_all(self, keys: Collection[bytes], condition: Condition | None) -> None:
@@ -377,9 +381,10 @@ class Keyspace:
         """Deletes all cache entries (values that LRU may evict) at once, without a tombstone for each. May block."""
         with self._locks.reserve(None):
             self._store.flush_cache()
-        self._record_write((FLUSH_KEY,))
+        self.record_write((FLUSH_KEY,))
 
-    def _record_write(self, keys: Collection[bytes]) -> None:
+    def record_write(self, keys: Collection[bytes]) -> None:
+        """Notes that the client has written these keys, so that its reply can wait for their acks."""
         if self._record:
             self._record.add(keys)
 

@@ -8,8 +8,7 @@ from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
 from gossip.pubsub.broker import Broker
 from gossip.security.signing import Signer
-from gossip.service.atomic import AtomicCommands
-from gossip.service.keyspace import Keyspace
+from gossip.service.executor import Executor
 from gossip.service.write_record import Replicate, WriteRecord
 from gossip.store.store import Store
 from gossip.sync.admission import Admission
@@ -28,13 +27,12 @@ class Services:
     cluster: str
     """The cluster's name."""
     store: Store
-    keyspace: Keyspace
-    """The map as clients see it. Front ends use `store` only for statistics, limits and the log of changes."""
-    atomic: AtomicCommands
+    executor: Executor
+    """Runs the commands of clients. Front ends use `store` only for statistics, limits and the log of changes."""
     broker: Broker
     peers: Membership
     bootstrap: Bootstrap
-    """Tracks whether this node has copied the cluster's data, and so may serve reads."""
+    """For reports of the node's state, such as `/readyz`. Whether a command waits for it is up to the executor."""
     receiver: Receiver
     """Answers the messages of peers."""
     gossiper: Gossiper

@@ -135,10 +135,6 @@ class Bootstrap:
         self._on_copied = on_copied
         self.round_is_due = threading.Event()
         """Setting this event wakes the gossip thread, so that the next round starts at once."""
-        self.on_reads_blocked: list[Callable[[], object]] = []
-        """Callbacks that run when this node stops serving reads, to copy the map again or to fetch writes missed during
-        a process pause. They must not block. The HTTP port clears its request caches here, because a cached request is
-        answered without checking whether reads are allowed."""
         self._reset()
         # Called for its side effect: it marks the node as ready if there is nothing to wait for, as without peers.
         self.read_delay_reason()
@@ -147,12 +143,7 @@ class Bootstrap:
         """Starts the bootstrap again and blocks reads, because this node may have missed deletes and must copy the map
         once more."""
         self._reset()
-        self._notify_reads_blocked()
         self.round_is_due.set()
-
-    def _notify_reads_blocked(self) -> None:
-        for callback in self.on_reads_blocked:
-            callback()
 
     def hold_reads(self) -> int:
         """Blocks reads after a process pause, until `release_reads` or for `CATCH_UP_SECONDS`. Returns the hold's ID.
@@ -164,7 +155,6 @@ class Bootstrap:
             if self._now() >= self._backoff_until:
                 self._held_until = self._now() + CATCH_UP_SECONDS
                 self._update_serves_reads()
-                self._notify_reads_blocked()
             return self.holds
 
     def release_reads(self, hold: int) -> None:

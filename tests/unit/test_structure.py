@@ -69,6 +69,36 @@ def test_modules_do_not_import_each_other_in_a_circle() -> None:
     assert len([*TopologicalSorter(graph).static_order()]) == len(MODULES)
 
 
+FRONT_ENDS = {
+    module_of(path): ast.parse(path.read_text())
+    for path in SOURCES
+    if path.parent.relative_to(ROOT).parts[1:2] in (("api",), ("redis",), ("memcached",), ("command_port",))
+}
+
+
+def front_ends_using(*names: str) -> set[str]:
+    """Returns the front-end modules that import one of the names, or use it as a variable or an attribute."""
+    fields = {ast.alias: "name", ast.Name: "id", ast.Attribute: "attr"}
+    return {
+        module
+        for module, tree in FRONT_ENDS.items()
+        for node in ast.walk(tree)
+        if type(node) in fields and getattr(node, fields[type(node)]) in names
+    }
+
+
+def test_front_ends_leave_it_to_the_executor_how_a_command_runs() -> None:
+    assert len(FRONT_ENDS) > 50
+    assert front_ends_using("AtomicCommands", "Bootstrap", "KeyLocks") == set()
+    assert front_ends_using("atomic", "_bootstrap", "_locks", "long_transactions") == set()
+    assert front_ends_using("bootstrap") <= {
+        "gossip.api.exchange",  # answers peers, not clients
+        "gossip.api.metrics",  # this and the next two only report the node's state
+        "gossip.api.status",
+        "gossip.redis.info",
+    }
+
+
 def test_only_discovery_imports_dnspython() -> None:
     importers = {name for name, imports in MODULES.items() if any(used.split(".")[0] == "dns" for used in imports)}
     assert importers == {"gossip.sync.discovery", "gossip.commands.doctor.peers"}, "the doctor names only a type"

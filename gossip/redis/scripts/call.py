@@ -9,18 +9,19 @@ Invariants:
 import time
 from collections.abc import Sequence
 
-from gossip.command_port.connection import Deferred
 from gossip.command_port.port import Port
 from gossip.redis.arguments import parse_integer
 from gossip.redis.commands import COMMANDS, SELECT, keys_of
 from gossip.redis.database import Database
-from gossip.redis.executor import Executor, finished
 from gossip.redis.parser import ARG_OVERHEAD_BYTES
 from gossip.redis.replies import OK, CommandError, EncodedReply, Reply, Unsupported, error_for
+from gossip.redis.runner import CommandRunner
 from gossip.redis.scripts.limits import Budget, ScriptStopped
 from gossip.redis.session import Session
 from gossip.redis.spec import Args, CommandSpec
 from gossip.redis.unsupported import UNSUPPORTED
+from gossip.service.effect import ATOMIC
+from gossip.service.executor import Executor
 from gossip.service.keyspace import Keyspace
 from gossip.store.errors import WriteRefused
 
@@ -28,30 +29,27 @@ _WITHOUT_EFFECT = ("ping", "echo", "info")
 """The commands that use no keys, but that scripts may call because they change nothing."""
 
 
-def run_script(port: Port, session: Session, executor: Executor, command: CommandSpec, args: Args) -> Deferred[Reply]:
+def run_script(
+    port: Port, session: Session, executor: Executor, runner: CommandRunner, command: CommandSpec, args: Args
+) -> Reply:
     """Handles EVAL, EVALSHA, EVAL_RO or EVALSHA_RO outside a transaction."""
 
     def run_on(draft: Keyspace) -> ScriptCall:
-        call = ScriptCall(port, session, executor, session.database.on(draft), Budget())
+        call = ScriptCall(port, session, runner, session.database.on(draft), Budget())
         call.run(command, args)
         return call
 
-    def run() -> Reply:
-        executor.require_bootstrap()
-        keys = {*map(session.database.key, keys_of(command, args))}
-        return executor.run_atomically(keys, run_on).finish()
-
-    return Deferred(run)
+    return executor.run(run_on, session.database.keys(keys_of(command, args)), ATOMIC, is_slow=True).finish()
 
 
 class ScriptCall:
     """One run of a script on a draft."""
 
-    def __init__(self, port: Port, session: Session, executor: Executor, database: Database, budget: Budget) -> None:
+    def __init__(self, port: Port, session: Session, runner: CommandRunner, database: Database, budget: Budget) -> None:
         """`database` is the client's selected database on the draft."""
         self._broker = port.services.broker
         self._session = session
-        self._executor = executor
+        self._runner = runner
         self._database = database
         self._budget = budget
         self._is_read_only = False
@@ -84,15 +82,15 @@ class ScriptCall:
             try:
                 self._broker.publish(channel, data)
             except WriteRefused as error:  # the script's writes are stored, so its reply must not be an error
-                self._executor.report(error, "publish")
+                self._runner.report(error, "publish")
                 break
         for label, refusal in self._refusals.items():
-            self._executor.report(refusal, label)
+            self._runner.report(refusal, label)
         if not self._encoded_reply.startswith(b"-"):
             return EncodedReply((self._encoded_reply,))
         text = self._encoded_reply[1:-2].decode(errors="replace")
         lacks_library = text.startswith("UNSUPPORTED ") and not self._refusals
-        return self._executor.report(CommandError(text, is_reported=lacks_library), "eval")
+        return self._runner.report(CommandError(text, is_reported=lacks_library), "eval")
 
     def _reply_to(self, request: Sequence[bytes]) -> Reply:
         """Runs a command for `redis.call` or `redis.pcall`, and returns its reply or its error."""
@@ -119,7 +117,7 @@ class ScriptCall:
             self._database = self._database.select(args[0])
             return OK
         if command.label in _WITHOUT_EFFECT:
-            return finished(self._executor.call(command, args))
+            return self._runner.call(command, args)
         if not (command.is_on_database or command.label == "publish"):
             raise CommandError("ERR This Redis command is not allowed from script")
         if command.writes or command.label == "publish":
@@ -129,7 +127,7 @@ class ScriptCall:
         if command.label == "publish":
             return self._publish_later(*args)
         assert command.run
-        return finished(command.run(self._database, *args))
+        return command.run(self._database, *args)
 
     def _publish_later(self, channel: bytes, data: bytes) -> int:
         self._broker.must_wait(channel, data)  # raises if the broker would refuse the message

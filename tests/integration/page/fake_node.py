@@ -67,8 +67,8 @@ class FakeNode:
             Route("GET", "/", status_page),
             Route("GET", "/peers", self._get_peers),
             Route("GET", "/stats", self._get_stats),
-            Route("GET", "/keys", list_keys, blocks=True),
-            Route("GET", "/watch", watch, blocks=True),
+            Route("GET", "/keys", list_keys, is_slow=True),
+            Route("GET", "/watch", watch, streams=True),
         )
         router = Router(routes, self._api.services)
         access = AccessControl(router, tokens=lambda: (self.token.encode(),) if self.token else ())

@@ -14,6 +14,7 @@ from gossip.store.entry import Entry, encode_attributes
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, request_of, socket_with, text_of
 from tests.unit.api.api import Api, outcome
+from tests.unit.service.cluster import Cluster
 
 ABSENT = text_response(404, "none of the keys asked for is in the map")
 ETAG = '"1700000000000000-0000000000000001"'
@@ -211,7 +212,7 @@ def test_invalid_renewal_is_refused(api: Api, query: str) -> None:
 
 
 def test_write_that_waits_reports_how_many_peers_have_it() -> None:
-    api = Api(confirmed=(2, True))
+    api = Cluster(3).first
     confirmed = ("Gossip-Confirmed", "2")
     assert api.put("/map?k=a&wait=2") == Response(201, headers=(("ETag", ETAG), confirmed))
     assert api.delete("/map?k=a&k=b&wait=all&timeout=0.5") == Response(204, headers=(confirmed,))

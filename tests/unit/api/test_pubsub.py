@@ -254,14 +254,9 @@ def test_publisher_that_gets_no_capacity_for_30_seconds_is_refused() -> None:
 def test_publisher_waits_on_a_worker_thread_and_never_on_the_event_loop() -> None:
     api = MessagesApi(limits=StoreLimits(store_bytes=160_000), peers=[Address("127.0.0.1", 1)])
     head = request_of(b"POST /publish?channel=news HTTP/1.1\r\nHost: x\r\nContent-Length: 6000\r\n\r\n").head
-    on_event_loop, endpoint = Request(head, received_body=b"v" * 6000), api.route(head)
-    assert endpoint.blocks_now
-    assert not endpoint.blocks_now(on_event_loop)
-    # This publish stands for another thread that uses up the free capacity first.
-    api.publish(b"w" * 6000)
-    assert endpoint.answer(on_event_loop).status == 204
-    assert api.services.broker.published == 2
-    assert endpoint.blocks_now(on_event_loop)
+    request = Request(head, received_body=b"v" * 6000)
+    assert (api.leaves_event_loop(request), api.services.broker.published) == (False, 1)
+    assert (api.leaves_event_loop(request), api.services.broker.published) == (True, 1)
 
 
 def test_any_message_arrives_as_it_was_sent(api: MessagesApi) -> None:

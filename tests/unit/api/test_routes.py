@@ -118,7 +118,7 @@ def test_range_that_may_be_a_part_is_refused(content_range: str) -> None:
 @pytest.mark.parametrize(
     ("method", "target", "blocks"),
     [
-        ("GET", "/map?k=a", False), ("GET", "/map?k=a&format=json", True), ("GET", "/map?" + "k=a&" * 100, True),
+        ("GET", "/map?k=a", False), ("GET", "/map?k=a&format=json", True), ("GET", "/map?" + "k=a&" * 101, True),
         ("PUT", "/map?k=a", False), ("PUT", "/map?k=wait", False), ("PUT", "/map?k=a&wait=1", True),
         ("PUT", "/map?k=a&%77ait=1", True), ("DELETE", "/map/a?wait=all", True), ("POST", "/map", True),
         ("DELETE", "/map?k=a", False), ("DELETE", "/map?" + "k=a&" * 20, True),
@@ -127,8 +127,8 @@ def test_range_that_may_be_a_part_is_refused(content_range: str) -> None:
 )  # fmt: skip
 def test_requests_that_take_long_or_wait_never_block_the_event_loop(method: str, target: str, blocks: bool) -> None:
     head = f"{method} {target} HTTP/1.1\r\nHost: x\r\n\r\n"
-    endpoint = Api().route(request_of(head.encode()).head)
-    assert (endpoint.blocks or endpoint.waits) is blocks
+    api, request = Api(), request_of(head.encode())
+    assert (api.route(request.head).waits or api.leaves_event_loop(request)) is blocks
 
 
 @pytest.mark.parametrize(
@@ -142,9 +142,7 @@ def test_large_values_get_a_thread_where_they_take_long(method: str, target: str
     api = Api()
     api.put("/map/flags/a", bytes(size))
     request = request_of(f"{method} {target} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
-    blocks_now = api.route(request.head).blocks_now
-    assert blocks_now
-    assert blocks_now(request) is blocks
+    assert api.leaves_event_loop(request) is blocks
 
 
 def test_large_context_gets_a_thread() -> None:
@@ -152,7 +150,14 @@ def test_large_context_gets_a_thread() -> None:
     for size, blocks in ((4096, False), (4097, True)):
         request = request_of(
             f"POST /ofrep/v1/evaluate/flags/a HTTP/1.1\r\nHost: x\r\nContent-Length: {size}\r\n\r\n".encode()
+            + b" " * size
         )
-        blocks_now = api.route(request.head).blocks_now
-        assert blocks_now
-        assert blocks_now(request) is blocks
+        assert api.leaves_event_loop(request) is blocks
+
+
+def test_read_leaves_the_event_loop_while_the_node_catches_up() -> None:
+    api, request = Api(), request_of(b"GET /map/a HTTP/1.1\r\nHost: x\r\n\r\n")
+    hold = api.bootstrap.hold_reads()
+    assert api.leaves_event_loop(request)
+    api.bootstrap.release_reads(hold)
+    assert not api.leaves_event_loop(request)

@@ -6,6 +6,7 @@ from gossip.clock import MICROS
 from gossip.net.limits import Limits
 from tests.support.fakes import NOON, request_of, text_of
 from tests.unit.api.api import Api, outcome
+from tests.unit.service.cluster import Cluster
 
 ABSENT = (404, "none of the keys asked for is in the map")
 
@@ -78,12 +79,14 @@ def test_counter_can_be_taken(api: Api) -> None:
     assert outcome(api.post("/take?k=hits")) == ABSENT
 
 
-def test_taking_a_value_can_have_a_condition_and_wait_for_peers(api: Api) -> None:
+def test_taking_a_value_can_have_a_condition_and_wait_for_peers() -> None:
+    cluster = Cluster(2)
+    api = cluster.first
     etag = dict(api.request("PUT", "/map/a", b"1").headers)["ETag"]
     assert api.request("POST", "/take?k=a", If_Match='"1-2"').status == 412
     taken = api.request("POST", "/take?k=a&wait=all", If_Match=etag)
     assert (outcome(taken), dict(taken.headers)["Gossip-Confirmed"]) == ((200, "1"), "1")
-    assert api.waits == [([b"a"], "all", 1.0)]
+    assert [node.values() for node in cluster.nodes] == [{b"a": None}] * 2
 
 
 def test_value_of_a_node_that_stops_cannot_be_taken(api: Api) -> None:

@@ -20,7 +20,7 @@ from tests.unit.api.api import Api
 
 
 def run(api, keys, command):
-    return api.services.atomic.run(keys, command, wait="all")
+    return api.atomic.run(keys, command, wait="all")
 
 
 def test_command_that_raises_writes_nothing_and_frees_its_keys():
@@ -67,7 +67,7 @@ def test_too_many_keys_are_refused(keys):
 
 def test_listing_shows_the_commands_own_changes():
     api = Api()
-    api.services.keyspace.put_all({b"kept": (b"", b""), b"deleted": (b"", b"")})
+    api.keyspace.put_all({b"kept": (b"", b""), b"deleted": (b"", b"")})
 
     def command(draft):
         draft.delete([b"deleted"])
@@ -175,6 +175,6 @@ def test_draft_holds_no_more_than_the_store():
 def test_wait_sends_an_atomic_write_that_a_peer_has_not_acked():
     api = Api(peers=[Address("10.0.0.2", 1)])
     record = api.services.new_write_record()
-    keyspace = api.services.keyspace.recording(record)
-    api.services.atomic.run([b"a"], lambda draft: draft.put(b"a", b"1"), wait="all", on_unacked=keyspace.note_unacked)
+    keyspace = api.keyspace.recording(record)
+    api.atomic.run([b"a"], lambda draft: draft.put(b"a", b"1"), wait="all", on_unacked=keyspace.note_unacked)
     assert (record.replicate_all(peers=1, seconds=0.1), api.waits[0][0]) == (0, [b"a"])

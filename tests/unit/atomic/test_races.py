@@ -25,7 +25,7 @@ class Pair:
         self.peer = Api(node_id=2, peers=[FIRST] if is_known else [])
         self.peer.bootstrap.serves_reads = True
         self.coordinator.services.peers.succeeded(SECOND, 2)
-        self.coordinator.services.atomic._runner._send = self._send
+        self.coordinator.atomic._runner._send = self._send
         self.transmit = lambda step, deliver: deliver()
         """Returns the ack of a request, or None. Each call of `deliver` passes the request to the peer."""
 
@@ -36,7 +36,7 @@ class Pair:
             callbacks[SECOND](ack and codec.decode(ack))
 
     def run(self, command, keys=(b"k",)):
-        return self.coordinator.services.atomic.run(keys, command, wait="all")
+        return self.coordinator.atomic.run(keys, command, wait="all")
 
 
 def overwrite(draft):

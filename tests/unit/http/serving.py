@@ -8,6 +8,7 @@ from typing import Any
 from gossip.http.request import BodyLimit, Endpoint, Request
 from gossip.http.response import HttpError, Response
 from gossip.http.server import HttpServer
+from gossip.net.blocking import blocking_allowed, require_worker
 from gossip.net.connection import ClientConnection
 from gossip.net.errors import ClientGone, NeedsThread
 from gossip.net.limits import Limits
@@ -24,7 +25,11 @@ HTTP_1_0_GET = b"GET / HTTP/1.0\r\n\r\n"
 
 
 def endpoint_of(answer: Callable[[Request], Response], max_body: int = 1000, blocks: bool = False) -> Endpoint:
-    return Endpoint(answer, blocks, limit=BodyLimit(max_body, "too large"))
+    def answer_on_worker(request: Request) -> Response:
+        require_worker()
+        return answer(request)
+
+    return Endpoint(answer_on_worker if blocks else answer, BodyLimit(max_body, "too large"))
 
 
 def body_or_path(request: Request) -> Response:
@@ -91,8 +96,9 @@ def serve_on_this_thread(connection: ClientConnection) -> None:
     with suppress(ClientGone):
         while is_open:
             try:
-                connection.serve_ready()
-                is_open = connection.flush()
+                with blocking_allowed(False):
+                    connection.serve_ready()
+                    is_open = connection.flush()
             except NeedsThread:
                 connection.prepare_for_thread()
                 is_open = connection.serve_blocking()

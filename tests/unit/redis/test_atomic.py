@@ -29,7 +29,7 @@ def failing(error: Exception, wait: str = "all") -> Iterator[Redis]:
         raise error
 
     with serving(wait=wait) as redis:
-        redis.api.services.atomic.run = run
+        redis.api.atomic.run = run
         yield redis
 
 
@@ -96,7 +96,7 @@ def test_failure_has_a_code_that_clients_raise_and_is_reported(
 def test_slow_pipeline_gets_replies_before_its_end() -> None:
     """Otherwise a client's read timeout ends a long pipeline, and the client's retry runs the commands twice."""
     with serving() as redis, redis.client() as client:
-        atomic, run, has_read = redis.api.services.atomic, redis.api.services.atomic.run, threading.Event()
+        atomic, run, has_read = redis.api.atomic, redis.api.atomic.run, threading.Event()
         was_in_time = []
 
         def slow_run(keys, command, **options):
@@ -115,7 +115,7 @@ def test_slow_pipeline_gets_replies_before_its_end() -> None:
 
 def test_transaction_that_runs_again_publishes_and_selects_once() -> None:
     with serving() as redis, redis.client() as client, redis.client() as subscriber:
-        atomic, run = redis.api.services.atomic, redis.api.services.atomic.run
+        atomic, run = redis.api.atomic, redis.api.atomic.run
         atomic.run = lambda _, command, **options: run([], command, **options)  # undeclared keys cause a second run
         subscriber.ask("SUBSCRIBE", "c")
         queued = [("HINCRBY", "h", "n", 1), ("PUBLISH", "c", "once"), ("SELECT", 1), ("HINCRBY", "h", "n", 5)]

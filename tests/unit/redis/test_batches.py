@@ -17,7 +17,7 @@ def _has_peers(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def reservations(redis: Redis, before=lambda _: None, after=lambda _: None) -> list[str]:
     """Returns a list that gets the keys of each reservation. `before` and `after` get these keys, and may raise."""
-    atomic, seen = redis.api.services.atomic, []
+    atomic, seen = redis.api.atomic, []
     real_run = atomic.run
 
     def run(keys, command, **options):
@@ -78,7 +78,7 @@ def test_batch_is_limited_in_commands_and_in_bytes() -> None:
 def test_key_that_another_command_holds_ends_the_batch() -> None:
     with serving() as redis:
         seen = reservations(redis)
-        redis.api.services.atomic.is_reserved = lambda keys: b"x" in keys
+        redis.api.atomic.is_reserved = lambda keys: b"x" in keys
         assert ask(redis, "SADD a m, SADD b m, SADD x m, SADD x n, SADD c m") == [1] * 5
         assert seen == ["a b", "c x"]
 

@@ -38,7 +38,7 @@ def test_long_transaction_delays_only_clients_of_its_keys(monkeypatch: pytest.Mo
         request = request_of(b"GET /map/a HTTP/1.1\r\nHost: x\r\n\r\n")
         waiting = pool.submit(same.ask, "GET", "a")
         assert (other.ask("SET", "b", "1"), other.ask("GET", "b"), waiting.done()) == ("+OK", b"1", False)
-        assert redis.api.route(request.head).blocks_now(request), "HTTP leaves its event loop, too"
+        assert redis.api.leaves_event_loop(request), "HTTP leaves its event loop, too"
         may_end.set()
         assert waiting.result() == b"whole"
 
@@ -49,7 +49,7 @@ def test_node_that_stops_lets_a_transaction_finish(monkeypatch: pytest.MonkeyPat
         monkeypatch.setattr(redis.api.services.broker, "try_publish", lambda *_: may_end.wait(30) * 0)
         running = pool.submit(redis.talk, transaction(("SET", "a", "1"), ("PUBLISH", "c", "x"), ("SET", "b", "1")))
         wait_until(lambda: redis.store.get(b"a"), what="the first write")
-        stopping = pool.submit(redis.api.services.keyspace.start_draining, 30)
+        stopping = pool.submit(redis.api.keyspace.start_draining, 30)
         may_end.set()
         stopping.result()
         assert running.result().endswith(b"*3\r\n+OK\r\n:0\r\n+OK\r\n")

@@ -263,8 +263,6 @@ def test_ttl_change_undoes_no_write_of_another_node(
 def test_atomic_command_undoes_no_acked_increment_or_ttl_change(
     protocol: str, size: int, write: str, value: bytes, seconds_to_live: int
 ) -> None:
-    if size > 1 and protocol != "redis":
-        pytest.xfail("only Redis waits for a reserved key")
     cluster, changes = cluster_with_value(size), []
     with client_of(protocol, cluster.last, wait="all") as client, ThreadPoolExecutor() as pool:
 
@@ -284,8 +282,6 @@ def test_atomic_command_undoes_no_acked_increment_or_ttl_change(
 
 @alone_and_with_peers
 def test_takes_collect_each_acked_increment_once(protocol: str, size: int) -> None:
-    if size > 1 and protocol != "redis":
-        pytest.xfail("only Redis waits for a reserved key")
     cluster = Cluster(size)
     cluster.write(b"n", b"0")
     with (

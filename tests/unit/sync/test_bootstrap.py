@@ -368,10 +368,8 @@ CATCHES_UP = "this node was paused, and is catching up with its peers"
 
 def test_reads_are_held_until_they_are_released_but_the_node_stays_ready() -> None:
     sync = Case().sync
-    routes = {b"GET /map/a": "served at once"}
-    sync.on_reads_blocked.append(routes.clear)
     hold = sync.hold_reads()
-    assert (sync.serves_reads, sync.read_delay_reason(), routes) == (False, CATCHES_UP, {})
+    assert (sync.serves_reads, sync.read_delay_reason()) == (False, CATCHES_UP)
     assert (sync.is_ready, sync.not_ready_reason()) == (True, None)
     sync.release_reads(hold)
     assert (sync.serves_reads, sync.wait()) == (True, None)

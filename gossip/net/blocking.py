@@ -1,0 +1,37 @@
+"""The one way for a request to leave an event loop: `require_worker`.
+
+An event loop tries each request itself, because a switch to a worker thread takes longer than most requests. Code that
+is about to wait, or to take more than about a millisecond, calls `require_worker` first. On an event loop this ends the
+attempt, and the connection runs the request again from its start on a worker thread.
+
+Invariant: a request calls `require_worker` before it has changed anything.
+"""
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from gossip.net.errors import NeedsThread
+
+
+class _ThreadState(threading.local):
+    may_block = True
+
+
+_thread = _ThreadState()
+
+
+def require_worker() -> None:
+    """Raises NeedsThread unless the calling thread may block."""
+    if not _thread.may_block:
+        raise NeedsThread
+
+
+@contextmanager
+def blocking_allowed(is_allowed: bool) -> Iterator[None]:
+    """Sets whether the calling thread may block during the `with` block. Outside of any such block, it may."""
+    before, _thread.may_block = _thread.may_block, is_allowed
+    try:
+        yield
+    finally:
+        _thread.may_block = before

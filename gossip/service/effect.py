@@ -1,0 +1,24 @@
+"""The effects that a front end can name for a command. `executor.py` decides what follows from each."""
+
+from enum import IntEnum, auto
+
+
+class Effect(IntEnum):
+    """What a command does with its keys. Several commands together have the greatest of their effects."""
+
+    NONE = auto()
+    """The command doesn't use the map, as PING."""
+    OVERWRITE = auto()
+    """The command writes without regard to the stored values, as SET."""
+    READ = auto()
+    """The reply depends on the stored values, but no written value does, as with GET, or DEL and its count."""
+    IN_PLACE = auto()
+    """The command adds to a value or changes its TTL, as INCR and EXPIRE. Such changes at several nodes converge."""
+    CONDITIONAL = auto()
+    """The write depends on the stored value, as with SET NX. The client's wait setting says whether it is atomic."""
+    ATOMIC = auto()
+    """A read-modify-write such as HSET, which would lose concurrent writes if it were not atomic."""
+
+
+# Looking a member up in its enum is too slow for the fast paths.
+NONE, OVERWRITE, READ, IN_PLACE, CONDITIONAL, ATOMIC = Effect
