@@ -19,7 +19,8 @@ from bench.common import argument_parser
 from bench.measurement import cpu_seconds
 from gossip.api.routes import CLIENT_ROUTES, PEER_ROUTES
 from gossip.memcached.commands import COMMANDS
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message
 from tests.support.hostile.attack import status_of

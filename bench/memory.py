@@ -34,7 +34,8 @@ from bench.measurement import cpu_seconds
 from bench.servers import find_code
 from gossip.client.ports import free_ports
 from gossip.clock import MICROS
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.store import Store
 from gossip.store.table import CACHE_OVERHEAD, COUNTER_OVERHEAD, ENTRY_OVERHEAD, StoreLimits
 from tests.support.cluster import peers_flag

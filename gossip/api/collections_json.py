@@ -8,31 +8,13 @@ import json
 from collections.abc import Iterable
 
 from gossip.http.response import HttpError
-from gossip.store.collection import (
-    CONTENT_TYPE_PREFIX,
-    MAX_JSON_GROWTH,
-    ValueType,
-    collection_attributes,
-    to_json,
-    type_of,
-)
-from gossip.store.entry import Entry, content_type_of
-
-_MARKERS = {
-    content_type_of(collection_attributes(value_type, expiry=0)) for value_type in (ValueType.HASH, ValueType.SET)
-}
-"""The stored content types that mark a value as a hash or a set."""
-
-
-def is_collection(entry: Entry) -> bool:
-    """Returns whether an entry's value is a hash or a set."""
-    # Each read asks this, and searching the attributes is faster than decoding their content type.
-    return entry.attributes.find(CONTENT_TYPE_PREFIX) >= 0 and type_of(entry) is not ValueType.STRING
+from gossip.store.entry import Entry
+from gossip.store.value_types import MAX_JSON_GROWTH, STRING, TYPES_BY_CONTENT_TYPE
 
 
 def refuse_marker(content_type: bytes) -> None:
     """Raises HttpError 422 if a client's content type would mark its value as a hash or a set."""
-    if content_type in _MARKERS:
+    if content_type in TYPES_BY_CONTENT_TYPE:
         raise HttpError(
             422, f"the content type {content_type.decode()} is reserved; write hashes and sets on the Redis port"
         )
@@ -40,7 +22,7 @@ def refuse_marker(content_type: bytes) -> None:
 
 def collection_json(entry: Entry) -> bytes | None:
     """Returns a hash as a JSON object and a set as a JSON array, in one line; None for any other value."""
-    content = to_json(entry)
+    content = entry.value_type.to_json(entry.value)
     return None if content is None else json.dumps(content, ensure_ascii=False).encode()
 
 
@@ -51,4 +33,4 @@ def shown_value(entry: Entry) -> bytes:
 
 def max_collection_bytes(entries: Iterable[Entry]) -> int:
     """Returns an upper bound in bytes for the JSON of the hashes and sets among the entries."""
-    return MAX_JSON_GROWTH * sum(len(entry.value or b"") for entry in entries if is_collection(entry))
+    return MAX_JSON_GROWTH * sum(len(entry.value or b"") for entry in entries if entry.value_type is not STRING)

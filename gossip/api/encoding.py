@@ -6,18 +6,11 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from gossip.api.collections_json import collection_json, is_collection
+from gossip.api.collections_json import collection_json
 from gossip.clock import MICROS
 from gossip.http.response import OCTET_STREAM, Headers, HttpError, Response, http_date
-from gossip.store.collection import MAX_JSON_GROWTH, type_of
-from gossip.store.entry import (
-    MAX_TYPE_BYTES,
-    Entry,
-    content_type_of,
-    entry_size,
-    expiry_of,
-    write_of,
-)
+from gossip.store.entry import MAX_TYPE_BYTES, Entry, entry_size, write_of
+from gossip.store.value_types import MAX_JSON_GROWTH, STRING
 
 JSON = "application/json"
 
@@ -75,7 +68,8 @@ def entries_response(entries: Mapping[bytes, Entry]) -> Response:
 def max_json_bytes(keys: Iterable[bytes] = (), entries: Iterable[tuple[bytes, Entry]] = ()) -> int:
     """Returns an upper bound in bytes for the JSON of a list of `keys` plus an object of `entries`."""
     return sum(_MAX_ESCAPED * len(key) + _KEY_OVERHEAD for key in keys) + sum(
-        (_MAX_QUOTED_COLLECTION if is_collection(entry) else _MAX_ESCAPED) * entry_size(key, entry) + _ENTRY_OVERHEAD
+        (_MAX_QUOTED_COLLECTION if entry.value_type is not STRING else _MAX_ESCAPED) * entry_size(key, entry)
+        + _ENTRY_OVERHEAD
         for key, entry in entries
     )
 
@@ -84,15 +78,15 @@ def entry_to_json(entry: Entry) -> dict[str, Any]:
     """Returns the JSON object with an entry's value and metadata. The entry must not be a tombstone."""
     if collection := collection_json(entry):
         # The JSON is quoted, because clients expect each `value` to be a string.
-        content, content_type = {"value": collection.decode(), "type": type_of(entry).value}, JSON.encode()
+        content, content_type = {"value": collection.decode(), "type": entry.value_type.name}, JSON.encode()
     else:
-        content, content_type = _value_to_json(entry.value or b""), content_type_of(entry.attributes)
+        content, content_type = _value_to_json(entry.value or b""), entry.content_type
     stamp, origin = write_of(entry)
     return {
         **content,
         "stamp": stamp,
         "origin": _format_origin(origin),
-        "expiry": expiry_of(entry.attributes) or None,
+        "expiry": entry.expires_at or None,
         **({"contentType": content_type.decode("latin-1")} if content_type else {}),
     }
 
@@ -130,21 +124,21 @@ def entry_headers(entry: Entry) -> Headers:
         # Without Cache-Control, browsers would guess from Last-Modified how long they may reuse a value.
         ("Cache-Control", "no-cache"),
     )
-    expiry = expiry_of(entry.attributes)
+    expiry = entry.expires_at
     return (*headers, ("Gossip-Expiry", str(expiry))) if expiry else headers
 
 
 def value_response(entry: Entry) -> Response:
     """Returns a 200 response whose body is the entry's value, with its content type and metadata headers."""
     headers = entry_headers(entry) + _SANDBOXED
-    if is_collection(entry) and (collection := collection_json(entry)):
-        return Response(200, (collection,), JSON, (*headers, ("Gossip-Type", type_of(entry).value)))
+    if entry.value_type is not STRING and (collection := collection_json(entry)):
+        return Response(200, (collection,), JSON, (*headers, ("Gossip-Type", entry.value_type.name)))
     return Response(200, (entry.value or b"",), _content_type(entry), headers)
 
 
 def _content_type(entry: Entry) -> str:
     """Returns the content type that a value was written with; `application/octet-stream` if it has no valid one."""
-    content_type = content_type_of(entry.attributes)
+    content_type = entry.content_type
     return content_type.decode("latin-1") if content_type and _CONTENT_TYPE.fullmatch(content_type) else OCTET_STREAM
 
 

@@ -19,7 +19,10 @@ from gossip.api.encoding import validate_content_type
 from gossip.api.parameters import validate_key
 from gossip.api.text import ONE_OBJECT, explain_json_error
 from gossip.http.response import HttpError
-from gossip.store.entry import content_type_of, encode_attributes
+from gossip.service.attributes import (
+    Item,
+    make_attributes,
+)
 
 MAX_ITEMS = 1_000
 """Maximum number of keys in one bulk write. A write of this size blocks other writes for about 10 ms."""
@@ -74,8 +77,8 @@ def parse_items(
     expiry_after: Callable[[float | None], int],
     default_expiry: int = 0,
     max_items: int = MAX_ITEMS,
-) -> dict[bytes, tuple[bytes, bytes]]:
-    """Parses the JSON object of a bulk write. Returns (value, encoded expiry and content type) by key.
+) -> dict[bytes, Item]:
+    """Parses the JSON object of a bulk write. Returns the items by key.
 
     `expiry_after` converts an entry's `ttl` in seconds to an expiry time, in microseconds since the Unix epoch. Entries
     without a `ttl` get `default_expiry`. If `default_expiry` is 0, they keep their own `expiry` field, even if that
@@ -94,8 +97,8 @@ def parse_items(
         )
         for key, item in items.items()
     }
-    for _, attributes in parsed.values():
-        refuse_marker(content_type_of(attributes))
+    for item in parsed.values():
+        refuse_marker(item.content_type)
     # Unknown fields cause only a warning, because the API promises to ignore them.
     if unknown := {name for item in items.values() for name in item} - _KNOWN_FIELDS:
         log.warning("unknown JSON fields ignored", extra={"fields": ",".join(sorted(unknown))[:100]})
@@ -175,8 +178,8 @@ def _check_form(items: object) -> None:
 
 def parse_item(
     key: str, item: object, max_value_bytes: int, expiry_after: Callable[[float | None], int], default_expiry: int
-) -> tuple[bytes, bytes]:
-    """Returns (value, encoded expiry and content type) for `item`, the JSON object of one key. Raises HttpError.
+) -> Item:
+    """Returns the value and attributes in `item`, the JSON object of one key. Raises HttpError.
 
     `expiry_after` converts the object's `ttl` in seconds to an expiry time, in microseconds since the Unix epoch.
     `default_expiry` is the expiry time that the request sets for all its keys without a `ttl`, or 0 for none. It
@@ -194,9 +197,10 @@ def parse_item(
     encoded_type = content_type.encode(errors="replace") if isinstance(content_type, str) else b"\0"
     validate_content_type(encoded_type)
     if ttl is None:
-        return value, encode_attributes(default_expiry or _parse_expiry(key, item.get("expiry")), encoded_type)
-    seconds = float(ttl) if _is_number(ttl) and 0 < ttl < 10**15 else None
-    return value, encode_attributes(expiry_after(seconds), encoded_type)
+        expires_at = default_expiry or _parse_expiry(key, item.get("expiry"))
+    else:
+        expires_at = expiry_after(float(ttl) if _is_number(ttl) and 0 < ttl < 10**15 else None)
+    return Item(value, make_attributes(expires_at, content_type=encoded_type))
 
 
 def _is_number(value: object) -> TypeGuard[int | float]:

@@ -4,7 +4,7 @@
 
 from collections.abc import Collection, Mapping, Sequence
 
-from gossip.api.collections_json import is_collection, max_collection_bytes, refuse_marker, shown_value
+from gossip.api.collections_json import max_collection_bytes, refuse_marker, shown_value
 from gossip.api.conditions import has_condition, is_not_modified, write_condition
 from gossip.api.encoding import (
     MAX_JSON_BYTES,
@@ -32,6 +32,7 @@ from gossip.service.effect import OVERWRITE, READ
 from gossip.service.keyspace import Keyspace
 from gossip.store.entry import REVISED_SEED_TIME, Entry, entry_size
 from gossip.store.errors import StoreDraining
+from gossip.store.value_types import STRING
 
 SMALL_VALUE_BYTES = 1024
 """Values under this many bytes are copied into their `key=value` response line. Larger values are sent without a copy.
@@ -70,7 +71,7 @@ def _lines(request: Request, found: Sequence[tuple[bytes, Entry]]) -> list[bytes
     has_collections = False
     for key, entry in found:
         value = entry.value or b""
-        if entry.attributes and is_collection(entry):
+        if entry.value_type is not STRING:
             if not has_collections:
                 has_collections = True
                 _prepare_for_collections(request, [entry for _, entry in found])
@@ -177,7 +178,7 @@ def read_value(services: ApiServices, request: Request) -> Response:
         has_date = not keyspace.is_counter(key) and entry.stamp > REVISED_SEED_TIME
         if is_not_modified(headers, entry, has_date):
             return Response(304, headers=entry_headers(entry))
-    if entry.attributes and is_collection(entry):
+    if entry.value_type is not STRING:
         _prepare_for_collections(request, (entry,))
     return value_response(entry)
 

@@ -6,10 +6,10 @@ from gossip.api.json_input import parse_items
 from gossip.api.text import to_utf8
 from gossip.clock import wall_micros
 from gossip.http.response import HttpError
-from gossip.settings import SettingError, Settings
-from gossip.store.entry import (
-    expiry_of,
+from gossip.service.attributes import (
+    Item,
 )
+from gossip.settings import SettingError, Settings
 
 _SEED_FILE_RATIO, _SEED_FILE_BYTES = 3, 2**20
 """The size limit of a seed file is this ratio times MAX_STORE_BYTES, plus this number of bytes.
@@ -18,8 +18,8 @@ The ratio allows for JSON escapes. A larger file could exhaust the memory before
 """
 
 
-def read_seeds(settings: Settings) -> dict[bytes, tuple[bytes, bytes]]:
-    """Reads the node's initial values from SEED_FILE. Returns (value, encoded expiry and content type) by key.
+def read_seeds(settings: Settings) -> dict[bytes, Item]:
+    """Reads the node's initial values from SEED_FILE. Returns the items by key.
 
     Skips expired values. Raises SettingError if the file is unusable.
     """
@@ -38,11 +38,9 @@ def read_seeds(settings: Settings) -> dict[bytes, tuple[bytes, bytes]]:
         raise SettingError(f"SEED_FILE={settings.seed_file} cannot be used: {reason}") from None
 
 
-def _without_expired(seeds: dict[bytes, tuple[bytes, bytes]]) -> dict[bytes, tuple[bytes, bytes]]:
+def _without_expired(seeds: dict[bytes, Item]) -> dict[bytes, Item]:
     now = wall_micros()
-    return {
-        key: (value, attributes) for key, (value, attributes) in seeds.items() if not 0 < expiry_of(attributes) <= now
-    }
+    return {key: item for key, item in seeds.items() if not 0 < item.expires_at <= now}
 
 
 def _refuse_ttl(ttl: float | None) -> int:

@@ -17,7 +17,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from gossip.api.collections_json import is_collection
 from gossip.api.encoding import json_response, max_json_bytes
 from gossip.api.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock
 from gossip.api.keys import entries_with_prefix
@@ -26,23 +25,15 @@ from gossip.api.services import ApiServices
 from gossip.api.writes import Write, expiry_after
 from gossip.http.request import BodyLimit, Request
 from gossip.http.response import OCTET_STREAM, HttpError, Response
-from gossip.service.effect import READ
-from gossip.service.keyspace import Item, Keyspace
-from gossip.store.collection import to_json
-from gossip.store.entry import (
-    MAX_KEY_BYTES,
-    NO_EVICT,
-    Entry,
-    content_type_of,
-    effective_expiry,
-    encode_attributes,
-    entry_size,
-    expiry_of,
-    flags_of,
-    lease_flags_of,
-    replace_lease_flags,
+from gossip.service.attributes import (
+    Item,
+    make_attributes,
 )
+from gossip.service.effect import READ
+from gossip.service.keyspace import Keyspace
+from gossip.store.entry import MAX_KEY_BYTES, Entry, effective_expiry, entry_size
 from gossip.store.errors import WriteRefused
+from gossip.store.value_types import STRING
 
 PAGE_BYTES = 256 * 1024
 """A response of `POST /export` ends with the entry at which its keys and values reach this many bytes."""
@@ -97,14 +88,13 @@ def export_records(services: ApiServices, request: Request) -> Response:
 
 def _encode_record(keyspace: Keyspace, key: bytes, entry: Entry) -> bytes:
     """Returns the JSON line that exports a key. Metadata fields that are 0, empty or false are left out."""
-    flags = flags_of(entry.attributes)
     attributes = {
         "expiry": effective_expiry(entry),
-        "contentType": content_type_of(entry.attributes).decode("latin-1"),
-        "flags": flags,
-        "leaseFlags": lease_flags_of(entry.attributes),
-        "evictable": flags is not None,
-        "flushable": flags is not None or keyspace.is_flushable(key),
+        "contentType": entry.content_type.decode("latin-1"),
+        "flags": entry.client_flags,
+        "leaseFlags": entry.lease_flags,
+        "evictable": entry.is_evictable,
+        "flushable": entry.is_evictable or keyspace.is_flushable(key),
         "counter": keyspace.is_counter(key),
     }
     record = {"key": key.decode(), **_encode_value(entry.value or b"")}
@@ -134,7 +124,7 @@ def import_records(services: ApiServices, request: Request) -> Response:
     with parse_lock:
         records = _parse_records(services, request.body, int(first_line))
     now = keyspace.now()
-    live = [record for record in records if not 0 < expiry_of(record.item.attributes) <= now]
+    live = [record for record in records if not 0 < record.item.expires_at <= now]
     keyspace.put_all({record.key: record.item for record in live})
     # A counter is imported as an ordinary number, to which all nodes can add, and which is smaller than a PN-counter.
     # Only a negative total becomes a PN-counter, because memcached's `incr` refuses other negative numbers.
@@ -175,19 +165,21 @@ def _parse_record(services: ApiServices, line: bytes) -> _Record:
         raise HttpError(422, 'a record is needed, such as {"key": "colour", "value": "blue"}')
     _check_fields(fields)
     key, store = validate_key(fields["key"].encode(errors="surrogatepass")), services.store
-    value, attributes = parse_item(
+    item = parse_item(
         fields["key"], fields, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), default_expiry=0
     )
-    if fields.get("evictable") or "flags" in fields:
-        attributes += encode_attributes(flags=fields.get("flags", 0))
-    elif fields.get("flushable"):
-        attributes += NO_EVICT
-    if fields.get("leaseFlags"):
-        attributes = replace_lease_flags(attributes, fields["leaseFlags"])
-    entry = Entry(stamp=0, origin=0, value=value, attributes=attributes)
-    if is_collection(entry) and to_json(entry) is None:
+    attributes = make_attributes(
+        item.expires_at,
+        evictable=fields.get("evictable", False) or "flags" in fields,
+        flushable=fields.get("flushable", False),
+        content_type=item.content_type,
+        client_flags=fields.get("flags", 0),
+        lease_flags=fields.get("leaseFlags", 0),
+    )
+    value_type = Entry(stamp=0, origin=0, value=item.value, attributes=attributes).value_type
+    if value_type is not STRING and value_type.to_json(item.value) is None:
         raise HttpError(422, "this hash or set is damaged; remove the line, or export again")
-    return _Record(key, Item(value, attributes), is_counter=fields.get("counter", False))
+    return _Record(key, Item(item.value, attributes), is_counter=fields.get("counter", False))
 
 
 def _check_fields(fields: Mapping[str, Any]) -> None:

@@ -16,12 +16,16 @@ from gossip.atomic.errors import AtomicFailed, Unconfirmed
 from gossip.clock import MICROS
 from gossip.http.request import BodyLimit
 from gossip.http.response import HttpError, Response, text_response
+from gossip.service.attributes import (
+    Attributes,
+    make_attributes,
+)
 from gossip.service.effect import CONDITIONAL, OVERWRITE, Effect
 from gossip.service.executor import Client, Executor, NotBootstrapped
 from gossip.service.keyspace import MAX_SHORT_WRITES, Keyspace
 from gossip.service.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS, WriteRecord
 from gossip.settings import PEER_COUNT
-from gossip.store.entry import MAX_TTL_SECONDS, encode_attributes
+from gossip.store.entry import MAX_TTL_SECONDS
 from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, StoreFull, WriteRefused
 from gossip.store.store import Condition, Store
 from gossip.sync.acks import Acks, PendingWrite
@@ -30,6 +34,7 @@ T = TypeVar("T")
 
 ABSENT = text_response(404, "none of the keys asked for is in the map")
 
+_NO_ATTRIBUTES = make_attributes()
 _RETRY_SOON = (("Retry-After", "1"),)
 
 
@@ -65,13 +70,14 @@ def refusal_error(store: Store, error: WriteRefused) -> HttpError:
     return HttpError(503, "this node is stopping and accepts no more writes; try again at another node", _RETRY_SOON)
 
 
-def parse_attributes(store: Store, parameters: Mapping[str, str], content_type: bytes = b"") -> bytes:
-    """Returns the encoded metadata of a value written now: its content type and its expiry.
+def parse_attributes(store: Store, parameters: Mapping[str, str], content_type: bytes = b"") -> Attributes:
+    """Returns the attributes of a value written now: its content type and its expiry.
 
     The expiry comes from the query parameter `ttl`, in seconds. Raises HttpError 422.
     """
-    expiry = expiry_after(store, parse_seconds(parameters["ttl"])) if "ttl" in parameters else 0
-    return encode_attributes(expiry, content_type)
+    if "ttl" in parameters:
+        return make_attributes(expiry_after(store, parse_seconds(parameters["ttl"])), content_type=content_type)
+    return make_attributes(content_type=content_type) if content_type else _NO_ATTRIBUTES
 
 
 def expiry_after(store: Store, ttl: float | None, parameter: str = "ttl") -> int:

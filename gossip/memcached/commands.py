@@ -13,7 +13,6 @@ from gossip.memcached.arguments import Command, CommandError
 from gossip.memcached.items import EXISTS, NOT_FOUND, STORED, Found, Items, Reply, cas_id
 from gossip.service.effect import CONDITIONAL, IN_PLACE, NONE, OVERWRITE, READ, Effect
 from gossip.service.keyspace import is_absent, is_present
-from gossip.store.entry import flags_of
 from gossip.store.store import Condition
 
 _OK_REPLY, STORED_REPLY = (b"OK\r\n",), (STORED + b"\r\n",)
@@ -29,7 +28,7 @@ def values(found: Found, with_cas: bool) -> Reply:
     for key, entry in found:
         value = entry.value or b""
         cas_field = b" %d" % cas_id(entry) if with_cas else b""
-        head = b"VALUE %b %d %d%b\r\n" % (key, flags_of(entry.attributes) or 0, len(value), cas_field)
+        head = b"VALUE %b %d %d%b\r\n" % (key, entry.client_flags, len(value), cas_field)
         chunks += (head, value, b"\r\n")
     chunks.append(b"END\r\n")
     return chunks

@@ -2,8 +2,8 @@
 
 Invariants:
 
-- One map: a memcached value is an ordinary entry, with the client's flags as an attribute. Having flags makes it a
-  cache entry, which LRU may evict.
+- One map: a memcached value is an ordinary entry, with the client's flags as an attribute. It is always
+  evictable.
 - Conditions: `add`, `replace`, `cas`, `append` and `prepend` check only the keyspace that they are given. To have one
   winner among all nodes, the executor runs them as atomic commands.
 - Counters: `incr` and `decr` change a PN-counter CRDT, so that increments at several nodes add up.
@@ -21,27 +21,20 @@ from gossip.clock import MICROS
 from gossip.memcached.arguments import CommandError
 from gossip.metrics import LabelledCounter
 from gossip.net.blocking import require_worker
-from gossip.service.executor import NotBootstrapped
-from gossip.service.keyspace import Item, Keyspace, is_absent
-from gossip.service.services import Services
-from gossip.store.collection import MIN_ATTRIBUTES_BYTES, ValueType, type_of
-from gossip.store.entry import (
-    MAX_TTL_SECONDS,
-    NO_EVICT,
-    Entry,
-    content_type_of,
-    encode_attributes,
-    expiry_of,
-    flags_of,
-    has_no_evict,
-    last_use,
-    lease_flags_of,
-    replace_expiry,
-    replace_lease_flags,
-    version_of,
+from gossip.service.attributes import (
+    Item,
+    attributes_like,
+    make_attributes,
+    with_expiry,
+    with_lease_flags,
 )
+from gossip.service.executor import NotBootstrapped
+from gossip.service.keyspace import Keyspace, is_absent
+from gossip.service.services import Services
+from gossip.store.entry import MAX_TTL_SECONDS, Entry, last_use, version_of
 from gossip.store.errors import ConditionFailed, NotAnInteger, StoreDraining, WriteRefused
 from gossip.store.store import Condition
+from gossip.store.value_types import STRING
 
 MAX_RELATIVE_SECONDS = 30 * 24 * 3600
 """The greatest expiration time (exptime) that memcached reads as a TTL in seconds; a greater one is a Unix time."""
@@ -82,10 +75,6 @@ def cas_id(entry: Entry) -> int:
     return version_of(entry) & _MAX_CAS_ID
 
 
-def _is_string(entry: Entry) -> bool:
-    return len(entry.attributes) < MIN_ATTRIBUTES_BYTES or type_of(entry) is ValueType.STRING
-
-
 def _check_cas(entry: Entry, cas: int | None) -> None:
     """Raises CommandError if the client has sent a CAS ID and the entry has a different one."""
     if cas is not None and cas_id(entry) != cas:
@@ -124,7 +113,7 @@ class Items:
     def find(self, key: bytes) -> Entry | None:
         """Returns a key's entry, or None, without counting a hit or miss and without touching the key for LRU."""
         entry = self._keyspace.peek(key)
-        return entry if entry and _is_string(entry) else None
+        return entry if entry and entry.value_type is STRING else None
 
     def read(self, keys: Sequence[bytes]) -> Found:
         """Returns (key, entry) for each key that has a value, in the order given, and counts hits and misses.
@@ -133,8 +122,8 @@ class Items:
         """
         found = self._keyspace.get_many(keys)
         for _, entry in found:
-            if len(entry.attributes) >= MIN_ATTRIBUTES_BYTES:  # rare, so the usual read builds no second list
-                found = [hit for hit in found if _is_string(hit[1])]
+            if entry.value_type is not STRING:  # rare, so the usual read builds no second list
+                found = [hit for hit in found if hit[1].value_type is STRING]
                 break
         if len(found) > 1 and sum([len(entry.value or b"") for _, entry in found]) > MAX_UNSTREAMED_BYTES:
             require_worker()
@@ -179,7 +168,7 @@ class Items:
 
     def seconds_left(self, entry: Entry) -> int:
         """Returns an entry's remaining TTL in seconds, rounded up; -1 if it has no TTL."""
-        return self.seconds_until(expiry_of(entry.attributes))
+        return self.seconds_until(entry.expires_at)
 
     def seconds_until(self, expires_at: int) -> int:
         """Returns the seconds until an expiry, given in Unix microseconds, rounded up; -1 if `expires_at` is 0."""
@@ -194,7 +183,7 @@ class Items:
         `exptime` is 0 for no expiry, a TTL in seconds up to 30 days, or else a Unix time. If an unconditional write is
         refused, for example by a full store, the outdated old value is deleted.
         """
-        attributes = encode_attributes(self.expires_at(exptime), flags=flags)
+        attributes = make_attributes(self.expires_at(exptime), evictable=True, client_flags=flags)
         try:
             entry, _ = self._keyspace.put(key, value, attributes, condition)
         except WriteRefused:
@@ -217,12 +206,12 @@ class Items:
         """Appends (`at_end`) or prepends bytes to an existing value; with `cas`, only if the value has this CAS ID."""
 
         def change(old: Entry | None) -> Item | None:
-            if old is None or not _is_string(old):
+            if old is None or old.value_type is not STRING:
                 return None
             _check_cas(old, cas)
             value = (old.value or b"") + added if at_end else added + (old.value or b"")
             fits = len(value) < self._keyspace.max_value_bytes
-            return _with_value(old, value, expiry_of(old.attributes)) if fits else None
+            return Item(value, attributes_like(old, old.expires_at)) if fits else None
 
         return self._update(key, change, NOT_STORED)
 
@@ -247,9 +236,7 @@ class Items:
                 continue
             except NotAnInteger:  # the number has trailing spaces, which memcached accepts and counters don't
                 try:
-                    self._keyspace.put(
-                        key, *_with_value(entry, b"%d" % new, expiry_of(entry.attributes)), partial(eq, entry)
-                    )
+                    self._keyspace.put(key, b"%d" % new, attributes_like(entry, entry.expires_at), partial(eq, entry))
                 except ConditionFailed:
                     continue
             return max(0, new)
@@ -260,7 +247,7 @@ class Items:
         `exptime` is 0 for no expiry, a TTL in seconds up to 30 days, or else a Unix time.
         """
         expires_at = self.expires_at(exptime)
-        touched = self._keyspace.change_attributes(key, lambda entry: replace_expiry(entry.attributes, expires_at))
+        touched = self._keyspace.change_attributes(key, lambda entry: with_expiry(entry, expires_at))
         if touched is None:
             raise CommandError(NOT_FOUND)
         return touched
@@ -270,7 +257,7 @@ class Items:
 
         `seen` is the entry that the client has read. The claim fails if the entry has changed since.
         """
-        claimed = replace_lease_flags(seen.attributes, lease_flags_of(seen.attributes) | CLAIMED)
+        claimed = with_lease_flags(seen, seen.lease_flags | CLAIMED)
         try:
             self._keyspace.change_attributes(key, lambda _: claimed, partial(eq, seen))
         except WriteRefused:
@@ -284,7 +271,7 @@ class Items:
         `exptime` is the placeholder's memcached expiration time, in seconds. Returns the new entry; None if the key has
         a value or the write is refused.
         """
-        attributes = replace_lease_flags(encode_attributes(self.expires_at(exptime), flags=0), CLAIMED)
+        attributes = make_attributes(self.expires_at(exptime), evictable=True, lease_flags=CLAIMED)
         try:
             entry, _ = self._keyspace.put(key, b"", attributes, is_absent)
         except WriteRefused:
@@ -299,11 +286,11 @@ class Items:
         """
 
         def change(old: Entry | None) -> Item | None:
-            if old is None or not _is_string(old):
+            if old is None or old.value_type is not STRING:
                 return None
             _check_cas(old, cas)
-            expires_at = expiry_of(old.attributes) if exptime is None else self.expires_at(exptime)
-            return _with_value(old, old.value or b"", expires_at, STALE)
+            expires_at = old.expires_at if exptime is None else self.expires_at(exptime)
+            return Item(old.value or b"", attributes_like(old, expires_at, lease_flags=STALE))
 
         self._update(key, change, NOT_FOUND)
 
@@ -314,10 +301,12 @@ class Items:
         which tells readers to recompute it. `flags` and `exptime` are memcached's opaque client flags and its
         expiration time in seconds.
         """
-        attributes = encode_attributes(self.expires_at(exptime), flags=flags)
 
         def change(old: Entry | None) -> Item | None:
-            return Item(value, replace_lease_flags(attributes, 0 if cas_id(old) == cas else STALE)) if old else None
+            if old is None:
+                return None
+            expires_at, lease_flags = self.expires_at(exptime), 0 if cas_id(old) == cas else STALE
+            return Item(value, make_attributes(expires_at, evictable=True, client_flags=flags, lease_flags=lease_flags))
 
         return self._update(key, change, NOT_FOUND)
 
@@ -358,18 +347,6 @@ class Items:
             return max(now, now + exptime * MICROS)
         # The TTL is capped, because some clients send a Unix time in microseconds instead of seconds.
         return min(max(now, exptime * MICROS), now + MAX_TTL_SECONDS * MICROS)
-
-
-def _with_value(old: Entry, value: bytes, expires_at: int, lease_flags: int = 0) -> Item:
-    """Returns `value` with the attributes to store it with: the memcached flags and the content type of `old`.
-
-    `expires_at` is the new expiry in Unix microseconds; 0 for none. `lease_flags` mark the value as stale, or as being
-    recomputed by a client.
-    """
-    attributes = encode_attributes(expires_at, content_type_of(old.attributes), flags_of(old.attributes))
-    if has_no_evict(old.attributes):  # a Redis client wrote the value, so FLUSHDB must still delete it
-        attributes += NO_EVICT
-    return Item(value, replace_lease_flags(attributes, lease_flags) if lease_flags else attributes)
 
 
 def error_reply(error: WriteRefused) -> bytes:

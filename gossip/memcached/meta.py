@@ -12,7 +12,7 @@ from gossip.memcached.arguments import Command, CommandError
 from gossip.memcached.items import CLAIMED, EXISTS, NOT_FOUND, NOT_STORED, STALE, Items, Reply, cas_id, error_reply
 from gossip.service.effect import CONDITIONAL, IN_PLACE, OVERWRITE, READ, Effect
 from gossip.service.keyspace import is_absent, is_present
-from gossip.store.entry import Entry, expiry_of, flags_of, lease_flags_of
+from gossip.store.entry import Entry
 from gossip.store.errors import WriteRefused
 from gossip.store.store import Condition
 
@@ -20,7 +20,7 @@ _RETURNED = {b"mg": b"Okcfhlst", b"ms": b"Okc", b"md": b"Ok", b"ma": b"Okct"}
 """The flag letters that each meta command returns in its reply, if the client has sent them."""
 _NUMBERS: dict[bytes, Callable[[Items, bytes, Entry], int]] = {
     b"c": lambda _items, _key, entry: cas_id(entry),
-    b"f": lambda _items, _key, entry: flags_of(entry.attributes) or 0,
+    b"f": lambda _items, _key, entry: entry.client_flags,
     b"h": Items.was_read,
     b"l": lambda items, _, entry: items.seconds_unused(entry),
     b"s": lambda _items, _key, entry: len(entry.value or b""),
@@ -33,6 +33,8 @@ _CONDITIONS: dict[bytes, Condition | None] = {b"S": None, b"E": is_absent, b"R":
 """The write condition for each mode of the meta set command `ms`: S is set, E is add, and R is replace."""
 _SIGNS = {b"I": 1, b"+": 1, b"D": -1, b"-": -1}
 """The sign of the delta for each mode of the meta arithmetic command `ma`: increment or decrement."""
+
+_NO_CLIENT_FLAGS = 0
 
 _CODES = {NOT_STORED: b"NS", EXISTS: b"EX", NOT_FOUND: b"NF"}
 
@@ -70,7 +72,7 @@ def _may_win_lease(items: Items, command: Command) -> bool:
     entry = items.find(command.key)
     if entry is None:
         return b"N" in command.options
-    lease_flags = lease_flags_of(entry.attributes)
+    lease_flags = entry.lease_flags
     return not lease_flags & CLAIMED and (lease_flags & STALE > 0 or _expires_soon(items, command, entry))
 
 
@@ -80,7 +82,7 @@ def _expires_soon(items: Items, command: Command, entry: Entry) -> bool:
         return False
     # Flags apply in order: R sees the TTL that T sets only if T comes first.
     has_new_expiry = next(letter for letter in command.options if letter in b"RT") == b"T"
-    expires_at = items.expires_at(command.numeric_options[b"T"]) if has_new_expiry else expiry_of(entry.attributes)
+    expires_at = items.expires_at(command.numeric_options[b"T"]) if has_new_expiry else entry.expires_at
     return 0 <= items.seconds_until(expires_at) < command.numeric_options[b"R"]
 
 
@@ -130,7 +132,7 @@ def _claim(items: Items, command: Command, entry: Entry, is_old: bool) -> bytes:
     `is_old` means that the value is about to expire. Returns the reply flags: W if this client has won the lease, Z if
     another client holds it, X if the value is stale.
     """
-    lease_flags = lease_flags_of(entry.attributes)
+    lease_flags = entry.lease_flags
     is_stale = lease_flags & STALE > 0
     has_won = (is_stale or is_old) and not lease_flags & CLAIMED and items.claim(command.key, entry)
     is_leased_to_other = not has_won and (is_stale or is_old or lease_flags & CLAIMED > 0)
@@ -175,7 +177,7 @@ def _add(items: Items, command: Command, _: bytes) -> Reply:
         if error.reply != NOT_FOUND or b"N" not in numeric_options:
             raise
         number, is_new = numeric_options.get(b"J", 0), True
-        entry = items.write(key, b"%d" % number, flags=0, exptime=numeric_options[b"N"], condition=is_absent)
+        entry = items.write(key, b"%d" % number, _NO_CLIENT_FLAGS, numeric_options[b"N"], is_absent)
     numbers = _numbers(items, command, entry) if entry else {}
     if entry:
         _touch(items, command, entry, numbers, is_new)

@@ -10,7 +10,7 @@ from gossip.clock import MICROS
 from gossip.memcached.arguments import BAD_FORMAT, Command, CommandError
 from gossip.memcached.items import Items, Reply, cas_id
 from gossip.service.services import Services
-from gossip.store.entry import Entry, entry_size, expiry_of, last_use
+from gossip.store.entry import Entry, entry_size, last_use
 
 VERSION = "1.6.18"
 """The memcached version that this port reports. Clients use it to decide which commands they may send."""
@@ -120,7 +120,7 @@ def metadump(items: Items, command: Command, _: bytes) -> Iterator[bytes]:
 
 
 def _describe(items: Items, key: bytes, entry: Entry) -> bytes:
-    expiry = expiry_of(entry.attributes) // MICROS or -1
+    expiry = entry.expires_at // MICROS or -1
     used = max(entry.stamp, last_use(entry)) // MICROS
     fetched = "yes" if items.was_read(key, entry) else "no"
     return (
@@ -142,7 +142,7 @@ def _cachedump(items: Items, args: Sequence[bytes]) -> Iterator[bytes]:
         return
     size, limit = 0, int(args[1][:20])
     for number, (key, entry) in enumerate(items.all(), 1):
-        line = b"ITEM %b [%d b; %d s]\r\n" % (key, len(entry.value or b""), expiry_of(entry.attributes) // MICROS)
+        line = b"ITEM %b [%d b; %d s]\r\n" % (key, len(entry.value or b""), entry.expires_at // MICROS)
         size += len(line)
         if size > _MAX_CACHEDUMP_BYTES:
             return

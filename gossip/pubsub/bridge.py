@@ -10,7 +10,8 @@ from collections.abc import Callable
 
 from gossip.pubsub.batches import BATCH, HEAD_BYTES, MAX_CHANNEL_BYTES, NOTICE, Batches, Publication
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.errors import StoreDraining
 from gossip.store.store import Store
 

@@ -177,19 +177,6 @@ class Broker:
         has_room = self.bridge.has_capacity_for(Publication(channel, data)) and not self._waiting_publishers
         return not (has_room or self._is_alone())
 
-    def publish_now(self, channel: bytes, data: bytes) -> int:
-        """Publishes without blocking, even if the pub/sub buffer is full. Returns the number of local subscriptions
-        that got the publication.
-
-        This is for a caller that has checked `must_wait`, and can't block if another thread has filled the buffer
-        since. Later publishers wait longer as a result.
-        """
-        count = self.try_publish(channel, data)
-        if count is not None:
-            return count
-        with self._lock:
-            return self._send(Publication(channel, data))
-
     def _wait_for_capacity(self, publication: Publication, turn: threading.Condition) -> None:
         """Blocks until the publisher is first in the queue, and its publication fits into the pub/sub buffer.
 

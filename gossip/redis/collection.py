@@ -14,9 +14,13 @@ from gossip.redis.arguments import parse_cursor, parse_scan_options
 from gossip.redis.database import Database
 from gossip.redis.expiry import stored_expiry
 from gossip.redis.replies import OverLimit, WrongType
+from gossip.service.attributes import (
+    volatile_attributes,
+)
 from gossip.service.keyspace import MAX_SHORT_READS
-from gossip.store.collection import MAX_SEARCHES, Fields, ValueType, collection_attributes, type_of
+from gossip.store.collection import MAX_SEARCHES, Fields
 from gossip.store.entry import Entry
+from gossip.store.value_types import STRING, ValueType
 
 MAX_SAMPLES = 100_000
 """The most elements that HRANDFIELD and SRANDMEMBER return for a negative count, which allows repetitions."""
@@ -32,7 +36,7 @@ def is_large(database: Database, names: Sequence[bytes], named_fields: int | Non
     if len(names) > MAX_SHORT_READS:
         return True
     entries = database.keyspace.peek_many([*map(database.key, names)])
-    stored = sum(len(Fields(entry.value)) for _, entry in entries if type_of(entry) is not ValueType.STRING)
+    stored = sum(len(Fields(entry.value)) for _, entry in entries if entry.value_type is not STRING)
     return stored + (named_fields or 0) > MAX_SHORT_READS
 
 
@@ -40,7 +44,7 @@ def fields_of(entry: Entry | None, value_type: ValueType) -> Fields:
     """Returns an entry's collection, which is empty for a missing key. Raises WrongType."""
     if entry is None:
         return Fields()
-    if type_of(entry) is not value_type:
+    if entry.value_type is not value_type:
         raise WrongType
     return Fields(entry.value)
 
@@ -79,10 +83,10 @@ def store(database: Database, name: bytes, value_type: ValueType, fields: Fields
     # A collection that was written before MAX_VALUE_BYTES was lowered, or at a node with a higher one, may shrink.
     if len(fields.encoded) > keyspace.max_value_bytes and len(fields.encoded) > database.stored_bytes(key):
         raise OverLimit(
-            f"the {value_type.value} would be too large (limit {keyspace.max_value_bytes} bytes); split it over "
+            f"the {value_type.name} would be too large (limit {keyspace.max_value_bytes} bytes); split it over "
             "several keys, or raise MAX_VALUE_BYTES on all nodes"
         )
-    keyspace.put(key, fields.encoded, collection_attributes(value_type, expires_at))
+    keyspace.put(key, fields.encoded, volatile_attributes(expires_at, value_type))
 
 
 def scan(

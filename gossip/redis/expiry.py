@@ -15,8 +15,10 @@ from gossip.clock import MICROS
 from gossip.redis.arguments import is_int64, parse_integer
 from gossip.redis.database import Database
 from gossip.redis.replies import CommandError, Reply
-from gossip.store.collection import ValueType, collection_attributes, type_of
-from gossip.store.entry import MAX_TTL_SECONDS, NO_EVICT, Entry, encode_attributes, expiry_of, flags_of, replace_expiry
+from gossip.service.attributes import (
+    with_volatile_expiry,
+)
+from gossip.store.entry import MAX_TTL_SECONDS, Entry
 from gossip.store.errors import ConditionFailed
 from gossip.store.store import Condition
 
@@ -35,7 +37,7 @@ def pttl(database: Database, name: bytes) -> int:
     entry = database.peek(name)
     if entry is None:
         return -2
-    expires_at = expiry_of(entry.attributes)
+    expires_at = entry.expires_at
     return max(0, expires_at - database.keyspace.now()) // _MILLIS if expires_at else -1
 
 
@@ -50,7 +52,7 @@ def pexpiretime(database: Database, name: bytes) -> int:
     entry = database.peek(name)
     if entry is None:
         return -2
-    return expiry_of(entry.attributes) // _MILLIS or -1
+    return entry.expires_at // _MILLIS or -1
 
 
 def expiretime(database: Database, name: bytes) -> int:
@@ -94,7 +96,7 @@ def set_expiry(database: Database, name: bytes, expires_at: int, condition: Cond
     try:
         if 0 < expires_at <= keyspace.now():
             return keyspace.delete([key], condition)
-        entry = keyspace.change_attributes(key, lambda old: _with_expiry(old, expires_at), condition)
+        entry = keyspace.change_attributes(key, lambda old: with_volatile_expiry(old, expires_at), condition)
     except ConditionFailed:
         return 0
     return int(entry is not None)
@@ -119,26 +121,7 @@ def parse_expiry(database: Database, arg: bytes, option: bytes, command: str, is
 
 def stored_expiry(entry: Entry | None) -> int:
     """Returns an entry's expiry in microseconds since the Unix epoch; 0 for a missing key or one without a TTL."""
-    return expiry_of(entry.attributes) if entry else 0
-
-
-def string_attributes(expires_at: int) -> bytes:
-    """Returns the attributes of a new string: evictable with an expiry, and never evicted without one."""
-    return encode_attributes(expires_at, flags=0) if expires_at else NO_EVICT
-
-
-def _with_expiry(entry: Entry, expires_at: int) -> bytes:
-    """Returns an entry's attributes with another expiry.
-
-    A value that a Redis client wrote becomes evictable when it gains a TTL, and is never evicted once it loses its TTL.
-    """
-    attributes, value_type = entry.attributes, type_of(entry)
-    if value_type is ValueType.STRING:
-        if attributes == NO_EVICT or (flags_of(attributes) == 0 and not expires_at):
-            return string_attributes(expires_at)
-    elif flags_of(attributes) is None or not expires_at:
-        return collection_attributes(value_type, expires_at)
-    return replace_expiry(attributes, expires_at)
+    return entry.expires_at if entry else 0
 
 
 def _parse_conditions(options: Sequence[bytes]) -> set[bytes]:

@@ -14,21 +14,19 @@ from gossip.redis.arguments import (
 from gossip.redis.collection import Edit, read, sample
 from gossip.redis.database import Database
 from gossip.redis.replies import OK, CommandError, MapReply, PairsReply, Reply
-from gossip.store.collection import ValueType
-
-_HASH = ValueType.HASH
+from gossip.store.value_types import HASH
 
 # Reading
 
 
 def hget(database: Database, name: bytes, field: bytes) -> bytes | None:
     """HGET: returns a field's value, or None."""
-    return read(database, name, _HASH).get(field)
+    return read(database, name, HASH).get(field)
 
 
 def hmget(database: Database, name: bytes, *fields: bytes) -> Reply:
     """HMGET: returns the value of each field, with None for each missing field."""
-    return read(database, name, _HASH).get_many(fields)
+    return read(database, name, HASH).get_many(fields)
 
 
 def hexists(database: Database, name: bytes, field: bytes) -> int:
@@ -43,27 +41,27 @@ def hstrlen(database: Database, name: bytes, field: bytes) -> int:
 
 def hlen(database: Database, name: bytes) -> int:
     """HLEN: returns the number of fields."""
-    return len(read(database, name, _HASH))
+    return len(read(database, name, HASH))
 
 
 def hgetall(database: Database, name: bytes) -> Reply:
     """HGETALL: returns all fields with their values."""
-    return MapReply(chain.from_iterable(read(database, name, _HASH).decode().items()))
+    return MapReply(chain.from_iterable(read(database, name, HASH).decode().items()))
 
 
 def hkeys(database: Database, name: bytes) -> Reply:
     """HKEYS: returns the names of all fields."""
-    return [*read(database, name, _HASH).decode()]
+    return [*read(database, name, HASH).decode()]
 
 
 def hvals(database: Database, name: bytes) -> Reply:
     """HVALS: returns the values of all fields."""
-    return [*read(database, name, _HASH).decode().values()]
+    return [*read(database, name, HASH).decode().values()]
 
 
 def hscan(database: Database, name: bytes, cursor: bytes, *options: bytes) -> Reply:
     """HSCAN: returns the cursor 0, which ends the scan, and all matching fields with their values."""
-    return [b"0", [*chain.from_iterable(collection.scan(database, name, _HASH, cursor, options).items())]]
+    return [b"0", [*chain.from_iterable(collection.scan(database, name, HASH, cursor, options).items())]]
 
 
 def hrandfield(database: Database, name: bytes, count: bytes | None = None, *options: bytes) -> Reply:
@@ -71,7 +69,7 @@ def hrandfield(database: Database, name: bytes, count: bytes | None = None, *opt
     wanted = 1 if count is None else parse_integer(count)
     if [*map(bytes.upper, options)] not in ([], [b"WITHVALUES"]):
         raise CommandError(SYNTAX_ERROR)
-    fields = read(database, name, _HASH).decode()
+    fields = read(database, name, HASH).decode()
     chosen = sample(fields, wanted)
     if count is None:
         return chosen[0] if chosen else None
@@ -93,26 +91,26 @@ def hmset(database: Database, name: bytes, *pairs: bytes) -> Reply:
 
 
 def _update(database: Database, name: bytes, fields: Mapping[bytes, bytes]) -> int:
-    edit = Edit(database, name, _HASH)
+    edit = Edit(database, name, HASH)
     return edit.save(edit.old.updated(fields))
 
 
 def hsetnx(database: Database, name: bytes, field: bytes, value: bytes) -> int:
     """HSETNX: stores a field unless the hash has it. Returns 1 if the field was stored, or else 0."""
-    edit = Edit(database, name, _HASH)
+    edit = Edit(database, name, HASH)
     return edit.save(edit.old.updated({field: value})) if edit.old.get(field) is None else 0
 
 
 def hdel(database: Database, name: bytes, *fields: bytes) -> int:
     """HDEL: deletes the fields, and returns how many existed."""
-    edit = Edit(database, name, _HASH)
+    edit = Edit(database, name, HASH)
     return edit.save(edit.old.without(fields))
 
 
 def hincrby(database: Database, name: bytes, field: bytes, amount: bytes) -> int:
     """HINCRBY: adds an integer to a field's value, and returns the sum. A missing field counts as 0."""
     added = parse_integer(amount)
-    edit = Edit(database, name, _HASH)
+    edit = Edit(database, name, HASH)
     value = edit.old.get(field)
     total = added + (0 if value is None else parse_integer(value, "ERR hash value is not an integer"))
     if not is_int64(total):
@@ -128,7 +126,7 @@ def hincrbyfloat(database: Database, name: bytes, field: bytes, amount: bytes) -
     added = parse_float(amount)
     if not added.is_finite():
         raise CommandError("ERR value is NaN or Infinity")
-    edit = Edit(database, name, _HASH)
+    edit = Edit(database, name, HASH)
     value = edit.old.get(field)
     total = add_floats(parse_float(b"0" if value is None else value, "ERR hash value is not a float"), added)
     edit.save(edit.old.updated({field: total}))

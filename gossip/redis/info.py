@@ -15,7 +15,6 @@ from gossip.clock import MICROS
 from gossip.metrics import OTHER_METHOD, resident_bytes
 from gossip.redis.database import DATABASES
 from gossip.service.services import Services
-from gossip.store.entry import expiry_of
 
 VERSION = "7.2.0"
 """The Redis version that HELLO and INFO report. Some clients refuse to work with older versions."""
@@ -146,7 +145,7 @@ def _keyspace(services: Services) -> Fields:
     expiries: defaultdict[str, list[int]] = defaultdict(list)
     for key in set(keys):
         if entry := store.get(key):
-            expiries[_database_name(key)].append(expiry_of(entry.attributes))
+            expiries[_database_name(key)].append(entry.expires_at)
     sampled = sum(map(len, expiries.values()))
     if not next_cursor:
         scale = 1.0

@@ -7,9 +7,11 @@ from itertools import islice
 from gossip.redis.arguments import SYNTAX_ERROR, check_pattern, parse_cursor, parse_scan_options
 from gossip.redis.database import Database
 from gossip.redis.replies import OK, CommandError, OverLimit, Reply, SimpleString, Unsupported
+from gossip.service.attributes import (
+    attributes_like,
+)
 from gossip.service.keyspace import SCAN_CURSORS
-from gossip.store.collection import type_of
-from gossip.store.entry import NO_EVICT, Entry, content_type_of, encode_attributes, expiry_of, flags_of
+from gossip.store.entry import Entry
 from gossip.store.patterns import compile_pattern
 
 MAX_LISTED = 250_000
@@ -35,7 +37,7 @@ def type_(database: Database, name: bytes) -> SimpleString:
 
 
 def _type_name(entry: Entry) -> bytes:
-    return type_of(entry).value.encode()
+    return entry.value_type.name.encode()
 
 
 def delete(database: Database, *names: bytes) -> int:
@@ -90,12 +92,11 @@ def copy(database: Database, source: bytes, destination: bytes, *options: bytes)
 def _write_copy(database: Database, source: bytes, entry: Entry, destination: bytes) -> None:
     """Writes the `entry` of `source` under another key, where it expires, is evicted and is flushed in the same way.
 
-    The copy of a counter is a string with its total. Attributes that describe the old key's history are left behind.
+    The copy of a counter is a string with its total.
     """
-    flags = flags_of(entry.attributes)
-    attributes = encode_attributes(expiry_of(entry.attributes), content_type_of(entry.attributes), flags)
-    if flags is None and database.keyspace.is_flushable(database.key(source)):
-        attributes += NO_EVICT
+    attributes = attributes_like(
+        entry, entry.expires_at, flushable=database.keyspace.is_flushable(database.key(source))
+    )
     database.keyspace.put(database.key(destination), entry.value or b"", attributes)
 
 

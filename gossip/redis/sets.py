@@ -9,9 +9,8 @@ from gossip.redis.collection import Edit, fields_of, read, sample, store
 from gossip.redis.database import Database
 from gossip.redis.expiry import stored_expiry
 from gossip.redis.replies import CommandError, OverLimit, Reply, SetReply
-from gossip.store.collection import Fields, ValueType, type_of
-
-_SET = ValueType.SET
+from gossip.store.collection import Fields
+from gossip.store.value_types import SET
 
 MAX_UNION_MEMBERS = 250_000
 """The most members of a union of sets. A larger union is refused, because it would take too much memory."""
@@ -21,27 +20,27 @@ MAX_UNION_MEMBERS = 250_000
 
 def smembers(database: Database, name: bytes) -> Reply:
     """SMEMBERS: returns all members."""
-    return SetReply(read(database, name, _SET).decode())
+    return SetReply(read(database, name, SET).decode())
 
 
 def sismember(database: Database, name: bytes, member: bytes) -> int:
     """SISMEMBER: returns 1 if the set has the member, or else 0."""
-    return int(read(database, name, _SET).get(member) is not None)
+    return int(read(database, name, SET).get(member) is not None)
 
 
 def smismember(database: Database, name: bytes, *members: bytes) -> Reply:
     """SMISMEMBER: returns for each argument 1 if it is a member, or else 0."""
-    return [int(found is not None) for found in read(database, name, _SET).get_many(members)]
+    return [int(found is not None) for found in read(database, name, SET).get_many(members)]
 
 
 def scard(database: Database, name: bytes) -> int:
     """SCARD: returns the number of members."""
-    return len(read(database, name, _SET))
+    return len(read(database, name, SET))
 
 
 def sscan(database: Database, name: bytes, cursor: bytes, *options: bytes) -> Reply:
     """SSCAN: returns the cursor 0, which ends the scan, and all matching members."""
-    return [b"0", [*collection.scan(database, name, _SET, cursor, options)]]
+    return [b"0", [*collection.scan(database, name, SET, cursor, options)]]
 
 
 def srandmember(database: Database, name: bytes, *count: bytes) -> Reply:
@@ -49,7 +48,7 @@ def srandmember(database: Database, name: bytes, *count: bytes) -> Reply:
     if len(count) > 1:
         raise CommandError(SYNTAX_ERROR)
     wanted = parse_integer(count[0]) if count else 1
-    chosen = sample(read(database, name, _SET).decode(), wanted)
+    chosen = sample(read(database, name, SET).decode(), wanted)
     return chosen if count else next(iter(chosen), None)
 
 
@@ -58,13 +57,13 @@ def srandmember(database: Database, name: bytes, *count: bytes) -> Reply:
 
 def sadd(database: Database, name: bytes, *members: bytes) -> int:
     """SADD: adds the members, and returns how many are new."""
-    edit = Edit(database, name, _SET)
+    edit = Edit(database, name, SET)
     return edit.save(edit.old.updated(_as_fields(members)))
 
 
 def srem(database: Database, name: bytes, *members: bytes) -> int:
     """SREM: removes the members, and returns how many existed."""
-    edit = Edit(database, name, _SET)
+    edit = Edit(database, name, SET)
     return edit.save(edit.old.without(members))
 
 
@@ -73,7 +72,7 @@ def spop(database: Database, name: bytes, *count: bytes) -> Reply:
     if len(count) > 1:
         raise CommandError(SYNTAX_ERROR)
     wanted = parse_integer(count[0], "ERR value is out of range, must be positive", minimum=0) if count else 1
-    edit = Edit(database, name, _SET)
+    edit = Edit(database, name, SET)
     chosen = sample(edit.old.decode(), wanted)
     edit.save(edit.old.without(chosen))
     return SetReply(chosen) if count else next(iter(chosen), None)
@@ -81,10 +80,10 @@ def spop(database: Database, name: bytes, *count: bytes) -> Reply:
 
 def smove(database: Database, source: bytes, destination: bytes, member: bytes) -> int:
     """SMOVE: moves a member to another set. Returns 1, or 0 if the source does not have the member."""
-    removal = Edit(database, source, _SET)
+    removal = Edit(database, source, SET)
     if not removal.old:
         return 0
-    addition = Edit(database, destination, _SET)
+    addition = Edit(database, destination, SET)
     if removal.old.get(member) is None:
         return 0
     if source != destination:
@@ -132,7 +131,7 @@ def difference(sets: Sequence[Fields]) -> Iterable[bytes]:
 def combine(database: Database, *names: bytes, operation: Operation) -> SetReply:
     """SUNION, SINTER or SDIFF, depending on `operation`: returns the members of the result."""
     entries = database.read_many([names[0], *dict.fromkeys(names[1:])])  # repeating a later key changes no result
-    return SetReply(operation([fields_of(entry, _SET) for entry in entries]))
+    return SetReply(operation([fields_of(entry, SET) for entry in entries]))
 
 
 def combine_and_store(database: Database, destination: bytes, *names: bytes, operation: Operation) -> int:
@@ -142,8 +141,8 @@ def combine_and_store(database: Database, destination: bytes, *names: bytes, ope
     """
     result = Fields.of(_as_fields(combine(database, *names, operation=operation)))
     old = database.peek(destination)
-    if not (old and type_of(old) is _SET and old.value == result.encoded and not stored_expiry(old)):
-        store(database, destination, _SET, result, expires_at=0)
+    if not (old and old.value_type is SET and old.value == result.encoded and not stored_expiry(old)):
+        store(database, destination, SET, result, expires_at=0)
     return len(result)
 
 

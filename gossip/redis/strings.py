@@ -19,17 +19,23 @@ from gossip.redis.arguments import (
     parse_pairs,
 )
 from gossip.redis.database import Database
-from gossip.redis.expiry import UNITS, parse_expiry, set_expiry, stored_expiry, string_attributes
+from gossip.redis.expiry import UNITS, parse_expiry, set_expiry, stored_expiry
 from gossip.redis.replies import OK, CommandError, OverLimit, Reply, WrongType
-from gossip.service.keyspace import Item, is_absent, is_present
-from gossip.store.collection import MIN_ATTRIBUTES_BYTES, ValueType, type_of
-from gossip.store.entry import NO_EVICT, Entry
+from gossip.service.attributes import (
+    Item,
+    volatile_attributes,
+)
+from gossip.service.keyspace import is_absent, is_present
+from gossip.store.entry import Entry
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange
+from gossip.store.value_types import STRING
 
 _SET_OPTIONS = {b"NX": "condition", b"XX": "condition", b"GET": "result", b"KEEPTTL": "expiry"}
 _SET_OPTIONS |= dict.fromkeys(UNITS, "expiry")
 """For each option of Redis' SET, its group: condition, result or expiry. Different options of one group, such as NX and
 XX, exclude each other."""
+
+_WITHOUT_TTL = volatile_attributes(expires_at=0)
 
 # Reading
 
@@ -41,17 +47,12 @@ def get(database: Database, name: bytes) -> bytes | None:
         database.metrics.cache_misses.add()
         return None
     database.metrics.cache_hits.add()
-    return entry.value if len(entry.attributes) < MIN_ATTRIBUTES_BYTES else _string(entry)
+    return entry.value if entry.value_type is STRING else _string(entry)
 
 
 def mget(database: Database, *names: bytes) -> Reply:
     """MGET: returns the value of each key, with None for each key that is missing or holds another type."""
-    return [
-        entry.value
-        if entry and (len(entry.attributes) < MIN_ATTRIBUTES_BYTES or type_of(entry) is ValueType.STRING)
-        else None
-        for entry in database.read_many(names)
-    ]
+    return [entry.value if entry and entry.value_type is STRING else None for entry in database.read_many(names)]
 
 
 def strlen(database: Database, name: bytes) -> int:
@@ -91,7 +92,7 @@ def getdel(database: Database, name: bytes) -> bytes | None:
 
 def _string(entry: Entry | None) -> bytes | None:
     """Returns an entry's value; None for a missing key. Raises WrongType for a hash or a set."""
-    if entry and type_of(entry) is not ValueType.STRING:
+    if entry and entry.value_type is not STRING:
         raise WrongType
     return entry.value if entry else None
 
@@ -102,21 +103,21 @@ def _string(entry: Entry | None) -> bytes | None:
 def set_(database: Database, name: bytes, value: bytes, *args: bytes) -> Reply:
     """SET: stores a value. Returns OK, None if NX or XX prevented the write, or with GET the old value."""
     if not args:
-        database.keyspace.put(database.key(name), value, NO_EVICT)
+        database.keyspace.put(database.key(name), value, _WITHOUT_TTL)
         return OK
     options, expires_at = _parse_set(database, args)
     condition, returns_old = options.get("condition"), "result" in options
     keeps_ttl = options.get("expiry") == b"KEEPTTL"
     if not (condition or returns_old or keeps_ttl):
-        database.keyspace.put(database.key(name), value, string_attributes(expires_at))
+        database.keyspace.put(database.key(name), value, volatile_attributes(expires_at))
         return OK
 
     def change(old: Entry | None) -> Item | None:
-        if returns_old and old and type_of(old) is not ValueType.STRING:
+        if returns_old and old and old.value_type is not STRING:
             raise WrongType
         if (condition == b"NX" and old) or (condition == b"XX" and not old):
             return None
-        return Item(value, string_attributes(stored_expiry(old) if keeps_ttl else expires_at))
+        return Item(value, volatile_attributes(stored_expiry(old) if keeps_ttl else expires_at))
 
     old, new = database.keyspace.update(database.key(name), change)
     if returns_old:
@@ -145,7 +146,7 @@ def setex(
 ) -> Reply:
     """SETEX, or with the unit `PX` PSETEX: stores a value with a TTL. `command` is the name for error messages."""
     expires_at = parse_expiry(database, ttl, unit, command)
-    database.keyspace.put(database.key(name), value, string_attributes(expires_at))
+    database.keyspace.put(database.key(name), value, volatile_attributes(expires_at))
     return OK
 
 
@@ -175,7 +176,7 @@ def msetnx(database: Database, *args: bytes) -> int:
 
 
 def _items(database: Database, args: Sequence[bytes], command: str) -> dict[bytes, tuple[bytes, bytes]]:
-    return {database.key(name): (value, NO_EVICT) for name, value in parse_pairs(args, command).items()}
+    return {database.key(name): (value, _WITHOUT_TTL) for name, value in parse_pairs(args, command).items()}
 
 
 # Editing
@@ -223,7 +224,7 @@ def _edit(database: Database, name: bytes, edit: Callable[[bytes | None], bytes 
     def change(old: Entry | None) -> Item | None:
         before = _string(old)
         after = edit(before)
-        return None if after is None or after == before else Item(after, string_attributes(stored_expiry(old)))
+        return None if after is None or after == before else Item(after, volatile_attributes(stored_expiry(old)))
 
     old, new = database.keyspace.update(database.key(name), change)
     return _string(new or old) or b""
@@ -256,10 +257,10 @@ def add(database: Database, name: bytes, amount: int) -> int:
     keyspace, key = database.keyspace, database.key(name)
     condition = None if keyspace.is_counter(key) else _is_absent_or_integer
     try:
-        return keyspace.add(key, amount, NO_EVICT, condition, accepts=is_int64)
+        return keyspace.add(key, amount, _WITHOUT_TTL, condition, accepts=is_int64)
     except (NotAnInteger, ConditionFailed):
         entry = keyspace.peek(key)
-        raise (WrongType() if entry and type_of(entry) is not ValueType.STRING else CommandError(NOT_INTEGER)) from None
+        raise (WrongType() if entry and entry.value_type is not STRING else CommandError(NOT_INTEGER)) from None
     except OutOfRange:
         raise CommandError(OVERFLOW) from None
 

@@ -6,8 +6,9 @@ from contextlib import AbstractContextManager, nullcontext
 from gossip.service.isolation import Keys
 from gossip.service.keys import check_key, is_valid
 from gossip.service.keyspace import Keyspace
+from gossip.store.attributes import is_flushable, replace_expiry
 from gossip.store.draft import Draft
-from gossip.store.entry import Entry, is_flushable, replace_expiry
+from gossip.store.entry import Entry
 from gossip.store.errors import IsCounter
 from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
 from gossip.store.store import Condition, Store

@@ -18,10 +18,11 @@ from itertools import chain, islice
 from operator import eq
 from typing import NamedTuple, TypeVar
 
+from gossip.service.attributes import Attributes, Item
 from gossip.service.isolation import KeyLocks, Keys
 from gossip.service.keys import check_key, is_internal, is_valid
 from gossip.service.write_record import WriteRecord
-from gossip.store.entry import INTERNAL, Entry, expiry_of, has_value, write_of
+from gossip.store.entry import INTERNAL, Entry, has_value, write_of
 from gossip.store.errors import ConditionFailed, StoreDraining
 from gossip.store.eviction import FLUSH_KEY
 from gossip.store.merkle import LEAVES
@@ -40,13 +41,6 @@ loop.
 
 SCAN_CURSORS = LEAVES
 """Exclusive upper bound for the cursors of `Keyspace.scan`. A cursor is the index of a Merkle tree leaf."""
-
-
-class Item(NamedTuple):
-    """A value to write, with its attributes (expiry, content type, flags) as `encode_attributes` returns them."""
-
-    value: bytes
-    attributes: bytes
 
 
 class Update(NamedTuple):
@@ -164,7 +158,7 @@ class Keyspace:
             stored = self._store.get_stored(key)
             return stored and write_of(stored)
         total = entry.value if self.is_counter(key) else None
-        return write_of(entry), expiry_of(entry.attributes), total
+        return write_of(entry), entry.expires_at, total
 
     def is_counter(self, key: bytes) -> bool:
         """Whether a key is a counter (a PN-counter CRDT), whose value is the sum of one shard per node."""
@@ -239,12 +233,11 @@ class Keyspace:
     # Writing one key
 
     def put(
-        self, key: bytes, value: bytes, attributes: bytes = b"", condition: Condition | None = None
+        self, key: bytes, value: bytes, attributes: Attributes = b"", condition: Condition | None = None
     ) -> tuple[Entry, bool]:
         """Writes a value. Returns its entry, and whether the key had no value before.
 
-        `attributes` is the encoded metadata, such as the expiry. Raises ConditionFailed if `condition` is false for the
-        key's current entry.
+        Raises ConditionFailed if `condition` is false for the key's current entry.
         """
         check_key(key)
         with self._mutex:
@@ -277,14 +270,14 @@ class Keyspace:
         self,
         key: bytes,
         amount: int,
-        attributes: bytes = b"",
+        attributes: Attributes = b"",
         condition: Condition | None = None,
         accepts: Callable[[int], bool] | None = None,
     ) -> int:
         """Adds `amount` to a counter if the condition holds, and returns the counter's new total.
 
-        `attributes` is the encoded metadata, such as the expiry, and `condition` tests the key's current entry. Raises
-        NotANumber if the key's value is not an integer, and OutOfRange if `accepts` is false for the new total.
+        `condition` tests the key's current entry. Raises NotAnInteger if the key's value is not an integer, and
+        OutOfRange if `accepts` is false for the new total.
         """
         check_key(key, MAX_COUNTER_KEY_BYTES)
         with self._mutex:
@@ -295,7 +288,7 @@ class Keyspace:
         return total
 
     def change_attributes(
-        self, key: bytes, change: Callable[[Entry], bytes], condition: Condition | None = None
+        self, key: bytes, change: Callable[[Entry], Attributes], condition: Condition | None = None
     ) -> Entry | None:
         """Replaces a value's attributes, such as its TTL, by the result of `change(entry)`.
 
@@ -329,7 +322,7 @@ class Keyspace:
     # Writing several keys
 
     def put_all(self, items: Mapping[bytes, tuple[bytes, bytes]], condition: Condition | None = None) -> int:
-        """Atomically writes a (value, encoded metadata) pair under each key, if `condition` holds for every key.
+        """Atomically writes a (value, attributes) pair under each key, if `condition` holds for every key.
 
         Returns how many of the keys had no value before.
         """

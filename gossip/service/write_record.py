@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 
 from gossip.service.keys import is_internal
-from gossip.store.entry import has_revision
+from gossip.store.attributes import has_revision
 from gossip.store.outbox import BATCH_KEYS
 from gossip.store.store import Store
 from gossip.sync.acks import Acks, PendingWrite

@@ -4,7 +4,7 @@ Invariants:
 
 - Only live values count: tombstones and pub/sub's internal entries never cause a write to be refused.
 - Evict after the write: a write is refused only if values that can't be evicted leave no space for it. Cache entries
-  are evicted, and tombstones are dropped early, once the write is stored.
+  are evicted, and tombstones are shed, once the write is stored.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -18,7 +18,7 @@ from gossip.store.table import CACHE_OVERHEAD, COUNTER_OVERHEAD, ENTRY_OVERHEAD,
 from gossip.store.tombstones import Tombstones
 
 TOMBSTONE_ALLOWANCE = 1.5
-"""Values and tombstones may take this multiple of the store's limits. Beyond it, tombstones are dropped early."""
+"""Values and tombstones may take this multiple of the store's limits. Beyond it, tombstones are shed."""
 
 
 class Capacity:
@@ -30,10 +30,9 @@ class Capacity:
         self._lru = lru
         self._counter_keys = counter_keys
         self.max_memory = table.limits.memory_bytes
-        """Bytes of estimated memory above which cache entries are evicted and tombstones are dropped early."""
+        """Bytes of estimated memory above which cache entries are evicted and tombstones are shed."""
         self._admitted_threads: set[int] = set()
-        """IDs of the threads that run a client's transaction whose writes are known to fit into the store, so that each
-        write skips the capacity check."""
+        """IDs of the threads inside `admit`, whose writes skip the capacity check."""
 
     # Usage
 

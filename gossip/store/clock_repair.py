@@ -15,18 +15,9 @@ Invariants:
 """
 
 from gossip.clock import UnixMicros
+from gossip.store.attributes import expiry_of, replace_expiry, replace_last_use, revision_of
 from gossip.store.counter_buffer import CounterBuffer
-from gossip.store.entry import (
-    INTERNAL,
-    NEVER,
-    Entry,
-    expiry_of,
-    last_use,
-    latest_time,
-    replace_expiry,
-    replace_last_use,
-    revision_of,
-)
+from gossip.store.entry import INTERNAL, NEVER, Entry, last_use, latest_time
 from gossip.store.eviction import LruEvictor
 from gossip.store.maintenance import Maintenance
 from gossip.store.pn_counter import decode_shard, encode_shard

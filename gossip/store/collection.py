@@ -1,4 +1,4 @@
-"""Hashes and sets: how a collection is encoded as one value, and how an entry's attributes mark it as one.
+"""Hashes and sets: how a collection is encoded as one value. `value_types.py` says which values are collections.
 
 The value is a header, then each field in the order of insertion. A set is encoded as a hash with empty values:
 
@@ -9,49 +9,18 @@ The bytes F5, F6 and F7 never occur in UTF-8. In binary data they are escaped as
 Invariants:
 
 - No work per field: the separators occur nowhere else, so one `bytes.find` locates a field, and one splice changes it.
-- Typed by attributes: the entry's content type says that it is a hash or a set, so no string can be mistaken for one.
-  Nodes of earlier releases keep the content type, and so do export and import.
 - Never empty: a key is deleted with the last field of its collection.
-- Any bytes are safe: a node of an earlier release lets HTTP clients write any value with these content types. Without a
-  matching header the value is a string. Other damage raises DamagedCollection when the whole collection is decoded.
 """
 
-import base64
 import struct
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from enum import Enum
-from typing import Any
 
-from gossip.store.entry import NO_EVICT, Entry, content_type_of, encode_attributes
 from gossip.store.errors import WriteRefused
-
-
-class ValueType(Enum):
-    """The type of a key's value, with the name that Redis' TYPE returns. A counter is a string."""
-
-    STRING = "string"
-    HASH = "hash"
-    SET = "set"
 
 
 class DamagedCollection(WriteRefused):
     """A value has the content type and the header of a hash or set, but its fields don't match the header."""
 
-
-CONTENT_TYPE_PREFIX = b"application/x-gossipcar-"
-"""The start of the content types that mark a value as a hash or a set."""
-_CONTENT_TYPES = {ValueType.HASH: CONTENT_TYPE_PREFIX + b"hash", ValueType.SET: CONTENT_TYPE_PREFIX + b"set"}
-_VALUE_TYPES = {content_type: value_type for value_type, content_type in _CONTENT_TYPES.items()}
-
-MIN_ATTRIBUTES_BYTES = len(encode_attributes(content_type=min(_VALUE_TYPES, key=len)))
-"""An entry with fewer bytes of attributes is a string. A fast path can check this before it calls `type_of`."""
-
-MAX_JSON_GROWTH = 12
-"""The most bytes of JSON that `to_json` makes of one byte of an encoded collection."""
-
-_CACHE_FLAGS = 1 << 30
-"""The memcached flags of an evictable collection. With flags of 0, PERSIST at a node of release 0.5 would replace all
-attributes, including the content type."""
 
 _VERSION = 1
 _HEADER = struct.Struct(">BII")
@@ -62,57 +31,12 @@ MAX_SEARCHES = 16
 """The most fields that one operation locates one by one. For more fields, decoding the whole collection is faster."""
 
 
-def type_of(entry: Entry) -> ValueType:
-    """Returns the type of an entry's value, in constant time."""
-    if len(entry.attributes) < MIN_ATTRIBUTES_BYTES:
-        return ValueType.STRING
-    value_type = _VALUE_TYPES.get(content_type_of(entry.attributes))
-    return value_type if value_type and _has_header(entry.value or b"") else ValueType.STRING
-
-
-def _has_header(value: bytes) -> bool:
+def has_header(value: bytes) -> bool:
+    """Returns whether a value begins with the header of a collection of its length."""
     if len(value) < _HEADER.size:
         return False
     version, count, length = _HEADER.unpack_from(value)
     return bool(version == _VERSION and length == len(value) - _HEADER.size and 0 < 2 * count <= length)
-
-
-def collection_attributes(value_type: ValueType, expiry: int) -> bytes:
-    """Returns the attributes of a hash or set that expires at `expiry`, in microseconds since the Unix epoch.
-
-    LRU may evict a collection with an expiry. With 0, it never expires and is never evicted.
-    """
-    content_type = _CONTENT_TYPES[value_type]
-    if expiry:
-        return encode_attributes(expiry, content_type, _CACHE_FLAGS)
-    return encode_attributes(content_type=content_type) + NO_EVICT
-
-
-def to_json(entry: Entry) -> dict[str, Any] | list[Any] | None:
-    """Returns a hash as a JSON object, and a set as an array; None for a string or a damaged collection.
-
-    Bytes that are not UTF-8 become `{"base64": …}`. A hash with such a field name is an array of [field, value] pairs.
-    """
-    value_type = type_of(entry)
-    if value_type is ValueType.STRING:
-        return None
-    try:
-        fields = Fields(entry.value).decode()
-    except DamagedCollection:
-        return None
-    if value_type is ValueType.SET:
-        return [*map(_text_or_base64, fields)]
-    try:
-        return {field.decode(): _text_or_base64(value) for field, value in fields.items()}
-    except UnicodeDecodeError:
-        return [[*map(_text_or_base64, pair)] for pair in fields.items()]
-
-
-def _text_or_base64(data: bytes) -> str | dict[str, str]:
-    try:
-        return data.decode()
-    except UnicodeDecodeError:
-        return {"base64": base64.b64encode(data).decode()}
 
 
 class Fields:
@@ -121,7 +45,7 @@ class Fields:
     __slots__ = ("encoded",)
 
     def __init__(self, encoded: bytes | None = None) -> None:
-        """`encoded` is the value of an entry that `type_of` calls a hash or a set; None for an empty collection."""
+        """`encoded` is the value of an entry whose type is hash or set; None for an empty collection."""
         self.encoded = encoded or _HEADER.pack(_VERSION, 0, 0)
 
     @classmethod

@@ -13,7 +13,7 @@ Invariants:
 from collections.abc import Callable
 
 from gossip.clock import MICROS, UnixMicros
-from gossip.store.entry import INTERNAL, NEVER, Entry, add_shadowed_expiry, has_value, newest
+from gossip.store.entry import INTERNAL, NEVER, Entry, has_value, newest
 from gossip.store.pn_counter import (
     COUNTER,
     RATE_LIMIT,
@@ -27,6 +27,7 @@ from gossip.store.pn_counter import (
 )
 from gossip.store.rate_limits import RateLimits, SharedHits
 from gossip.store.table import Table
+from gossip.store.tombstone_rules import add_shadowed_expiry
 
 MAX_DIRTY_SHARDS = 100
 """Number of shards that may be dirty. Writing their entries takes 1 ms."""

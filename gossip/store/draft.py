@@ -14,7 +14,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
-from gossip.store.entry import Entry, has_value, split_attributes
+from gossip.clock import UnixMicros
+from gossip.store.attributes import split_attributes
+from gossip.store.entry import Entry, has_value
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
 from gossip.store.pn_counter import integer_of
 from gossip.store.store import Condition, Store
@@ -30,7 +32,7 @@ class _Key:
     entry: Entry | None
     """The entry that the command sees now; None if the key has no value."""
     had_value: bool
-    written_at: int
+    written_at: UnixMicros
     """The timestamp of the key's last write or delete before the draft began."""
     is_overwritten: bool = False
     written_bytes: int = 0
@@ -42,7 +44,7 @@ class _Key:
 class Draft:
     """The keys of one atomic command. Its methods behave like those of `Store`, but change nothing until `apply`."""
 
-    def __init__(self, store: Store, keys: Iterable[bytes], stamp: int) -> None:
+    def __init__(self, store: Store, keys: Iterable[bytes], stamp: UnixMicros) -> None:
         """Takes a snapshot of the keys. `stamp` is the timestamp for the command's writes."""
         self._store = store
         self._stamp = stamp

@@ -30,23 +30,14 @@ from collections import deque
 from collections.abc import Iterable
 
 from gossip.clock import MICROS, MonotonicMicros, UnixMicros
+from gossip.store.attributes import encode_attributes, replace_last_use
 from gossip.store.capacity import Capacity
-from gossip.store.entry import (
-    INTERNAL,
-    NEVER,
-    PROPAGATION_MICROS,
-    Entry,
-    apply_expiry,
-    encode_attributes,
-    encode_deleted,
-    eviction_tombstone,
-    last_expiry,
-    replace_last_use,
-)
+from gossip.store.entry import INTERNAL, NEVER, Entry, apply_expiry
 from gossip.store.expiry import Expiry
 from gossip.store.lru_index import LruIndex, lru_time
 from gossip.store.pn_counter import CounterShards, client_key, decode_shard, is_orphan
 from gossip.store.table import LOCK_BATCH_SIZE, Table
+from gossip.store.tombstone_rules import PROPAGATION_MICROS, encode_deleted, eviction_tombstone, last_expiry
 
 LEGACY_MICROS = 120 * MICROS
 """How long eviction stays off after contact with a legacy peer."""

@@ -8,23 +8,13 @@ Invariants:
 """
 
 from gossip.clock import UnixMicros
+from gossip.store.attributes import encode_attributes, expiry_of, inherits_nothing
 from gossip.store.capacity import Capacity
 from gossip.store.counter_buffer import CounterBuffer
-from gossip.store.entry import (
-    NEVER,
-    Entry,
-    absent_since,
-    add_shadowed_expiry,
-    apply_expiry,
-    encode_attributes,
-    entry_size,
-    expiry_of,
-    inherit_expiry,
-    inherits_nothing,
-    last_expiry,
-)
+from gossip.store.entry import NEVER, Entry, apply_expiry, entry_size
 from gossip.store.table import LOCK_BATCH_SIZE, Table
 from gossip.store.time_index import ExpiryQueue
+from gossip.store.tombstone_rules import absent_since, add_shadowed_expiry, inherit_expiry, last_expiry
 from gossip.store.tombstones import Pool, Tombstones, encode_watermark
 
 

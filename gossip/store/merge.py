@@ -15,27 +15,15 @@ from dataclasses import dataclass, field
 
 from gossip.clock import MICROS, UnixMicros
 from gossip.metrics import ReplicationLag
+from gossip.store.attributes import has_revision, inherits_nothing, revision_of
 from gossip.store.counter_buffer import CounterBuffer
-from gossip.store.entry import (
-    INTERNAL,
-    REVISED_SEED_TIME,
-    Entry,
-    absent_since,
-    expiry_and_last_use,
-    has_revision,
-    inherit_expiry,
-    inherits_nothing,
-    is_premature_tombstone,
-    last_expiry,
-    last_use,
-    newest,
-    revision_of,
-)
+from gossip.store.entry import INTERNAL, REVISED_SEED_TIME, Entry, expiry_and_last_use, last_use, newest
 from gossip.store.eviction import LruEvictor
 from gossip.store.expiry import Expiry
 from gossip.store.pn_counter import client_key
 from gossip.store.restart_guard import RestartGuard
 from gossip.store.table import Table
+from gossip.store.tombstone_rules import absent_since, inherit_expiry, is_premature_tombstone, last_expiry
 
 PEER_ALLOWANCE = 2
 """Multiple of the store's limits up to which entries of peers are accepted, while writes of clients stop at the limits.

@@ -38,14 +38,9 @@ from typing import NamedTuple
 
 from gossip.bounded import BoundedDict
 from gossip.clock import MICROS, HybridClock, UnixMicros
-from gossip.store.entry import (
-    INTERNAL,
-    MAX_KEY_BYTES,
-    MAX_ORIGIN,
+from gossip.store.attributes import (
     NO_EVICT,
     REBASES,
-    Entry,
-    WriteId,
     encode_attributes,
     encode_revision,
     expiry_of,
@@ -53,13 +48,12 @@ from gossip.store.entry import (
     has_no_evict,
     has_rebases,
     has_revision,
-    has_value,
-    is_from_expiry,
     replace_expiry,
     revision_of,
-    write_of,
 )
+from gossip.store.entry import INTERNAL, MAX_KEY_BYTES, MAX_ORIGIN, Entry, WriteId, has_value, write_of
 from gossip.store.revisions import ANCHOR_VALUE, anchor_base, revisions_between
+from gossip.store.tombstone_rules import is_from_expiry
 
 COUNTER, RATE_LIMIT = b"+", b"#"
 """The type tags of counter shards and of rate-limit hits. A type tag is the second byte of an internal key."""

@@ -26,7 +26,8 @@ import re
 from typing import NamedTuple
 
 from gossip.clock import MICROS, HybridClock, UnixMicros
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
 
 MAX_WINDOW_SECONDS = 86_400

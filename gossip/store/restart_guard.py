@@ -16,21 +16,12 @@ Invariants:
 """
 
 from gossip.clock import UnixMicros
-from gossip.store.entry import (
-    INTERNAL,
-    REVISED_SEED_TIME,
-    Entry,
-    absent_since,
-    apply_expiry,
-    eviction_tombstone,
-    has_value,
-    is_from_expiry,
-    last_use,
-)
+from gossip.store.entry import INTERNAL, REVISED_SEED_TIME, Entry, apply_expiry, has_value, last_use
 from gossip.store.eviction import LruEvictor
 from gossip.store.expiry import Expiry
 from gossip.store.pn_counter import CounterShards, client_key, decode_shard
 from gossip.store.table import Table
+from gossip.store.tombstone_rules import absent_since, eviction_tombstone, is_from_expiry
 
 
 class RestartGuard:

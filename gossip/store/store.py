@@ -17,25 +17,12 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from gossip.clock import HybridClock, UnixMicros
+from gossip.store.attributes import NO_EVICT, encode_attributes, expiry_of, flags_of, is_flushable, replace_expiry
 from gossip.store.capacity import Capacity
 from gossip.store.changes import Changes
 from gossip.store.clock_repair import ClockRepair
 from gossip.store.counter_buffer import CounterBuffer
-from gossip.store.entry import (
-    NEVER,
-    NO_EVICT,
-    REVISED_SEED_TIME,
-    SEED_TIME,
-    Entry,
-    effective_expiry,
-    encode_attributes,
-    encode_deleted,
-    expiry_of,
-    flags_of,
-    is_flushable,
-    last_use,
-    replace_expiry,
-)
+from gossip.store.entry import NEVER, REVISED_SEED_TIME, SEED_TIME, Entry, effective_expiry, last_use
 from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, OutOfRange, StoreDraining
 from gossip.store.eviction import LruEvictor
 from gossip.store.expiry import Expiry
@@ -48,6 +35,7 @@ from gossip.store.merkle import ROOT, fingerprint
 from gossip.store.outbox import BULK_KEYS
 from gossip.store.pn_counter import COUNTER, encode_shard
 from gossip.store.table import LOCK_BATCH_SIZE, Extension, StoreLimits, Table
+from gossip.store.tombstone_rules import encode_deleted
 from gossip.store.tombstones import Tombstones
 from gossip.store.ttl import BaseMissing, TtlChanger
 

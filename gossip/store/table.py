@@ -24,9 +24,10 @@ from itertools import compress, islice
 from typing import NamedTuple, Protocol, TypeVar
 
 from gossip.clock import MICROS, HybridClock, UnixMicros
-from gossip.store.entry import INTERNAL, Entry, add_shadowed_expiry, entry_size, expiry_and_last_use, last_expiry
+from gossip.store.entry import INTERNAL, Entry, entry_size, expiry_and_last_use
 from gossip.store.merkle import FANOUT, FIRST_LEAF, LEAVES, MerkleTree, fingerprint, leaf_index, leaf_indexes
 from gossip.store.outbox import Outbox
+from gossip.store.tombstone_rules import add_shadowed_expiry, last_expiry
 
 T = TypeVar("T")
 

@@ -30,21 +30,11 @@ Invariants:
 from collections.abc import Collection
 
 from gossip.clock import MICROS, UnixMicros
-from gossip.store.entry import (
-    INTERNAL,
-    NEVER,
-    Entry,
-    absent_since,
-    encode_attributes,
-    entry_size,
-    eviction_tombstone,
-    expiry_of,
-    flags_of,
-    last_expiry,
-    needed_until,
-)
+from gossip.store.attributes import encode_attributes, expiry_of, flags_of
+from gossip.store.entry import INTERNAL, NEVER, Entry, entry_size
 from gossip.store.table import StoreLimits
 from gossip.store.time_index import ExpiryQueue
+from gossip.store.tombstone_rules import absent_since, eviction_tombstone, last_expiry, needed_until
 
 TOMBSTONE_QUOTA = 16
 """Tombstones may use 1/16 of the store's byte and entry limits before any are dropped ahead of `TOMBSTONE_TTL`. The

@@ -20,28 +20,21 @@ Invariants:
 from collections.abc import Callable
 
 from gossip.clock import MICROS, UnixMicros
-from gossip.store.entry import (
-    MAX_REVISION,
-    NEVER,
-    RENEWAL_GRACE_MICROS,
-    Entry,
-    WriteId,
+from gossip.store.attributes import (
     encode_revision,
     expiry_of,
     flags_of,
     has_rebases,
-    has_value,
-    inherit_expiry,
     is_renewable,
-    last_expiry,
-    last_use,
     replace_last_use,
     revision_of,
     split_attributes,
 )
+from gossip.store.entry import MAX_REVISION, NEVER, Entry, WriteId, has_value, last_use
 from gossip.store.pn_counter import CounterShards
 from gossip.store.revisions import ANCHOR_VALUE, anchor_base, next_revision
 from gossip.store.table import Table
+from gossip.store.tombstone_rules import RENEWAL_GRACE_MICROS, inherit_expiry, last_expiry
 
 LEAD_MICROS = MICROS // 10
 """How far ahead of the wall clock a TTL change sets the timestamp of an old node's shard.

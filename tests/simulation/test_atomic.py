@@ -9,8 +9,8 @@ import pytest
 from gossip.atomic.coordinator import Coordinator
 from gossip.atomic.errors import KeysBusy, NoMajority
 from gossip.atomic.reservations import Reservations
+from gossip.store.attributes import NO_EVICT
 from gossip.store.draft import Draft
-from gossip.store.entry import NO_EVICT
 from gossip.store.store import Store
 from tests.support.simulator.atomic import World
 

@@ -8,7 +8,8 @@ from contextlib import suppress
 import pytest
 
 from gossip.clock import MICROS, HybridClock
-from gossip.store.entry import INTERNAL, encode_attributes, entry_size, flags_of, replace_lease_flags
+from gossip.store.attributes import encode_attributes, flags_of, replace_lease_flags
+from gossip.store.entry import INTERNAL, entry_size
 from gossip.store.errors import StoreFull, WriteRefused
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits

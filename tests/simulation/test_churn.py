@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.entry import NO_EVICT, encode_attributes
+from gossip.store.attributes import NO_EVICT, encode_attributes
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.simulation.earlier_release import NodeOf050

@@ -7,7 +7,8 @@ import pytest
 
 from gossip.address import Address
 from gossip.clock import MICROS
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from gossip.sync.bootstrap import Bootstrap

@@ -99,6 +99,16 @@ def test_front_ends_leave_it_to_the_executor_how_a_command_runs() -> None:
     }
 
 
+def test_front_ends_name_attributes_and_never_see_their_bytes() -> None:
+    assert {module for module in FRONT_ENDS if "gossip.store.attributes" in MODULES[module]} == set()
+    assert front_ends_using("NO_EVICT", "MIN_TYPED_BYTES", "encode_attributes") == set()
+    nodes = [(module, node) for module, tree in FRONT_ENDS.items() for node in ast.walk(tree)]
+    assert {module for module, node in nodes if isinstance(node, ast.Attribute) and node.attr == "attributes"} == set()
+    assert {
+        module for module, node in nodes if isinstance(node, ast.keyword) and ast.unparse(node) == "flags=0"
+    } == set()
+
+
 def test_only_discovery_imports_dnspython() -> None:
     importers = {name for name, imports in MODULES.items() if any(used.split(".")[0] == "dns" for used in imports)}
     assert importers == {"gossip.sync.discovery", "gossip.commands.doctor.peers"}, "the doctor names only a type"

@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from gossip.clock import MICROS, wall_micros
-from gossip.store.entry import encode_attributes
+from gossip.store.attributes import encode_attributes
 from gossip.store.sweeper import Sweeper
 from tests.support.fakes import make_store
 from tests.support.nodes import wait_until

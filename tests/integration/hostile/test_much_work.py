@@ -5,7 +5,8 @@ from functools import partial
 
 import pytest
 
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from tests.support.hostile import messages
 from tests.support.hostile.attack import Attack, concurrently, node_cpu_seconds, send, status_of
 from tests.support.hostile.ports import FLAGS, HTTP, MEMCACHED, MIB, PEERS, Port, post

@@ -5,7 +5,8 @@ import tracemalloc
 
 from gossip.clock import MICROS
 from gossip.security.signing import ReplayCache
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.outbox import BATCH_KEYS, MAX_FULL_BATCHES, Outbox
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, make_store

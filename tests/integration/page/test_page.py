@@ -9,7 +9,9 @@ from typing import Any
 
 import pytest
 
-from gossip.store.collection import Fields, ValueType, collection_attributes
+from gossip.service.attributes import volatile_attributes
+from gossip.store.collection import Fields
+from gossip.store.value_types import HASH
 from tests.integration.page.browser import Browser
 from tests.integration.page.fake_node import FakeNode, peer
 
@@ -91,7 +93,7 @@ def test_peer_of_an_older_release_is_marked(browser: Browser, node: FakeNode) ->
 
 
 def test_hash_is_shown_as_json_with_the_pod_that_wrote_it(browser: Browser, node: FakeNode) -> None:
-    node.store.write(b"cart", Fields.of({b"apples": b"3"}).encoded, collection_attributes(ValueType.HASH, expiry=0))
+    node.store.write(b"cart", Fields.of({b"apples": b"3"}).encoded, volatile_attributes(0, HASH))
     browser.open(node.url)
     browser.wait(lambda: browser.texts("#key-rows .value") == ['{"apples": "3"}'], "the hash")
     browser.element("#key-rows summary").click()

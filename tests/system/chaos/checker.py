@@ -20,7 +20,8 @@ from collections.abc import Iterator, Set
 from itertools import chain
 from typing import NamedTuple
 
-from gossip.store.entry import Entry, expiry_of
+from gossip.store.attributes import expiry_of
+from gossip.store.entry import Entry
 from gossip.store.pn_counter import COUNTER, client_key, decode_shard, shard_key_of
 from tests.system.chaos.history import (
     Add,

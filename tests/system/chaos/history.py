@@ -8,7 +8,8 @@
 
 from typing import NamedTuple
 
-from gossip.store.entry import Entry, expiry_of
+from gossip.store.attributes import expiry_of
+from gossip.store.entry import Entry
 from gossip.store.pn_counter import COUNTER, shard_key_of
 
 Process = int

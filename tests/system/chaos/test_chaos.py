@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.store.entry import expiry_of
+from gossip.store.attributes import expiry_of
 from tests.support.netns.network import Network, iptables_or_skip
 from tests.system.chaos.checker import Replay, check
 from tests.system.chaos.cluster import Cluster

@@ -2,7 +2,8 @@
 
 import pytest
 
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.pn_counter import COUNTER, shard_key_of
 from tests.system.chaos.checker import Replay, check
 from tests.system.chaos.history import (

@@ -6,7 +6,9 @@ import json
 import pytest
 
 from gossip.api.events import KeyFilter
-from gossip.store.collection import Fields, ValueType, collection_attributes
+from gossip.service.attributes import volatile_attributes
+from gossip.store.collection import Fields
+from gossip.store.value_types import HASH, SET
 from tests.support.fakes import text_of
 from tests.unit.api.api import Api, outcome
 
@@ -15,7 +17,7 @@ MARKER = "application/x-gossipcar-hash"
 
 
 def put_hash(api: Api, key: bytes, fields: dict[bytes, bytes]) -> None:
-    api.store.write(key, Fields.of(fields).encoded, collection_attributes(ValueType.HASH, 0))
+    api.store.write(key, Fields.of(fields).encoded, volatile_attributes(0, HASH))
 
 
 @pytest.fixture
@@ -23,7 +25,7 @@ def api() -> Api:
     api = Api()
     put_hash(api, b"user", {b"name": "Zoë".encode(), b"photo": b"\xff"})
     tags = Fields.of({b"a": b"", b"b\n": b""}).encoded
-    api.store.write(b"tags", tags, collection_attributes(ValueType.SET, api.wall() + 10**9))
+    api.store.write(b"tags", tags, volatile_attributes(api.wall() + 10**9, SET))
     return api
 
 

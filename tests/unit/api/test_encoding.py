@@ -8,7 +8,7 @@ from gossip.api.routes import CLIENT_ROUTES, Router
 from gossip.http.reader import Reader
 from gossip.http.request import Request
 from gossip.net.limits import SMALL_BODY_BYTES
-from gossip.store.entry import encode_attributes
+from gossip.store.attributes import encode_attributes
 from tests.support.fakes import request_of
 from tests.unit.api.api import WIDE, Api, outcome
 

@@ -11,7 +11,8 @@ from gossip.api.routes import PEER_ROUTES
 from gossip.http.request import Endpoint
 from gossip.http.response import Response
 from gossip.security.signing import Signer
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.table import StoreLimits
 from gossip.sync.admission import Admission
 from gossip.sync.wire import codec

@@ -9,7 +9,7 @@ import pytest
 from gossip.api.seeds import read_seeds
 from gossip.clock import MICROS, wall_micros
 from gossip.settings import SettingError, load_settings
-from gossip.store.entry import encode_attributes
+from gossip.store.attributes import encode_attributes
 from tests.support.fakes import NOON, text_of
 from tests.unit.api.api import Api, outcome
 

@@ -9,9 +9,12 @@ from gossip.http.reader import Reader
 from gossip.http.request import Request
 from gossip.http.response import Response, text_response
 from gossip.net.limits import Limits, MemoryBudget
-from gossip.store.collection import Fields, ValueType, collection_attributes
-from gossip.store.entry import Entry, encode_attributes
+from gossip.service.attributes import volatile_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.collection import Fields
+from gossip.store.entry import Entry
 from gossip.store.table import StoreLimits
+from gossip.store.value_types import SET
 from tests.support.fakes import NOON, request_of, socket_with, text_of
 from tests.unit.api.api import Api, outcome
 from tests.unit.service.cluster import Cluster
@@ -316,7 +319,7 @@ def test_headers_of_a_single_value_are_in_the_openapi_document(api: Api) -> None
         "Cache-Control", "Content-Security-Policy", "Cross-Origin-Resource-Policy", "X-Content-Type-Options",
     }  # fmt: skip
     described = document()["paths"]["/map/{key}"]["get"]["responses"]["200"]["headers"]
-    api.store.write(b"set", Fields.of({b"a": b""}).encoded, collection_attributes(ValueType.SET, 0))
+    api.store.write(b"set", Fields.of({b"a": b""}).encoded, volatile_attributes(0, SET))
     sent = {name for key in ("a", "set") for name, _ in api.get(f"/map/{key}").headers}
     assert sent - for_browsers == {*described}
 

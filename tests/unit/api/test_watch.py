@@ -9,7 +9,8 @@ from gossip.api.events import PAGE_BYTES, EventEncoder, KeyFilter
 from gossip.api.watch import Watcher
 from gossip.clock import MICROS
 from gossip.http.response import StreamResponse
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.pn_counter import COUNTER, shard_key_of
 from gossip.store.store import Store
 from tests.support.fakes import NOON, FakeWallClock, make_store

@@ -11,7 +11,8 @@ from gossip.atomic.errors import KeysBusy, TooManyKeys
 from gossip.atomic.local_queue import LocalQueue
 from gossip.atomic.reservations import MAX_RESERVED_KEYS, Holder, Reservations
 from gossip.clock import MICROS
-from gossip.store.entry import NO_EVICT, Entry, encode_attributes, expiry_of, replace_expiry
+from gossip.store.attributes import NO_EVICT, encode_attributes, expiry_of, replace_expiry
+from gossip.store.entry import Entry
 from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeMonotonicClock, items_of

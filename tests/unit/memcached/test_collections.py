@@ -2,7 +2,9 @@
 
 import pytest
 
-from gossip.store.collection import Fields, ValueType, collection_attributes
+from gossip.service.attributes import volatile_attributes
+from gossip.store.collection import Fields
+from gossip.store.value_types import HASH
 from tests.unit.api.api import Api
 from tests.unit.memcached.serving import replies_to
 
@@ -22,6 +24,6 @@ from tests.unit.memcached.serving import replies_to
 )
 def test_hash_stays_as_it_is(command, reply) -> None:
     api = Api()
-    entry, _ = api.store.write(b"user", Fields.of({b"name": b"ann"}).encoded, collection_attributes(ValueType.HASH, 0))
+    entry, _ = api.store.write(b"user", Fields.of({b"name": b"ann"}).encoded, volatile_attributes(0, HASH))
     assert replies_to([command + b"\r\n"], api=api) == reply + b"\r\n"
     assert api.store.get(b"user") == entry

@@ -6,18 +6,12 @@ Small alphabets where things should collide, whole ranges where they should not.
 from hypothesis import strategies as st
 
 from gossip.clock import HybridClock
-from gossip.store.entry import (
-    NEVER,
-    Entry,
-    add_shadowed_expiry,
-    encode_attributes,
-    encode_shadowed_expiry,
-    expiry_of,
-    replace_last_use,
-)
+from gossip.store.attributes import encode_attributes, expiry_of, replace_last_use
+from gossip.store.entry import NEVER, Entry
 from gossip.store.merkle import FANOUT, FIRST_LEAF, SUBTREES
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
+from gossip.store.tombstone_rules import add_shadowed_expiry, encode_shadowed_expiry
 from gossip.sync.wire.messages import (
     BroadcastRange,
     EvictionWatermark,

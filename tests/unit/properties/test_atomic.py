@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from gossip.atomic.messages import Request, Step, Vote, decode_request, decode_vote, encode_request, encode_vote
 from gossip.clock import MICROS
 from gossip.service.keyspace import is_absent, is_present
-from gossip.store.entry import NO_EVICT, encode_attributes, expiry_of, replace_expiry
+from gossip.store.attributes import NO_EVICT, encode_attributes, expiry_of, replace_expiry
 from gossip.store.errors import WriteRefused
 from gossip.sync.wire.codec import MalformedMessage
 from tests.support.fakes import NOON
@@ -72,7 +72,7 @@ def play(keyspace, sequence):
 
 @given(st.lists(operations, max_size=3), st.lists(operations, min_size=1, max_size=6))
 def test_command_does_the_same_on_a_draft_as_on_the_map(before, command):
-    direct, drafted = Api().services, Api().services
+    direct, drafted = Api(), Api()
     play(direct.keyspace, before)
     play(drafted.keyspace, before)
     assert drafted.atomic.run(KEYS, lambda draft: play(draft, command), wait="all") == play(direct.keyspace, command)

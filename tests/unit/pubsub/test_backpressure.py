@@ -7,6 +7,7 @@ from concurrent.futures import Future
 import pytest
 
 from gossip.clock import MICROS
+from gossip.pubsub.batches import Publication
 from gossip.pubsub.broker import Broker
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.errors import StoreDraining
@@ -116,7 +117,7 @@ def test_messages_beyond_the_capacity_arrive_in_order_even_if_keys_run_out() -> 
     there.broker.subscribe(b"news", there.receive)
     messages = [b"%600d" % number for number in range(300)]
     for data in messages:
-        here.broker.publish_now(b"news", data)
+        here.broker.bridge.publish(Publication(b"news", data), force=True)
     assert here.broker.must_wait(b"news", messages[0])
     for _ in range(3):
         here.tick()

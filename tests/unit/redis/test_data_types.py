@@ -5,8 +5,8 @@ import threading
 import pytest
 
 from gossip.redis import sets
+from gossip.store.attributes import encode_attributes
 from gossip.store.collection import Fields
-from gossip.store.entry import encode_attributes
 from gossip.store.table import StoreLimits
 from tests.support.resp import encode
 from tests.unit.redis.serving import serving

@@ -11,7 +11,7 @@ import pytest
 from gossip.atomic.messages import Step
 from gossip.clock import MICROS
 from gossip.service import atomic
-from gossip.store.entry import encode_attributes
+from gossip.store.attributes import encode_attributes
 from gossip.store.table import StoreLimits
 from gossip.sync import bootstrap
 from tests.support.fakes import NOON

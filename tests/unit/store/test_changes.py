@@ -1,8 +1,9 @@
 """The change log, from which watchers read."""
 
 from gossip.clock import MICROS
+from gossip.store.attributes import encode_attributes
 from gossip.store.changes import Change
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, filled, make_store

@@ -6,23 +6,25 @@ from contextlib import suppress
 
 import pytest
 
+from gossip.service.attributes import volatile_attributes
+from gossip.store.attributes import NO_EVICT, flags_of, is_flushable
 from gossip.store.collection import (
-    MAX_JSON_GROWTH,
     DamagedCollection,
     Fields,
-    ValueType,
-    collection_attributes,
     encoded_bytes,
-    to_json,
-    type_of,
 )
-from gossip.store.entry import NO_EVICT, Entry, flags_of, is_flushable
+from gossip.store.entry import Entry
+from gossip.store.value_types import HASH, MAX_JSON_GROWTH, SET, STRING
 
 ENCODED = b"\x01\0\0\0\x02\0\0\0\x0d" + b"\xf6b\xf71" + b"\xf6a\xf7\xf50\xf51\xf52"
 
 
-def entry_of(value, value_type=ValueType.HASH):
-    return Entry(1, 1, value, collection_attributes(value_type, expiry=0))
+def to_json(entry):
+    return entry.value_type.to_json(entry.value)
+
+
+def entry_of(value, value_type=HASH):
+    return Entry(1, 1, value, volatile_attributes(0, value_type))
 
 
 def awkward_bytes(rng, longest=3):
@@ -31,11 +33,11 @@ def awkward_bytes(rng, longest=3):
 
 def test_format_is_stable():
     assert Fields.of({b"b": b"1", b"a": b"\xf5\xf6\xf7"}).encoded == ENCODED
-    assert collection_attributes(ValueType.SET, expiry=0) == b"\x02\0\x1bapplication/x-gossipcar-set\x06\0\0"
+    assert volatile_attributes(0, SET) == b"\x02\0\x1bapplication/x-gossipcar-set\x06\0\0"
 
 
 def test_collection_is_evictable_only_with_a_ttl_and_always_flushable():
-    permanent, expiring = (collection_attributes(ValueType.HASH, expiry) for expiry in (0, 10**15))
+    permanent, expiring = (volatile_attributes(expiry, HASH) for expiry in (0, 10**15))
     assert flags_of(permanent) is None
     assert flags_of(expiring) is not None
     assert is_flushable(permanent)
@@ -60,13 +62,13 @@ def test_fields_behave_like_a_dict(seed):
 
 @pytest.mark.parametrize("value", [b"", b"text", ENCODED[:-1], ENCODED + b"x", b"\x02" + ENCODED[1:], Fields().encoded])
 def test_value_without_a_matching_header_is_a_string(value):
-    assert type_of(entry_of(value)) is ValueType.STRING
+    assert entry_of(value).value_type is STRING
     assert to_json(entry_of(value)) is None
 
 
 def test_encoded_hash_without_the_content_type_is_a_string():
-    assert type_of(Entry(1, 1, ENCODED, NO_EVICT)) is ValueType.STRING
-    assert type_of(entry_of(ENCODED)) is ValueType.HASH
+    assert Entry(1, 1, ENCODED, NO_EVICT).value_type is STRING
+    assert entry_of(ENCODED).value_type is HASH
 
 
 def test_damaged_fields_raise_only_damaged_collection():
@@ -84,9 +86,9 @@ def test_damaged_fields_raise_only_damaged_collection():
 @pytest.mark.parametrize(
     ("value_type", "fields", "expected"),
     [
-        (ValueType.HASH, {b"a": b"1", "é".encode(): b"\xff"}, {"a": "1", "é": {"base64": "/w=="}}),
-        (ValueType.HASH, {b"a": b"1", b"\xff": b"2"}, [["a", "1"], [{"base64": "/w=="}, "2"]]),
-        (ValueType.SET, {b"b": b"", b"\xff": b""}, ["b", {"base64": "/w=="}]),
+        (HASH, {b"a": b"1", "é".encode(): b"\xff"}, {"a": "1", "é": {"base64": "/w=="}}),
+        (HASH, {b"a": b"1", b"\xff": b"2"}, [["a", "1"], [{"base64": "/w=="}, "2"]]),
+        (SET, {b"b": b"", b"\xff": b""}, ["b", {"base64": "/w=="}]),
     ],
 )
 def test_json_shows_binary_data_in_base64(value_type, fields, expected):

@@ -2,7 +2,8 @@
 
 import pytest
 
-from gossip.store.entry import Entry, content_type_of, encode_attributes, entry_size, expiry_of, newest, replace_expiry
+from gossip.store.attributes import content_type_of, encode_attributes, expiry_of, replace_expiry
+from gossip.store.entry import Entry, entry_size, newest
 
 LESS_THEN_MORE = {
     "time": (Entry(1, 9, b"z"), Entry(2, 1, b"a")),

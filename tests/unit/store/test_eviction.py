@@ -3,15 +3,8 @@
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.entry import (
-    Entry,
-    encode_attributes,
-    expiry_of,
-    flags_of,
-    lease_flags_of,
-    replace_lease_flags,
-    version_of,
-)
+from gossip.store.attributes import encode_attributes, expiry_of, flags_of, lease_flags_of, replace_lease_flags
+from gossip.store.entry import Entry, version_of
 from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits

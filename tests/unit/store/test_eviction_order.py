@@ -4,7 +4,8 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.pubsub.broker import Broker
-from gossip.store.entry import Entry, encode_attributes, replace_last_use
+from gossip.store.attributes import encode_attributes, replace_last_use
+from gossip.store.entry import Entry
 from gossip.store.errors import StoreFull
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits

@@ -3,7 +3,8 @@
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.entry import NEVER, Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import NEVER, Entry
 from gossip.store.errors import ConditionFailed, StoreDraining, StoreFull
 from gossip.store.merge import MergeResult
 from gossip.store.store import Store

@@ -6,7 +6,8 @@ from collections.abc import Callable, Iterable
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, make_store

@@ -6,7 +6,8 @@ import itertools
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.errors import NotAnInteger, StoreDraining, StoreFull
 from gossip.store.pn_counter import COMBINE, COUNTER, CounterShard, client_key, decode_shard, shard_key_of
 from gossip.store.store import Store

@@ -3,7 +3,8 @@
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.rate_limits import NO_HITS, NodeHits, decode_hits
 from gossip.store.store import Store

@@ -8,7 +8,8 @@ from unittest.mock import MagicMock
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.key_index import KeyIndex
 from gossip.store.merge import MergeResult

@@ -4,7 +4,8 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store import merkle
-from gossip.store.entry import Entry, encode_attributes
+from gossip.store.attributes import encode_attributes
+from gossip.store.entry import Entry
 from gossip.store.time_index import ExpiryQueue
 from tests.support.fakes import NOON, make_store
 

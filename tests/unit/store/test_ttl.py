@@ -3,7 +3,8 @@
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.entry import NO_EVICT, encode_attributes, replace_expiry, version_of, write_of
+from gossip.store.attributes import NO_EVICT, encode_attributes, replace_expiry
+from gossip.store.entry import version_of, write_of
 from gossip.store.errors import OutOfRange
 from gossip.store.pn_counter import COUNTER, shard_key_of
 from gossip.store.table import StoreLimits

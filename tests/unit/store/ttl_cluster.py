@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from gossip.clock import MICROS
-from gossip.store.entry import NO_EVICT, encode_attributes, expiry_of, flags_of, replace_expiry
+from gossip.store.attributes import NO_EVICT, encode_attributes, expiry_of, flags_of, replace_expiry
 from gossip.store.errors import NotAnInteger
 from gossip.store.store import Store
 from tests.support.fakes import NOON, FakeWallClock, make_store

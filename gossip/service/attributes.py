@@ -1,0 +1,112 @@
+"""Named attributes: how a front end says when a value expires, whether it is evictable, and which type it has.
+
+The functions here return `Attributes` for the keyspace's writes. The properties of `Entry` read them.
+"""
+
+from typing import NamedTuple
+
+from gossip.clock import UnixMicros
+from gossip.store.attributes import (
+    NO_EVICT,
+    content_type_of,
+    encode_attributes,
+    expiry_of,
+    flags_of,
+    replace_expiry,
+    replace_lease_flags,
+)
+from gossip.store.entry import Entry
+from gossip.store.value_types import STRING, ValueType
+
+Attributes = bytes
+"""The encoded attributes of a value. A front end passes them on, and never looks into them."""
+
+_COLLECTION_FLAGS = 1 << 30
+"""The client flags of an evictable hash or set. With flags of 0, PERSIST at a node of release 0.5 would replace all
+attributes, including the content type."""
+
+
+class Item(NamedTuple):
+    """A value to write, with its attributes."""
+
+    value: bytes
+    attributes: Attributes
+
+    @property
+    def expires_at(self) -> UnixMicros:
+        """The value's expiry; 0 without a TTL."""
+        return expiry_of(self.attributes)
+
+    @property
+    def content_type(self) -> bytes:
+        """The value's content type; empty if it has none."""
+        return content_type_of(self.attributes)
+
+
+def make_attributes(
+    expires_at: UnixMicros = 0,
+    *,
+    evictable: bool = False,
+    flushable: bool = False,
+    value_type: ValueType = STRING,
+    content_type: bytes = b"",
+    client_flags: int = 0,
+    lease_flags: int = 0,
+) -> Attributes:
+    """Returns the attributes of a new value, which never expires if `expires_at` is 0.
+
+    An `evictable` value is a cache entry, and always `flushable`: the flush commands of Redis and memcached delete it.
+    Only a string has a `content_type` of its own, and only an evictable string has memcached's `client_flags`.
+    """
+    if value_type is not STRING:
+        content_type, client_flags = value_type.content_type, _COLLECTION_FLAGS
+    if evictable:
+        encoded = encode_attributes(expires_at, content_type, client_flags)
+    else:
+        encoded = encode_attributes(expires_at, content_type) + (NO_EVICT if flushable else b"")
+    return replace_lease_flags(encoded, lease_flags) if lease_flags else encoded
+
+
+def volatile_attributes(expires_at: UnixMicros, value_type: ValueType = STRING) -> Attributes:
+    """Returns the attributes of a value that is evictable only if it has a TTL, as under Redis' `volatile-lru`."""
+    return make_attributes(expires_at, evictable=expires_at > 0, flushable=True, value_type=value_type)
+
+
+def attributes_like(
+    entry: Entry, expires_at: UnixMicros, *, flushable: bool = False, lease_flags: int = 0
+) -> Attributes:
+    """Returns the attributes for a new value that has the type of `entry`, and is evicted and flushed like it.
+
+    Attributes that describe the history of the entry's key are left behind.
+    """
+    return make_attributes(
+        expires_at,
+        evictable=entry.is_evictable,
+        flushable=flushable or entry.is_flushable,
+        content_type=entry.content_type,
+        client_flags=entry.client_flags,
+        lease_flags=lease_flags,
+    )
+
+
+def with_expiry(entry: Entry, expires_at: UnixMicros) -> Attributes:
+    """Returns an entry's attributes with another expiry; 0 removes the TTL."""
+    return replace_expiry(entry.attributes, expires_at)
+
+
+def with_volatile_expiry(entry: Entry, expires_at: UnixMicros) -> Attributes:
+    """Returns an entry's attributes with another expiry, and keeps a value from `volatile_attributes` volatile.
+
+    Such a value becomes evictable when it gains a TTL, and is never evicted once it loses its TTL.
+    """
+    attributes, value_type = entry.attributes, entry.value_type
+    if value_type is STRING:
+        changes_eviction = attributes == NO_EVICT or (flags_of(attributes) == 0 and not expires_at)
+    else:
+        changes_eviction = not (entry.is_evictable and expires_at)
+    return volatile_attributes(expires_at, value_type) if changes_eviction else replace_expiry(attributes, expires_at)
+
+
+def with_lease_flags(entry: Entry, lease_flags: int) -> Attributes:
+    """Returns an entry's attributes with other lease flags."""
+    return replace_lease_flags(entry.attributes, lease_flags)

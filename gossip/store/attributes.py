@@ -1,0 +1,303 @@
+"""The codec for an entry's attributes, such as its expiry and its content type.
+
+Each attribute is a tag (1 byte), a length (2 bytes, big-endian) and the content. Front ends never see these bytes: they
+read the named properties of `Entry`, and write with `gossip.service.attributes`.
+
+- *Client flags*: the 32 bits that a memcached client stores with a value. Exactly the cache entries have them.
+- *Lease flags*: the bits by which memcached clients agree which of them recomputes a stale or missing value.
+
+Invariants:
+
+- Bytes order copies: between copies of one write, the greater attribute bytes win a merge. So a change that must
+  spread without a revision makes the bytes greater.
+- Releases mix: unknown attributes are passed on, and truncated ones are ignored.
+"""
+
+import struct
+from collections.abc import Iterable, Iterator
+
+from gossip.clock import UnixMicros
+
+MAX_ATTRIBUTES_BYTES = 65_535
+MAX_ATTRIBUTES = 16
+"""Maximum number of attributes decoded per entry. The rest are ignored, as decoding thousands would stall the store."""
+
+# The tags, each with its content.
+_EXPIRY = 1  # the expiry (8 bytes)
+_CONTENT_TYPE = 2  # the HTTP content type
+_SHADOWED_EXPIRY = 3  # the shadowed expiry (8 bytes)
+_CACHE = 4  # the client flags (4 bytes), then the last use (8 bytes) unless it is the time of the write
+_VERSION = 5  # a mask that is XORed into the version that clients see (8 bytes), then the lease flags (1 byte)
+_NO_EVICT = 6  # no content; see `NO_EVICT`
+_REVISION = 7  # the revision number (4 bytes)
+_REBASES = 8  # no content; see `REBASES`
+
+_ATTRIBUTE = struct.Struct(">BH")
+"""The header of an attribute: (tag, length of the content)."""
+_MICROS = struct.Struct(">Q")
+_FLAGS = struct.Struct(">I")
+_MASK_AND_LEASE_FLAGS = struct.Struct(">QB")
+_REVISION_NUMBER = struct.Struct(">I")
+_LEADING_EXPIRY = struct.Struct(">3sQ")
+"""(header, expiry). Writers put the expiry first, so that it decodes without a search."""
+_EXPIRY_AND_FLAGS = struct.Struct(">3sQ3s4x")
+"""The attributes that SETEX writes, as (header of the expiry, expiry, header of the client flags)."""
+_EXPIRY_AND_FLAGS_BYTES = _EXPIRY_AND_FLAGS.size
+EXPIRY_BYTES = _LEADING_EXPIRY.size
+"""The length in bytes of an encoded expiry attribute, with its header."""
+_FLAGS_BYTES = _ATTRIBUTE.size + _FLAGS.size
+"""The length in bytes of the encoded client flags, with their header."""
+_REVISION_HEAD = _ATTRIBUTE.pack(_REVISION, _REVISION_NUMBER.size)
+_EXPIRY_HEAD = _ATTRIBUTE.pack(_EXPIRY, _MICROS.size)
+_SHADOWED_HEAD = _ATTRIBUTE.pack(_SHADOWED_EXPIRY, _MICROS.size)
+_CACHE_SIZES = _FLAGS.size, _FLAGS.size + _MICROS.size
+_CACHE_HEADS = _FLAGS_HEAD, _FLAGS_AND_USE_HEAD = tuple(_ATTRIBUTE.pack(_CACHE, size) for size in _CACHE_SIZES)
+_FLAGS_HEAD_AT_END = slice(-_FLAGS_BYTES, -_FLAGS.size)
+"""Selects the header of the client flags, if they are the last attribute."""
+
+NO_EVICT = _ATTRIBUTE.pack(_NO_EVICT, 0)
+"""Attributes of a value that a Redis client wrote without a TTL. A flush deletes the value, but it is never evicted."""
+REBASES = _ATTRIBUTE.pack(_REBASES, 0)
+"""An attribute of a shard whose node keeps its increments when the counter's TTL changes. Nodes of releases up to 0.5
+discard their increments then."""
+
+
+# Expiry and content type
+
+
+def encode_attributes(expiry: UnixMicros = 0, content_type: bytes = b"", flags: int | None = None) -> bytes:
+    """Encodes an expiry (0 for none) and a content type. With `flags`, the client flags, the entry is a cache entry."""
+    encoded = _EXPIRY_HEAD + _MICROS.pack(expiry) if expiry else b""
+    if content_type:
+        encoded += _ATTRIBUTE.pack(_CONTENT_TYPE, len(content_type)) + content_type
+    return encoded if flags is None else encoded + _FLAGS_HEAD + _FLAGS.pack(flags)
+
+
+def expiry_of(attributes: bytes) -> UnixMicros:
+    """Returns the expiry; 0 if there is none."""
+    if len(attributes) < EXPIRY_BYTES:
+        return 0
+    head, expiry = _LEADING_EXPIRY.unpack_from(attributes)
+    return expiry if head == _EXPIRY_HEAD else _find_expiry(attributes)
+
+
+def _find_expiry(attributes: bytes) -> UnixMicros:
+    return int.from_bytes(_find(attributes, _EXPIRY, _MICROS.size), "big") if _EXPIRY_HEAD in attributes else 0
+
+
+def replace_expiry(attributes: bytes, expiry: UnixMicros) -> bytes:
+    """Returns the attributes with a new expiry; 0 removes the TTL."""
+    others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag != _EXPIRY]
+    return encode_attributes(expiry) + _join(others)
+
+
+def content_type_of(attributes: bytes) -> bytes:
+    """Returns the content type that the value was written with; empty if there was none."""
+    return _find(attributes, _CONTENT_TYPE)
+
+
+# Eviction and flushes
+
+
+def flags_of(attributes: bytes) -> int | None:
+    """Returns the client flags of a cache entry; None for other entries."""
+    content = _cache_content(attributes)
+    return int(_FLAGS.unpack_from(content)[0]) if content else None
+
+
+def has_no_evict(attributes: bytes) -> bool:
+    """Returns whether the attributes include `NO_EVICT`."""
+    return attributes == NO_EVICT or (
+        NO_EVICT in attributes and any(tag == _NO_EVICT for tag, _ in _decode_attributes(attributes))
+    )
+
+
+def is_flushable(attributes: bytes) -> bool:
+    """Returns whether a memcached or Redis client wrote the value, so that their flush commands delete it."""
+    return attributes == NO_EVICT or any(tag in (_CACHE, _NO_EVICT) for tag, _ in _decode_attributes(attributes))
+
+
+def is_renewable(attributes: bytes) -> bool:
+    """Returns whether any node may prolong the entry's life without a new write: by a longer TTL, or a promotion."""
+    return expiry_of(attributes) > 0 or flags_of(attributes) is not None
+
+
+def last_use_of(attributes: bytes, stamp: UnixMicros) -> UnixMicros:
+    """Returns the last use of a cache entry that was written at `stamp`; 0 for other entries."""
+    start = EXPIRY_BYTES if attributes.startswith(_EXPIRY_HEAD) else 0
+    length = len(attributes) - start
+    if not length:  # only an expiry
+        return 0
+    if length == _FLAGS_BYTES and attributes.startswith(_FLAGS_HEAD, start):
+        return stamp
+    content = _cache_content(attributes)
+    if len(content) <= _FLAGS.size:
+        return stamp if content else 0
+    return int.from_bytes(content[_FLAGS.size :], "big")
+
+
+def new_cache_entry_expiry(attributes: bytes) -> UnixMicros:
+    """Returns the expiry if the attributes are only an expiry and client flags, as after SETEX; otherwise 0."""
+    if len(attributes) != _EXPIRY_AND_FLAGS_BYTES:
+        return 0
+    expiry_head, expiry, cache_head = _EXPIRY_AND_FLAGS.unpack(attributes)
+    return expiry if expiry_head == _EXPIRY_HEAD and cache_head == _FLAGS_HEAD else 0
+
+
+def replace_last_use(attributes: bytes, time: UnixMicros) -> bytes:
+    """Returns a cache entry's attributes with `time` as the last use. Those of other entries stay as they are.
+
+    Attributes with a later last use are greater.
+    """
+    if len(attributes) == _FLAGS_BYTES and attributes.startswith(_FLAGS_HEAD):  # fast path: only client flags
+        return _FLAGS_AND_USE_HEAD + attributes[-_FLAGS.size :] + _MICROS.pack(time)
+    renewed = b""
+    for tag, content in _decode_attributes(attributes):
+        if tag == _CACHE and len(content) in _CACHE_SIZES:
+            content = content[: _FLAGS.size] + _MICROS.pack(time)
+        renewed += _ATTRIBUTE.pack(tag, len(content)) + content
+    return renewed
+
+
+def _cache_content(attributes: bytes) -> bytes:
+    """Returns a cache entry's client flags and optional last use; empty for other entries."""
+    start = EXPIRY_BYTES if attributes.startswith(_EXPIRY_HEAD) else 0
+    left = len(attributes) - start
+    if not left or attributes == NO_EVICT:
+        return b""
+    if attributes.startswith(_CACHE_HEADS, start) and left == _ATTRIBUTE.size + attributes[start + _ATTRIBUTE.size - 1]:
+        return attributes[start + _ATTRIBUTE.size :]
+    return _find(attributes, _CACHE, *_CACHE_SIZES)
+
+
+# Lease flags and versions
+
+
+def lease_flags_of(attributes: bytes) -> int:
+    """Returns the lease flags; 0 if none are set."""
+    _, lease_flags = version_mask_and_lease_flags(attributes)
+    return lease_flags
+
+
+def replace_lease_flags(attributes: bytes, lease_flags: int) -> bytes:
+    """Returns the attributes with new lease flags. Setting another bit makes the attributes greater."""
+    mask, _ = version_mask_and_lease_flags(attributes)
+    others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag not in (_EXPIRY, _VERSION)]
+    # This attribute's tag is greater than that of the client flags, so putting it first makes the bytes greater.
+    if mask or lease_flags:
+        others.insert(0, (_VERSION, _MASK_AND_LEASE_FLAGS.pack(mask, lease_flags)))
+    return encode_attributes(expiry_of(attributes)) + _join(others)
+
+
+def version_mask_and_lease_flags(attributes: bytes) -> tuple[int, int]:
+    """Returns (the mask for the version that clients see, lease flags); (0, 0) if the entry has neither.
+
+    Only nodes of release 0.5 set the mask. Their TTL changes give a value a new timestamp, from which its version is
+    computed, and the mask cancels out that change.
+    """
+    if len(attributes) < _ATTRIBUTE.size + _MASK_AND_LEASE_FLAGS.size:
+        return 0, 0
+    content = _find(attributes, _VERSION, _MASK_AND_LEASE_FLAGS.size)
+    return (int.from_bytes(content[:-1], "big"), content[-1]) if content else (0, 0)
+
+
+# Attributes that the store adds
+
+
+def encode_revision(number: int) -> bytes:
+    """Returns the attribute that holds a revision number."""
+    return _REVISION_HEAD + _REVISION_NUMBER.pack(number)
+
+
+def has_revision(attributes: bytes) -> bool:
+    """Returns whether the attributes include a revision number, even if it is 0."""
+    return _REVISION_HEAD in attributes and bool(_find(attributes, _REVISION, _REVISION_NUMBER.size))
+
+
+def revision_of(attributes: bytes) -> int:
+    """Returns the revision number; 0 if there is none."""
+    if _REVISION_HEAD not in attributes:
+        return 0
+    return int.from_bytes(_find(attributes, _REVISION, _REVISION_NUMBER.size), "big")
+
+
+def has_rebases(attributes: bytes) -> bool:
+    """Returns whether a shard's attributes include `REBASES`."""
+    if REBASES not in attributes:
+        return False
+    return attributes in (REBASES, NO_EVICT + REBASES) or any(
+        tag == _REBASES for tag, _ in _decode_attributes(attributes)
+    )
+
+
+def shadowed_expiry_of(attributes: bytes) -> UnixMicros:
+    """Returns the shadowed expiry; 0 if there is none."""
+    if _SHADOWED_HEAD not in attributes:
+        return 0
+    return int.from_bytes(_find(attributes, _SHADOWED_EXPIRY, _MICROS.size), "big")
+
+
+def replace_shadowed_expiry(attributes: bytes, expiry: UnixMicros) -> bytes:
+    """Returns the attributes with this shadowed expiry at their end. Drops malformed attributes."""
+    others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag != _SHADOWED_EXPIRY]
+    return _join(others) + _SHADOWED_HEAD + _MICROS.pack(expiry)
+
+
+def inherits_nothing(attributes: bytes, old: bytes) -> bool:
+    """Returns True if the bytes alone show that a value expires no earlier than the `old` one that it overwrites.
+
+    The new entry then needs no shadowed expiry. False means that `inherit_expiry` must decide.
+    """
+    if attributes == NO_EVICT:  # these attributes have no TTL, so the overwritten value can't expire later
+        return True
+    if len(attributes) != len(old) or old > attributes:
+        return False
+    # The new bytes are at least as great as the old ones, and an expiry is encoded first. So the new expiry is no
+    # earlier if both have the same layout: only an expiry, or client flags at the end.
+    return len(attributes) == EXPIRY_BYTES or attributes[_FLAGS_HEAD_AT_END] == old[_FLAGS_HEAD_AT_END] == _FLAGS_HEAD
+
+
+def split_attributes(attributes: bytes) -> tuple[bytes, bytes]:
+    """Splits attributes into (those that clients control, the revision number and the shadowed expiry)."""
+    if _REVISION_HEAD not in attributes and _SHADOWED_HEAD not in attributes:
+        return attributes, b""
+    controlled = history = b""
+    for tag, content in _decode_attributes(attributes):
+        if tag in (_REVISION, _SHADOWED_EXPIRY):
+            history += _ATTRIBUTE.pack(tag, len(content)) + content
+        else:
+            controlled += _ATTRIBUTE.pack(tag, len(content)) + content
+    return controlled, history
+
+
+# The list of attributes
+
+
+def _find(attributes: bytes, tag: int, *sizes: int) -> bytes:
+    """Returns the content of the first attribute with this tag, and one of `sizes` if given; empty if absent."""
+    at, end = 0, len(attributes)
+    for _ in range(MAX_ATTRIBUTES):
+        start = at + _ATTRIBUTE.size
+        if start > end:
+            break
+        found_tag, length = _ATTRIBUTE.unpack_from(attributes, at)
+        at = start + length
+        if found_tag == tag and at <= end and (not sizes or length in sizes):
+            return attributes[start:at]
+    return b""
+
+
+def _decode_attributes(attributes: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yields (tag, content) for up to `MAX_ATTRIBUTES` encoded attributes. A truncated attribute is ignored."""
+    at = 0
+    for _ in range(MAX_ATTRIBUTES):
+        if len(attributes) - at < _ATTRIBUTE.size:
+            return
+        tag, length = _ATTRIBUTE.unpack_from(attributes, at)
+        at += _ATTRIBUTE.size + length
+        if at <= len(attributes):
+            yield tag, attributes[at - length : at]
+
+
+def _join(attributes: Iterable[tuple[int, bytes]]) -> bytes:
+    return b"".join(_ATTRIBUTE.pack(tag, len(content)) + content for tag, content in attributes)
