@@ -64,6 +64,10 @@ class HybridClock:
         self.latest = max(self.wall(), self.latest + 1)
         return self.latest
 
+    def set_back(self, micros: int) -> None:
+        """Lowers the latest timestamp after a backward step of the wall clock. The caller restamps the entries."""
+        self.latest -= micros
+
     def observe(self, time: UnixMicros) -> None:
         """Records a timestamp from another node, so that every timestamp issued here afterwards is greater."""
         if time > self.latest:

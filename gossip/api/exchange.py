@@ -94,7 +94,7 @@ def answer_peer(services: ApiServices, request: Request) -> Response:
         text = "this node belongs to another cluster" if isinstance(fault, OtherCluster) else str(fault)
         raise HttpError(_status(fault), text, headers) from None
     del body  # frees the request body before waiting for the response's memory budget
-    request.reserve_memory(len(response.body[0]))
+    request.acquire_memory(len(response.body[0]))
     return response
 
 

@@ -102,7 +102,7 @@ def evaluate_flag(services: ApiServices, request: Request) -> Response:
             return _json_response(404, {"key": name, "errorCode": "FLAG_NOT_FOUND", "errorDetails": details})
         if not request.may_block:
             return _json_response(200, _evaluate(key, entry))
-        request.reserve_memory(max_json_bytes(entries=[(key, entry)]))
+        request.acquire_memory(max_json_bytes(entries=[(key, entry)]))
         with _evaluation_lock:
             return _json_response(200, _evaluate(key, entry))
     except _EvaluationError as failure:

@@ -84,7 +84,7 @@ def _lines(request: Request, found: Sequence[tuple[bytes, Entry]]) -> list[bytes
 
 
 def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None:
-    """Moves the request to a worker thread and reserves memory, if the entries have large hashes or sets to convert.
+    """Moves the request to a worker thread and acquires memory, if the entries have large hashes or sets to convert.
 
     Raises HttpError 422 if they are too large for one response.
     """
@@ -93,7 +93,7 @@ def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None
         raise HttpError(422, "the hashes and sets are too large for one response; read fewer keys at once")
     if size > SMALL_BODY_BYTES:
         require_worker()
-        request.reserve_memory(size)
+        request.acquire_memory(size)
 
 
 def _read_json(keyspace: Keyspace, request: Request, keys: tuple[bytes, ...]) -> Response:
@@ -159,8 +159,8 @@ def write_many(services: ApiServices, request: Request) -> Response:
     if not 1 <= len(items) <= MAX_ITEMS:
         raise HttpError(413 if items else 422, f"write 1 to {MAX_ITEMS} keys in one request, not {len(items)}")
     created = write.run(lambda keyspace: keyspace.put_all(items, condition), items)
-    # Release the memory reserved for the request body: the values are stored, and the wait for acks may be long.
-    request.reserve_memory(0)
+    # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
+    request.acquire_memory(0)
     return write.respond(json_response({"created": created, "overwritten": len(items) - created}))
 
 
@@ -214,8 +214,8 @@ def _write(
     attributes = parse_attributes(store, parameters, content_type)
     entry, created = write.run(lambda keyspace: keyspace.put(key, value, attributes, condition), (key,))
     if write.wait:
-        # Release the memory reserved for the request body: the value is stored, and the wait for acks may be long.
-        request.reserve_memory(0)
+        # Release the memory acquired for the request body: the value is stored, and the wait for acks may be long.
+        request.acquire_memory(0)
     return write.respond(Response(201 if created else 204, headers=(("ETag", etag(entry)),)))
 
 

@@ -25,6 +25,7 @@ def open_peer_port(settings: Settings, services: ApiServices, credentials: Crede
         route=Router(PEER_ROUTES, services),
         limits=PEER_LIMITS,
         tls=tls,
+        before_serving=services.before_serving,
     )
     return open_servers(settings.peer_host, settings.peer_port, make, name="PEER_PORT")
 
@@ -33,7 +34,9 @@ def open_health_port(settings: Settings, services: ApiServices) -> list[HttpServ
     """Opens HEALTH_PORT for kubelet probes and Prometheus. Returns no servers if there is no separate health port."""
     if not settings.opens_health_port:
         return []
-    make = partial(HttpServer, route=Router(HEALTH_ROUTES, services), limits=PEER_LIMITS)
+    make = partial(
+        HttpServer, route=Router(HEALTH_ROUTES, services), limits=PEER_LIMITS, before_serving=services.before_serving
+    )
     return open_servers(settings.peer_host, settings.health_port, make, name="HEALTH_PORT")
 
 
@@ -48,6 +51,7 @@ def open_client_port(settings: Settings, services: ApiServices, credentials: Cre
         limits=client_limits(settings),
         requests=services.metrics.requests,
         connection_class=LoggedConnection if settings.access_log else Connection,
+        before_serving=services.before_serving,
     )
     return open_servers(
         settings.client_host,

@@ -132,8 +132,8 @@ def import_records(services: ApiServices, request: Request) -> Response:
         if record.is_counter and record.item.value.startswith(b"-"):
             with suppress(WriteRefused):
                 keyspace.add(record.key, 0)
-    # Release the memory reserved for the request body: the values are stored, and the wait for acks may be long.
-    request.reserve_memory(0)
+    # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
+    request.acquire_memory(0)
     return write.respond(json_response({"imported": len(live), "expired": len(records) - len(live)}))
 
 

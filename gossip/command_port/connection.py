@@ -100,10 +100,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._keyspace = self._executor.admit(NONE)
         """The local replica, for the handlers of the commands that the executor has admitted."""
         self._budget = server.memory_budgets.for_client(address)
-        self._reserved = 0
-        """Bytes that the current command has reserved in the server's memory budget for large requests."""
-        self._reserved_until_acked = 0
-        """Bytes that a large command, which has run, keeps reserved until the client's next wait for acks ends."""
+        self._acquired = 0
+        """Bytes that the current command has acquired from the server's memory budget for large requests."""
+        self._acquired_until_acked = 0
+        """Bytes that a large command, which has run, keeps until the client's next wait for acks ends."""
         self._call = Call(0.0)
         """The current command's label, keys and start time, for metrics and the access log."""
         self._blocking_step: Callable[[], None] | None = None
@@ -301,8 +301,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._release_acked_input()
         self._parser.close()
         self._executor.close()
-        # Breaks reference cycles, which would never be collected once the store has called `gc.freeze`.
-        self._blocking_step, self._account.disconnect = None, lambda: None
+        # Breaks a reference cycle, which would never be collected once the store has called `gc.freeze`.
+        self._blocking_step = None
 
     def _send_overloaded(self, message: str) -> None:
         self._is_closing = True
@@ -359,25 +359,25 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             if self._replies.held:
                 self._replies.input_bytes += len(packet)
 
-    def _reserve_input(self, size: int) -> None:
-        """Blocks until `size` bytes are reserved for a large command in the memory budget that clients share."""
+    def _acquire_input(self, size: int) -> None:
+        """Blocks until `size` bytes are acquired for a large command from the memory budget that clients share."""
         self._release_acked_input()  # waiting for memory while holding some could deadlock
         try:
             self._budget.acquire(size, self.server.limits.request_seconds)
         except Overloaded as error:
             self._fail(ProtocolError(str(error), 503))
         else:
-            self._reserved, self._command_deadline = size, 0.0
+            self._acquired, self._command_deadline = size, 0.0
 
     def _release_input(self) -> None:
-        if self._reserved:
-            self._budget.release(self._reserved)
-            self._reserved = 0
+        if self._acquired:
+            self._budget.release(self._acquired)
+            self._acquired = 0
 
     def _release_acked_input(self) -> None:
-        if self._reserved_until_acked:
-            self._budget.release(self._reserved_until_acked)
-            self._reserved_until_acked = 0
+        if self._acquired_until_acked:
+            self._budget.release(self._acquired_until_acked)
+            self._acquired_until_acked = 0
 
     # Running
 
@@ -449,7 +449,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         if request is None:
             return False
         if isinstance(request, NeedsMemory):
-            self._block(partial(self._reserve_input, request.bytes))
+            self._block(partial(self._acquire_input, request.bytes))
             return True
         self._call, self._command_deadline = Call(now), 0.0
         if self._is_shedding and self._shed(request):
@@ -485,9 +485,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._before_reply()
         chunks, status = self._encode(reply)
         self._replies.add(chunks, self._call, status)
-        if self._reserved and self._replies.held:
-            self._reserved_until_acked, self._reserved = self._reserved, 0
-        elif self._reserved:
+        if self._acquired and self._replies.held:
+            self._acquired_until_acked, self._acquired = self._acquired, 0
+        elif self._acquired:
             self._release_input()
 
     def _block(self, step: Callable[[], None]) -> None:
@@ -575,7 +575,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         parser, account = self._parser, self._account
         private = self._replies.private_bytes + self._session_bytes()
         if self._has_input or parser.is_within_command:
-            private += parser.unread_bytes + max(0, parser.command_bytes - self._reserved)
+            private += parser.unread_bytes + max(0, parser.command_bytes - self._acquired)
         if private != account.private_bytes:
             account.set_private(private)
         if account.size:
@@ -594,9 +594,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     def _set_deadlines(self) -> None:
         """Starts or clears the timeouts for a partly received command, and for a client that does not read."""
         # The timeout for a partly received command does not run while this node causes the delay: a reply waits for
-        # acks, or input waits to be parsed. Unparsed input does time out if it has reserved part of the server's memory
+        # acks, or input waits to be parsed. Unparsed input does time out if it has acquired part of the server's memory
         # budget for large requests, which other clients may need.
-        is_waiting_for_node = self._replies.held or (self._has_input and not self._reserved)
+        is_waiting_for_node = self._replies.held or (self._has_input and not self._acquired)
         if not self._parser.is_within_command or is_waiting_for_node or self._is_closing:
             self._command_deadline = 0.0
         elif not self._command_deadline:

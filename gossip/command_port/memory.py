@@ -23,7 +23,7 @@ MAX_REPLY_BYTES = 64 * MIB
 _QUEUE_SLACK_BYTES = 3 * MIB
 """Bytes by which the limit for all clients' queued replies exceeds that for one client, to allow for overhead and for
 other clients' small replies."""
-_RESERVE_BYTES = 7 * MIB
+_READERS_BYTES = 7 * MIB
 """Bytes of the clients' shared memory limit that are kept for clients that read their replies. Replies queued for
 clients that pipeline without reading never take these bytes."""
 
@@ -43,7 +43,7 @@ class ClientMemory:
         self.max_queued_bytes = self.max_reply_bytes + _QUEUE_SLACK_BYTES
         """While the buffers of all clients together take fewer bytes than this, replies are queued even for clients
         that send commands without reading."""
-        self.max_bytes = self.max_queued_bytes + _RESERVE_BYTES
+        self.max_bytes = self.max_queued_bytes + _READERS_BYTES
         """When the buffered input and replies of all clients together take more bytes than this, the client that uses
         the most is disconnected."""
         self.total = 0
@@ -70,14 +70,14 @@ class ClientMemory:
 
     def evict(self, account: "Account") -> None:
         """Disconnects the client of an account for holding too much memory, and logs and counts the eviction."""
-        size = account.size
+        size, disconnect = account.size, account.disconnect
         if account.close():
             self._evictions.add()
             log.warning(
                 "client disconnected, because all clients together held too much memory, and this one the most",
                 extra={"bytes": size, "limit": self.max_bytes},
             )
-            account.disconnect()
+            disconnect()
 
 
 class Account:
@@ -141,7 +141,7 @@ class Account:
         """Disconnects clients that hold more memory than this client. Returns whether its replies can now be queued."""
         return self._memory.evict_larger(self, 1, self._memory.max_queued_bytes) and self.may_queue
 
-    def reserve(self, size: int) -> bool:
+    def charge(self, size: int) -> bool:
         """Charges `size` more bytes to this client alone, and returns whether they fit the limit for all clients.
 
         If needed, disconnects clients that hold more memory.
@@ -167,4 +167,5 @@ class Account:
             self._memory.total -= self.private_bytes
             self.private_bytes = 0
             self._memory.accounts.discard(self)
+            self.disconnect = lambda: None  # breaks a cycle that would never be collected after `gc.freeze`
         return was_open

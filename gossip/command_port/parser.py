@@ -37,7 +37,7 @@ class ForeignProtocol(Exception):
 
 
 class NeedsMemory(NamedTuple):
-    """Yielded by a parser within a large command: the connection must reserve `bytes` of memory before parsing on."""
+    """Yielded by a parser within a large command: the connection must acquire `bytes` of memory before parsing on."""
 
     bytes: int
 

@@ -56,6 +56,7 @@ class Port(NamedTuple):
 
 def open_command_port(
     settings: Settings,
+    services: Services,
     name: str,
     port: int | None,
     requests: RequestMetrics,
@@ -74,8 +75,7 @@ def open_command_port(
         limits=command_port_limits(settings),
         requests=requests,
         connection_class=connection_class,
+        before_serving=services.before_serving,
     )
-    servers = open_servers(settings.client_host, port, make, "client_host" not in settings.explicit, name=name)
-    for server in servers:
-        server.memory_budgets = client_servers[0].memory_budgets
-    return servers
+    lenient, budgets = "client_host" not in settings.explicit, client_servers[0].memory_budgets
+    return open_servers(settings.client_host, port, make, lenient, name=name, memory_budgets=budgets)

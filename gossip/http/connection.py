@@ -230,7 +230,7 @@ class Connection(PipelinedConnection):
             self.partial = None
         may_continue = request is not None and request.head.framing.keep_alive and not request.has_unread_body
         self.lingering = close or not may_continue or self.server.stopping
-        # Shrink the request's memory reservation to the response's size now, because the client may read slowly.
+        # Keep only as much of the memory budget as the response takes, because the client may read slowly.
         self.reader.release_memory(keep=sum(map(len, response.body)))
         # An HTTP/1.0 client assumes that the connection closes, unless the response says otherwise.
         kept_open = "keep-alive" if request and request.head.minor == 0 else ""

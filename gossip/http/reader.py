@@ -85,12 +85,12 @@ class Reader:
     """Reads request heads and bodies from a connection."""
 
     def __init__(self, connection: socket.socket, limits: Limits, budget: MemoryBudget | None = None) -> None:
-        """Creates a reader that reserves memory for large bodies from `budget`, or else from a budget of its own."""
+        """Creates a reader that acquires memory for large bodies from `budget`, or else from a budget of its own."""
         self._socket = connection
         self._limits = limits
         self.budget = budget or MemoryBudget(limits.large_bytes)
-        self._reserved = 0
-        """Bytes of the server's memory budget for large bodies that the current request has reserved."""
+        self._acquired = 0
+        """Bytes of the server's memory budget for large bodies that the current request has acquired."""
         self._buffer = b""
         self._position = 0
         """The offset of the first unread byte in the buffer of received bytes."""
@@ -239,8 +239,8 @@ class Reader:
             raise HttpError(400, "a line of the chunked body ends with a bare CR or LF", close=True)
         return line
 
-    def reserve_memory(self, count: int) -> None:
-        """Replaces the current request's reservation in the memory budget by one of `count` bytes.
+    def acquire_memory(self, count: int) -> None:
+        """Replaces the current request's share of the memory budget by one of `count` bytes.
 
         Raises HttpError 503 if the memory does not become free in time. The time limit for the body starts after this
         wait.
@@ -254,13 +254,13 @@ class Reader:
                 self.budget.acquire(count, self._limits.request_seconds)
             except Overloaded as error:
                 raise HttpError(503, str(error), (("Retry-After", "1"),), close=True) from None
-            self._reserved = count
+            self._acquired = count
 
     def release_memory(self, keep: int = 0) -> None:
-        """Returns the current request's reservation to the memory budget, except for `keep` bytes."""
-        if self._reserved > keep:
-            self.budget.release(self._reserved - keep)
-            self._reserved = keep
+        """Returns the current request's share to the memory budget, except for `keep` bytes."""
+        if self._acquired > keep:
+            self.budget.release(self._acquired - keep)
+            self._acquired = keep
 
     def restart_in_thread(self) -> NoReturn:
         """Rewinds to the start of the current request and raises NeedsThread, so that a worker thread serves it."""

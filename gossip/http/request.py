@@ -2,7 +2,7 @@
 
 - Lazy bodies: a large body is received only when the endpoint asks for it, so an endpoint can refuse a request from its
   headers alone.
-- Bounded memory: large bodies and large responses are reserved from the server's memory budget first.
+- Bounded memory: large bodies and large responses are acquired from the server's memory budget first.
 """
 
 from collections.abc import Callable
@@ -82,8 +82,8 @@ class Request:
         """
         return self._reader is not None and self._reader.may_block
 
-    def reserve_memory(self, count: int) -> None:
-        """Replaces the body's reservation in the memory budget by `count` bytes for the response. Raises HttpError 503.
+    def acquire_memory(self, count: int) -> None:
+        """Replaces the body's share of the memory budget by `count` bytes for the response. Raises HttpError 503.
 
         The method frees the request body, so read the body first. It does nothing on the event loop, which must not
         wait.
@@ -91,10 +91,10 @@ class Request:
         if self._reader and self._reader.may_block:
             if self._body:
                 self._body = b""
-            self._reader.reserve_memory(count)
+            self._reader.acquire_memory(count)
 
     def read_within_budget(self, read: Callable[[], T], size: Callable[[T], int]) -> T:
-        """Returns the result of `read`, after reserving memory for a response that contains it. Raises HttpError 503.
+        """Returns the result of `read`, after acquiring memory for a response that contains it. Raises HttpError 503.
 
         `size` returns an upper bound in bytes for the response that contains a given value. A large value is dropped
         while the request waits for memory, and `read` is then called again.
@@ -103,7 +103,7 @@ class Request:
         length = size(content)
         if length > SMALL_BODY_BYTES:
             del content
-            self.reserve_memory(length)
+            self.acquire_memory(length)
             content = read()
         return content
 
@@ -124,7 +124,7 @@ class Request:
             raise HttpError(
                 411, "the length of the body is missing; send Content-Length, or use chunked encoding", close=True
             )
-        reader.reserve_memory(limit.bytes if framing.length is None else framing.length)
+        reader.acquire_memory(limit.bytes if framing.length is None else framing.length)
         if framing.expects_continue and framing.length != 0 and not reader.has_unread_bytes:
             self._send_continue()
         if framing.length is None:

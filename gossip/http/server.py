@@ -12,7 +12,7 @@ from gossip.http.connection import Connection
 from gossip.http.request import Router
 from gossip.http.request_cache import RequestCache
 from gossip.metrics import RequestMetrics
-from gossip.net.limits import Limits
+from gossip.net.limits import Limits, MemoryBudgets
 from gossip.net.server import ConnectionClass, Server
 from gossip.net.tls import ServerTls
 
@@ -30,15 +30,17 @@ class HttpServer(Server, ThreadingHTTPServer):
         connection_class: ConnectionClass = Connection,
         tls: ServerTls | None = None,
         route_version: Callable[[], object] = lambda: None,
+        memory_budgets: MemoryBudgets | None = None,
+        before_serving: Callable[[], object] = lambda: None,
     ) -> None:
         """Binds the socket and listens. Raises OSError.
 
-        `requests` counts the responses. `route_version` returns the state that `route` depends on besides the request
-        head; the request cache is cleared when that state changes.
+        `route_version` returns the state that `route` depends on besides the request head; the request cache is cleared
+        when that state changes. `Server` explains the other arguments.
         """
         self.route = route
         self.request_cache = RequestCache(route_version)
-        super().__init__(host, port, limits, connection_class, requests, tls)
+        super().__init__(host, port, limits, connection_class, requests, tls, memory_budgets, before_serving)
 
     def service_actions(self) -> None:
         """Drops outdated routes from the request cache. The event loop calls this method about twice a second."""

@@ -213,5 +213,5 @@ def open_memcached_port(
     connection_class = partial(MemcachedConnection, port, Outcomes())
     requests = services.metrics.commands
     return open_command_port(
-        settings, "MEMCACHED_PORT", settings.memcached_port, requests, connection_class, client_servers
+        settings, services, "MEMCACHED_PORT", settings.memcached_port, requests, connection_class, client_servers
     )

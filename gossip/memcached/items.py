@@ -90,6 +90,10 @@ class Outcomes:
         self.at_reset: Mapping[str, int] = {}
         """The counts at the last `stats reset`, which `stats` subtracts. The Prometheus metrics are never reset."""
 
+    def reset(self, counts: Mapping[str, int]) -> None:
+        """Makes `stats` count from these values on."""
+        self.at_reset = counts
+
 
 class Items:
     """The map as one memcached client sees it.

@@ -27,7 +27,7 @@ _MAX_LINE_BYTES = 2048
 _MAX_READ_BYTES = 32 * 1024 * 1024
 """The most bytes in the line of a multi-key read. Some libraries ask for 100,000 keys at once."""
 _LONG_LINE_BYTES = 1024 * 1024
-"""Bytes of memory reserved for the command line of a multi-key read once it exceeds 64 KiB. Nearly all such lines
+"""Bytes of memory acquired for the command line of a multi-key read once it exceeds 64 KiB. Nearly all such lines
 fit."""
 _MAX_LOGIN_BYTES = 1024
 
@@ -69,7 +69,7 @@ class Line(NamedTuple):
     is_noreply: bool = False
     """Whether the line ends with `noreply`, so that no reply must be sent, not even an error."""
     names_internal_key: bool = False
-    """Whether a key begins with a zero byte, which is reserved for internal entries."""
+    """Whether a key begins with a zero byte, which marks an internal key."""
     batches: Callable[[], Iterator["Line"]] | None = None
     """For a read of many keys, splits it into shorter commands, such as `get <some of the keys>`; otherwise None. One
     invalid key fails the whole read."""
@@ -253,7 +253,7 @@ class MemcachedParser(Parser[Request]):
 
     def _read_long_line(self, limit: int) -> Generator[NeedsMemory | None, None, bytearray]:
         """Returns the line of a multi-key read, of up to `limit` bytes, as a bytearray to avoid a large copy."""
-        line, has_reserved = bytearray(), False
+        line, has_memory = bytearray(), False
         while True:
             end = self._buffer.find(b"\n", self._position)
             line += self._take(self.unread_bytes if end < 0 else end - self._position)
@@ -265,8 +265,8 @@ class MemcachedParser(Parser[Request]):
                 self._position += 1
                 del line[length:]
                 return line
-            if len(line) > SMALL_BODY_BYTES and not has_reserved:
-                has_reserved = True
+            if len(line) > SMALL_BODY_BYTES and not has_memory:
+                has_memory = True
                 yield NeedsMemory(_LONG_LINE_BYTES)
             else:
                 yield None

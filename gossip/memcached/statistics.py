@@ -25,7 +25,7 @@ def stats(items: Items, command: Command, _: bytes) -> Reply | Iterator[bytes]:
     if names[:1] == (b"cachedump",):
         return _cachedump(items, names[1:])
     if names[:1] == (b"reset",):
-        items.outcomes.at_reset = _counts(items)
+        items.outcomes.reset(_counts(items))
         return (b"RESET\r\n",)
     group = _GROUPS.get(names[0] if names else b"")
     if group is None:

@@ -16,7 +16,7 @@ class Limits(NamedTuple):
 
     connections: int = 512
     """Maximum number of open connections; further ones get HTTP 503. Each may temporarily need a worker thread."""
-    reserved_files: int = 0
+    spare_files: int = 0
     """File descriptors kept free for the rest of the process, capped at half of `ulimit -n`. New connections that
     would use them are rejected (503)."""
     head_bytes: int = 16 * 1024
@@ -52,34 +52,34 @@ class Limits(NamedTuple):
 
 
 SMALL_BODY_BYTES = 64 * 1024
-"""Request and response bodies of up to this many bytes need no reservation in a `MemoryBudget`, because the limit on
+"""Request and response bodies of up to this many bytes need no share of a `MemoryBudget`, because the limit on
 connections bounds their total size."""
 
 
 class MemoryBudget:
-    """Bytes of memory that connections reserve before they hold a large message. Thread-safe.
+    """Bytes of memory that connections acquire before they hold a large message. Thread-safe.
 
-    - All or nothing: a reservation is granted whole, because partial reservations could deadlock.
-    - Oversized reservations: one that exceeds the budget is granted once nothing else is reserved.
-    - FIFO: reservations are granted in order. Otherwise small ones could delay a large one forever.
+    - All or nothing: a share is granted whole, because partial shares could deadlock.
+    - Oversized shares: one that exceeds the budget is granted once nothing else is acquired.
+    - FIFO: shares are granted in order. Otherwise small ones could delay a large one forever.
     """
 
     def __init__(self, size: int, parent: "MemoryBudget | None" = None) -> None:
-        """Creates a budget of `size` bytes. Each reservation is also charged to the `parent` budget, if there is
+        """Creates a budget of `size` bytes. Each share is also charged to the `parent` budget, if there is
         one."""
         self._free = self._size = size
         self._parent = parent
         self._changed = threading.Condition()
         self._queue: deque[object] = deque()
-        """One placeholder object for each thread that waits to reserve memory, in FIFO order."""
+        """One placeholder object for each thread that waits to acquire memory, in FIFO order."""
 
     @property
     def waiting(self) -> int:
-        """The number of reservations that are waiting for memory."""
+        """The number of threads that are waiting for memory."""
         return len(self._queue)
 
     def acquire(self, count: int, seconds: float) -> None:
-        """Reserves `count` bytes. Raises Overloaded if they are not free within `seconds`."""
+        """Acquires `count` bytes. Raises Overloaded if they are not free within `seconds`."""
         deadline = time.monotonic() + seconds
         ticket = object()
         with self._changed:
@@ -101,7 +101,7 @@ class MemoryBudget:
                 raise
 
     def release(self, count: int) -> None:
-        """Returns `count` reserved bytes to this budget and its parent, and wakes waiting reservations."""
+        """Returns `count` acquired bytes to this budget and its parent, and wakes waiting threads."""
         if self._parent:
             self._parent.release(count)
         self._release_own(count)

@@ -2,9 +2,11 @@
 
 import errno
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TypeVar
 
 from gossip.address import ALL_INTERFACES
+from gossip.net.limits import MemoryBudgets
 from gossip.net.server import Server
 
 
@@ -14,8 +16,8 @@ class PortUnavailable(Exception):
 
 S = TypeVar("S", bound=Server)
 
-MakeServer = Callable[[str, int], S]
-"""Makes a server for a host and port, or raises OSError."""
+MakeServer = Callable[..., S]
+"""Makes a server, given a host, a port and the keyword argument `memory_budgets`. Raises OSError."""
 
 _NO_SUCH_ADDRESS = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 
@@ -27,29 +29,36 @@ def open_servers(
     lenient: bool = False,
     fallback: int | None = None,
     name: str = "port",
+    memory_budgets: MemoryBudgets | None = None,
 ) -> list[S]:
     """Returns a server for each host, all on one port and with one memory budget. Port 0 means any free port.
 
     `lenient` skips hosts after the first if this machine does not have the address. `fallback` is the port to use if
-    the process lacks the rights for `port`. Raises PortUnavailable, whose text calls the port by its `name`.
+    the process lacks the rights for `port`. `memory_budgets` are those of another port, to share them. Raises
+    PortUnavailable, whose text calls the port by its `name`.
     """
     try:
-        servers = _open_all(hosts, port, make, lenient)
+        return _open_all(hosts, port, make, lenient, memory_budgets)
     except OSError as error:
         if isinstance(error, PermissionError) and fallback is not None:
-            return open_servers(hosts, fallback, make, lenient, name=name)
+            return open_servers(hosts, fallback, make, lenient, name=name, memory_budgets=memory_budgets)
         reason = error.strerror or error
         raise PortUnavailable(f"{name} {port} cannot be opened at {' and '.join(hosts)} ({reason})") from error
-    for server in servers:
-        server.memory_budgets = servers[0].memory_budgets
-    return servers
 
 
-def _open_all(hosts: Sequence[str], port: int, make: MakeServer[S], lenient: bool, attempts: int = 10) -> list[S]:
+def _open_all(
+    hosts: Sequence[str],
+    port: int,
+    make: MakeServer[S],
+    lenient: bool,
+    budgets: MemoryBudgets | None,
+    attempts: int = 10,
+) -> list[S]:
     servers: list[S] = []
     for host in hosts:
         try:
-            servers.append(_open(host, servers[0].port if servers else port, make))
+            servers.append(_open(host, servers[0].port if servers else port, partial(make, memory_budgets=budgets)))
+            budgets = servers[0].memory_budgets
         except OSError as error:
             if lenient and servers and error.errno in _NO_SUCH_ADDRESS:
                 continue
@@ -57,12 +66,12 @@ def _open_all(hosts: Sequence[str], port: int, make: MakeServer[S], lenient: boo
                 server.server_close()
             # A port that the OS picked as free on the first bind address may be in use on the next address.
             if port == 0 and servers and error.errno == errno.EADDRINUSE and attempts > 1:
-                return _open_all(hosts, port, make, lenient, attempts - 1)
+                return _open_all(hosts, port, make, lenient, budgets, attempts - 1)
             raise
     return servers
 
 
-def _open(host: str, port: int, make: MakeServer[S]) -> S:
+def _open(host: str, port: int, make: Callable[[str, int], S]) -> S:
     try:
         return make(host, port)
     except OSError as error:

@@ -54,17 +54,22 @@ class Server(socketserver.ThreadingTCPServer):
         connection_class: "ConnectionClass",
         requests: RequestMetrics | None = None,
         tls: ServerTls | None = None,
+        memory_budgets: MemoryBudgets | None = None,
+        before_serving: Callable[[], object] = lambda: None,
     ) -> None:
-        """Binds and listens. `requests` counts the responses. Raises OSError."""
+        """Binds and listens. Raises OSError.
+
+        `requests` counts the responses. `memory_budgets` are those of another server, to share them. The event loop
+        calls `before_serving` after each poll, before it serves any connection; it must not block.
+        """
         self.limits = limits
         self.requests = requests or RequestMetrics()
-        self.memory_budgets = MemoryBudgets(limits.large_bytes, limits.client_bytes)
+        self.memory_budgets = memory_budgets or MemoryBudgets(limits.large_bytes, limits.client_bytes)
         self.stopping = False
-        self.before_serving: Callable[[], object] = lambda: None
-        """Hook that the event loop calls after each poll, before serving any connection. Must not block."""
+        self._before_serving = before_serving
         files = open_files_limit()
-        self._first_reserved = max(files / 2, files - limits.reserved_files)
-        """The lowest file descriptor number reserved for the rest of the process. A new connection with this or a
+        self._first_spare = max(files / 2, files - limits.spare_files)
+        """The lowest file descriptor number that is kept for the rest of the process. A new connection with this or a
         higher number is rejected."""
         self._connection_class = connection_class
         self._tls = tls
@@ -139,7 +144,7 @@ class Server(socketserver.ThreadingTCPServer):
         tally = self.requests.of_this_thread
         while not self.stopping:
             ready = self._poller.wait(poll_interval)
-            self.before_serving()
+            self._before_serving()
             started = time.monotonic()
             is_sweep_due = started >= next_sweep
             if is_sweep_due:
@@ -205,9 +210,9 @@ class Server(socketserver.ThreadingTCPServer):
                 self._warn_about_files()
             return
         is_full = len(self._connections) >= self.limits.connections
-        # Descriptors from `_first_reserved` up are kept for the rest of the process. The OS assigns the lowest free
+        # Descriptors from `_first_spare` up are kept for the rest of the process. The OS assigns the lowest free
         # number, so getting one of them means that all lower ones are in use.
-        files_run_out = client.fileno() >= self._first_reserved
+        files_run_out = client.fileno() >= self._first_spare
         if files_run_out and not is_full:
             self._warn_about_files()
         elif is_full:

@@ -293,4 +293,6 @@ def open_redis_port(
     port = Port("redis", services, memory, credentials.tokens, settings.redis_wait, bool(settings.access_log))
     requests = services.metrics.redis_commands
     connection_class = partial(RedisConnection, port, itertools.count(1), ScriptEngine(settings.scripts_refusal))
-    return open_command_port(settings, "REDIS_PORT", settings.redis_port, requests, connection_class, client_servers)
+    return open_command_port(
+        settings, services, "REDIS_PORT", settings.redis_port, requests, connection_class, client_servers
+    )

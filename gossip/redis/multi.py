@@ -72,7 +72,7 @@ class TransactionRunner:
         elif self.open:
             self.open.abort()
         elif label == "watch" and (error.is_reported or error.status == 503):
-            self._watched.is_incomplete = True
+            self._watched.mark_incomplete()
 
     def on_shed(self, label: str) -> None:
         """Notes that the command named `label` is not run because of load shedding, which aborts its transaction."""
@@ -82,7 +82,7 @@ class TransactionRunner:
             self.open = Transaction()
             self.open.abort()
         elif label == "watch":
-            self._watched.is_incomplete = True
+            self._watched.mark_incomplete()
 
     # Command handlers
 

@@ -155,10 +155,10 @@ class RedisParser(Parser[Request]):
     def _read_array(self, count: int) -> Generator[NeedsMemory | None, None, Request]:
         limit = self._max_command_bytes if self._is_authenticated() else _MAX_UNAUTHENTICATED_BYTES
         args: list[bytes] = []
-        refusal, has_reserved, may_split = "", False, True
+        refusal, has_memory, may_split = "", False, True
         number = 0
         while number < count:
-            if has_reserved and may_split and not refusal:
+            if has_memory and may_split and not refusal:
                 split = self._split_args(count - number, limit - self.command_bytes)
                 may_split = split is not None  # a failed try takes long, and the next one would probably fail, too
                 if split:
@@ -175,10 +175,10 @@ class RedisParser(Parser[Request]):
             if refusal:
                 yield from self._skip(size)
             else:
-                if needed > SMALL_BODY_BYTES and not has_reserved:
-                    # A command reserves memory only once, for an estimate of its whole size: two commands that
-                    # each hold a reservation and wait for more could deadlock.
-                    has_reserved = True
+                if needed > SMALL_BODY_BYTES and not has_memory:
+                    # A command acquires memory only once, for an estimate of its whole size: two commands that
+                    # each hold some and wait for more could deadlock.
+                    has_memory = True
                     estimate = needed * (count - 1) // max(1, number - 1)  # the command's name is no typical argument
                     yield NeedsMemory(max(needed, min(_COPIES * estimate, limit // 2)))
                 args.append((yield from self._read(size)))

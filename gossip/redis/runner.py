@@ -65,7 +65,7 @@ class CommandRunner:
         if isinstance(reply, list) or (earlier_bytes > COALESCE_BYTES and type(reply) is bytes):
             size = size_of(reply)
             if earlier_bytes + size > COALESCE_BYTES and (
-                earlier_bytes + size > self._port.memory.max_reply_bytes or not self._account.reserve(size)
+                earlier_bytes + size > self._port.memory.max_reply_bytes or not self._account.charge(size)
             ):
                 reply = self.report(self.reply_too_large(), label)
         chunks: list[bytes] = []

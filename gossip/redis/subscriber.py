@@ -54,7 +54,7 @@ class Subscriber:
             raise OverLimit(f"the name of a channel is too long (limit {MAX_CHANNEL_BYTES} bytes)")
         if len(self.subscriptions) + len(names) > MAX_SUBSCRIPTIONS:
             raise OverLimit(f"too many subscriptions of one client (limit {MAX_SUBSCRIPTIONS})")
-        if not self._account.reserve(sum(map(_subscription_bytes, names))):
+        if not self._account.charge(sum(map(_subscription_bytes, names))):
             raise OverLimit("too many subscriptions of all clients together; use fewer or shorter channels")
         kind = b"psubscribe" if is_pattern else b"subscribe"
         replies, added = [], []

@@ -34,6 +34,10 @@ class WatchedKeys:
         """Whether a watched key was written, was deleted or has expired since its WATCH."""
         return any(keyspace.version(key) != version for key, version in self.versions.items())
 
+    def mark_incomplete(self) -> None:
+        """Notes that a WATCH was refused."""
+        self.is_incomplete = True
+
     def clear(self) -> None:
         """Stops watching all keys."""
         self.versions, self.size, self.is_incomplete = {}, 0, False

@@ -213,4 +213,4 @@ class AtomicCommands:
         """On a node without peers, locks the keys against operations that bypass `run` because `is_alone` was true."""
         if not self._node.peers.is_alone():
             return nullcontext()
-        return self._locks.reserve(keys)
+        return self._locks.lock_long(keys)

@@ -4,9 +4,9 @@ Invariants:
 
 - Mutex first: each keyspace operation holds `KeyLocks.mutex`, and calls `wait_for` with its keys before it runs.
 - Short transactions hold the mutex from their first operation to their last.
-- Long transactions reserve their keys instead of holding the mutex, so that clients of other keys are not blocked.
+- Long transactions lock their keys instead of holding the mutex, so that clients of other keys are not blocked.
 - Reads pass long reads: a short read doesn't wait for a long transaction that only reads, such as a huge MGET.
-- No deadlock: a long transaction reserves all its keys in one step.
+- No deadlock: a long transaction locks all its keys in one step.
 
 Writes that arrive from peers are not isolated: they are merged entry by entry.
 """
@@ -19,7 +19,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 Keys = Collection[bytes] | None
 """The keys of an operation; None stands for all keys."""
 
-_RESERVATION_DELAY_SECONDS = 0.0005
+_ANNOUNCEMENT_SECONDS = 0.0005
 """Seconds between announcing a transaction that runs on a worker thread (in `KeyLocks.long_transactions`) and locking
 its keys. An event loop that checked just before the announcement may be starting a command on these keys. The delay
 lets it finish, instead of blocking until the transaction ends."""
@@ -33,30 +33,30 @@ class KeyLocks:
         self.long_transactions: set[int] = set()
         """IDs of the threads that run a long transaction, or are about to. While the set is not empty, any keyspace
         operation may block, so event loops pass their clients to worker threads."""
-        self._reserved: dict[int, frozenset[bytes] | None] = {}
+        self._locked: dict[int, frozenset[bytes] | None] = {}
         """The keys that each long-running transaction has locked for itself, by thread ID; None stands for all keys."""
         self._read_only: set[int] = set()
-        """IDs of the threads in `_reserved` that only read their keys."""
+        """IDs of the threads in `_locked` that only read their keys."""
         self._released = threading.Condition(self.mutex)
         self._listing_lock = threading.Lock()
 
     def wait_for(self, keys: Keys, seconds: float | None = None) -> None:
-        """Blocks until no other thread's transaction has reserved any of `keys` (None for all), or `seconds` pass.
+        """Blocks until no other thread's transaction has locked any of `keys` (None for all), or `seconds` pass.
 
         The caller must hold `mutex`, the lock around each operation on the map.
         """
-        if threading.get_ident() not in self._reserved:
-            self._released.wait_for(lambda: self._are_unreserved(keys), seconds)
+        if threading.get_ident() not in self._locked:
+            self._released.wait_for(lambda: self._are_unlocked(keys), seconds)
 
     def wait_to_read(self, keys: Keys) -> None:
         """Blocks until no other thread's transaction may be writing any of `keys`. The caller must hold `mutex`."""
-        if threading.get_ident() not in self._reserved:
-            self._released.wait_for(lambda: self._are_unreserved(keys, ignored=self._read_only))
+        if threading.get_ident() not in self._locked:
+            self._released.wait_for(lambda: self._are_unlocked(keys, ignored=self._read_only))
 
-    def _are_unreserved(self, keys: Keys, ignored: Collection[int] = ()) -> bool:
+    def _are_unlocked(self, keys: Keys, ignored: Collection[int] = ()) -> bool:
         return all(
-            keys is not None and reserved is not None and reserved.isdisjoint(keys)
-            for thread, reserved in self._reserved.items()
+            keys is not None and locked is not None and locked.isdisjoint(keys)
+            for thread, locked in self._locked.items()
             if thread not in ignored
         )
 
@@ -71,35 +71,35 @@ class KeyLocks:
     def lock(self, keys: Keys) -> Iterator[None]:
         """Isolates a short transaction: blocks all other clients' operations on the map during the `with` block.
 
-        First waits until no long-running transaction has reserved any of `keys`; None stands for all keys.
+        First waits until no long-running transaction has locked any of `keys`; None stands for all keys.
         """
         with self.mutex:
             self.wait_for(keys)
             yield
 
     @contextmanager
-    def reserve(self, keys: Keys, is_read_only: bool = False) -> Iterator[None]:
+    def lock_long(self, keys: Keys, is_read_only: bool = False) -> Iterator[None]:
         """Isolates a long transaction: other threads wait for these keys until the `with` block ends.
 
         With `is_read_only`, short reads don't wait. Blocks, so it must not be called on an event loop.
         """
         thread = threading.get_ident()
-        # This thread is already inside a `reserve` block, which has locked the keys.
+        # This thread is already inside a `lock_long` block, which has locked the keys.
         if thread in self.long_transactions:
             yield
             return
         own = None if keys is None else frozenset(keys)
         self.long_transactions.add(thread)
         try:
-            time.sleep(_RESERVATION_DELAY_SECONDS)
+            time.sleep(_ANNOUNCEMENT_SECONDS)
             with self.lock(own):
-                self._reserved[thread] = own
+                self._locked[thread] = own
                 if is_read_only:
                     self._read_only.add(thread)
             yield
         finally:
             with self.mutex:
-                self._reserved.pop(thread, None)
+                self._locked.pop(thread, None)
                 self._read_only.discard(thread)
                 self.long_transactions.discard(thread)
                 self._released.notify_all()

@@ -12,7 +12,7 @@ class KeyProblem(Enum):
     EMPTY = auto()
     TOO_LONG = auto()
     INTERNAL = auto()
-    """The key begins with a zero byte, which is reserved for internal entries, such as a node's share of a counter."""
+    """The key begins with a zero byte, which marks an internal key."""
     NOT_UTF8 = auto()
     """The key is not valid UTF-8, so it could not be listed as JSON, and peers would refuse it."""
 

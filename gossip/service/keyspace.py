@@ -81,7 +81,7 @@ class Keyspace:
         self._mutex = locks.mutex
         self._record = record
         self.long_transactions: Collection[int] = locks.long_transactions
-        """IDs of the threads that have reserved keys for a slow operation, such as a write of many keys.
+        """IDs of the threads that have locked keys for a slow operation, such as a write of many keys.
 
         While there are any, each keyspace operation may block.
         """
@@ -131,7 +131,7 @@ class Keyspace:
     def peek_many(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
         """Returns (key, entry) for each key that has a value, in the order given, without touching keys for LRU."""
         if len(keys) > MAX_SHORT_READS:
-            with self._locks.reserve(keys, is_read_only=True):
+            with self._locks.lock_long(keys, is_read_only=True):
                 return [item for batch in _batches(keys, MAX_SHORT_READS) for item in self._find_all(batch)]
         return self._peek_batch(keys)
 
@@ -333,7 +333,7 @@ class Keyspace:
                 created = self._store.put_all(items, condition)
         else:
             sizes = {key: len(value) + len(attributes) for key, (value, attributes) in items.items()}
-            with self._locks.reserve(items):
+            with self._locks.lock_long(items):
                 self._check_all(items, condition)
                 with self._store.capacity.admit(sizes):
                     batches = _batches(items.items(), MAX_SHORT_WRITES)
@@ -353,7 +353,7 @@ class Keyspace:
             with self._locks.lock(keys):
                 deleted = delete(keys, condition)
         else:
-            with self._locks.reserve(keys):
+            with self._locks.lock_long(keys):
                 self._check_all(keys, condition)
                 deleted = sum(map(delete, _batches(keys, MAX_SHORT_WRITES)))
         if deleted:
@@ -372,7 +372,7 @@ class Keyspace:
 
     def flush_cache(self) -> None:
         """Deletes all cache entries (values that LRU may evict) at once, without a tombstone for each. May block."""
-        with self._locks.reserve(None):
+        with self._locks.lock_long(None):
             self._store.flush_cache()
         self.record_write((FLUSH_KEY,))
 
@@ -390,7 +390,7 @@ class Keyspace:
         anything has changed, if the store lacks that capacity. The block may do slow work only if `is_long`, and must
         then run on a worker thread.
         """
-        return self._admitted(self._locks.reserve(keys) if is_long else self._locks.lock(keys), sizes)
+        return self._admitted(self._locks.lock_long(keys) if is_long else self._locks.lock(keys), sizes)
 
     @contextmanager
     def _admitted(self, isolation: AbstractContextManager[None], sizes: Mapping[bytes, int]) -> Iterator[None]:

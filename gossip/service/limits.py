@@ -7,7 +7,7 @@ from gossip.settings import Settings
 
 PEER_LIMITS = Limits(connections=128, idle_seconds=5.0, client_bytes=8 * 1024 * 1024)
 """Limits of the peer port: enough for a persistent connection from each of 64 peers, gossip rounds and probes. One IP
-address may reserve only `client_bytes`, enough for two large messages, so a sender that never finishes its messages
+address may acquire only `client_bytes`, enough for two large messages, so a sender that never finishes its messages
 cannot use up the port's whole memory budget."""
 
 _OTHER_FILES = 110
@@ -41,7 +41,7 @@ def client_limits(settings: Settings) -> Limits:
     """Returns the limits of the HTTP client port, as configured by the settings."""
     return Limits(
         connections=settings.max_connections,
-        reserved_files=_files_besides_clients(settings),
+        spare_files=_files_besides_clients(settings),
         head_bytes=settings.max_head_bytes,
         target_bytes=settings.max_target_bytes,
         fields=settings.max_fields,

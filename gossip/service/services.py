@@ -51,6 +51,8 @@ class Services:
     """Counts the open connections of each port."""
     dead_threads: Callable[[], list[str]]
     """Names the threads that should be running but have ended."""
+    before_serving: Callable[[], object] = lambda: None
+    """Each port calls this before it serves requests, so that the node first notices if its process was paused."""
     monotonic: Callable[[], float] = time.monotonic
 
     def __post_init__(self) -> None:

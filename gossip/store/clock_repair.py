@@ -58,10 +58,8 @@ class ClockRepair:
             if set_back <= 0 or clock.latest <= latest_known:
                 return
             self._counters.flush()
-            clock.latest -= set_back
-            # The eviction watermark and the time of the last flush may come from the clock that was ahead. Peers will
-            # send the correct ones.
-            self._evictor.watermark = self._evictor.flushed_until = 0
+            clock.set_back(set_back)
+            self._evictor.on_clock_set_back()
             self._set_back, self._latest_known = set_back, latest_known
             table.running_passes.add(self)
         try:

@@ -99,7 +99,7 @@ class LruEvictor:
         a read that peers don't know of yet doesn't save an entry."""
         self.is_flushing = False
         """Whether flushed entries may still be stored, so that reads must filter them out."""
-        self.watermark_heard_at: MonotonicMicros = 0
+        self._watermark_heard_at: MonotonicMicros = 0
         """When a peer last reported its watermark; 0 without peers."""
         self._peer_flush: Entry | None = None
         """The entry that announced a peer's flush, until `_undo_promotions` has handled it."""
@@ -303,7 +303,7 @@ class LruEvictor:
         the lock itself.
         """
         table, clock, lru = self._table, self._table.clock, self._lru
-        was_partitioned, self.watermark_heard_at = self._is_partitioned, clock.monotonic()
+        was_partitioned, self._watermark_heard_at = self._is_partitioned, clock.monotonic()
         if watermark <= self.watermark and legacy_until <= lru.legacy_until:
             return
         with table.lock:
@@ -372,11 +372,19 @@ class LruEvictor:
             turnover_seconds = (table.clock.wall() - self._lru.by_use.first) / MICROS
         return min(max(turnover_seconds / PROMOTION_PASSES, MIN_PAUSE_SECONDS), MAX_PAUSE_SECONDS)
 
+    def on_no_peers(self) -> None:
+        """Notes that there is no peer to report its watermark, so that the silence is not taken for a partition."""
+        self._watermark_heard_at = 0
+
+    def on_clock_set_back(self) -> None:
+        """Forgets the watermark and the last flush, whose times may come from the wrong clock. Peers resend them."""
+        self.watermark = self.flushed_until = 0
+
     @property
     def _is_partitioned(self) -> bool:
         """Whether this node seems partitioned: peers report their watermark whenever they gossip, but none has for
         30 s. False if none ever has."""
-        return 0 < self.watermark_heard_at < self._table.clock.monotonic() - PROPAGATION_MICROS
+        return 0 < self._watermark_heard_at < self._table.clock.monotonic() - PROPAGATION_MICROS
 
     def _has_turned_over(self, fill: float) -> bool:
         """Returns whether the cache has changed so much that this node must recompute which entries are near eviction.

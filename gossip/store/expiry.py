@@ -84,12 +84,12 @@ class Expiry:
     # Dropping tombstones
 
     def shed_tombstones(self) -> None:
-        """Sheds the oldest tombstones until the rest fit into the store, down to each pool's reserve.
+        """Sheds the oldest tombstones until the rest fit into the store, down to each pool's minimum.
 
         Takes the lock itself.
         """
         for pool in self.tombstones.pools:
-            while pool.exceeds_reserve() and not self._capacity.tombstones_fit():
+            while pool.exceeds_minimum() and not self._capacity.tombstones_fit():
                 with self._table.lock:
                     if not self._drop_shed() and not self._raise_watermark(pool):
                         break
@@ -102,7 +102,7 @@ class Expiry:
         # be kept forever and so are dated in the future.
         now = max(table.clock.wall(), table.clock.latest)
         for count, (key, tombstone) in enumerate(table.find_all(pool.by_age.until(now, LOCK_BATCH_SIZE))):
-            if not pool.exceeds_reserve(count, size):
+            if not pool.exceeds_minimum(count, size):
                 break
             watermark = absent_since(tombstone)
             size += entry_size(key, tombstone)

@@ -49,7 +49,14 @@ Condition = Callable[[Entry | None], bool]
 class Store:
     """All entries of this node. Safe to use from any thread."""
 
-    def __init__(self, node_id: int, clock: HybridClock | None = None, limits: StoreLimits | None = None) -> None:
+    def __init__(
+        self,
+        node_id: int,
+        clock: HybridClock | None = None,
+        limits: StoreLimits | None = None,
+        seeded_keys: Collection[bytes] = (),
+    ) -> None:
+        """`seeded_keys` have a seed at each starting node, so their tombstones are kept forever."""
         # Keep `Store` below 30 instance attributes: CPython reads the attributes of a larger object a quarter slower.
         self._table = table = Table(node_id, clock or HybridClock(), limits or StoreLimits())
         self.node_id, self.clock, self.limits = node_id, table.clock, table.limits
@@ -57,7 +64,7 @@ class Store:
         self.draining = False
         """Whether writes of clients are refused, because the node is draining before it stops."""
         self.changes = Changes(table.lock)
-        self.tombstones = Tombstones(table.limits)
+        self.tombstones = Tombstones(table.limits, seeded_keys)
         self._counters = counters = CounterBuffer(table)
         self.counter_keys = counters.shards.counter_keys
         """The keys of all counters. Only `get` returns a counter's total, because its shards are stored apart."""
@@ -219,8 +226,7 @@ class Store:
     def seed(self, items: Mapping[bytes, tuple[bytes, bytes]]) -> None:
         """Stores the initial values, given as key -> (value, attributes). Call this once, while the store is empty.
 
-        Raises StoreFull. Tombstones of seeded keys are kept forever, because each starting node loads these values
-        again.
+        Raises StoreFull.
         """
         with self.lock:
             self._check_writable(items)
@@ -230,7 +236,6 @@ class Store:
                 stamp = REVISED_SEED_TIME if expiry_of(attributes) else SEED_TIME
                 entry = Entry(stamp=stamp, origin=0, value=value, attributes=attributes)
                 self._table.set(key, entry._replace(origin=fingerprint(key, entry)))
-            self.tombstones.seeded_keys = items.keys()
 
     def put_all(self, items: Mapping[bytes, tuple[bytes, bytes]], condition: Condition | None = None) -> int:
         """Writes all of the items, given as key -> (value, attributes), or none. Returns the number of new keys.

@@ -14,7 +14,7 @@ Invariants:
   bring back keys whose tombstones the others have dropped early. So for one lifetime after contact with such a node, no
   node drops tombstones early, unless they take half of the store.
 - Shedding: tombstones never displace values. If the store can't hold both, it *sheds* tombstones of any age: first the
-  oldest *leftovers* of expired and evicted keys, then the oldest deletes. Each of these two pools has a reserve that is
+  oldest *leftovers* of expired and evicted keys, then the oldest deletes. Each of these two pools has a minimum that is
   never shed, so expiring keys can't displace the latest deletes.
 - Replicated shedding: each pool has a watermark up to which it is shed. That watermark replicates as an entry, and not
   as the GC watermark, for two reasons: releases up to 0.5.0 accept no GC watermark later than five minutes before the
@@ -38,10 +38,10 @@ from gossip.store.tombstone_rules import absent_since, eviction_tombstone, last_
 
 TOMBSTONE_QUOTA = 16
 """Tombstones may use 1/16 of the store's byte and entry limits before any are dropped ahead of `TOMBSTONE_TTL`. The
-same fraction is the reserve of the pool of deletes."""
+same fraction is the minimum of the pool of deletes."""
 
 LEFTOVER_QUOTA = 32
-"""The reserve of the pool of leftovers is 1/32 of the store's limits."""
+"""The minimum of the pool of leftovers is 1/32 of the store's limits."""
 
 LEGACY_FACTOR = 8
 """Factor by which the quota grows, from 1/16 to half of the store, after contact with a legacy peer."""
@@ -65,11 +65,11 @@ class Pool:
         """Bytes of the keys and attributes of the pool's tombstones."""
         self.by_age = ExpiryQueue()
         """The keys of the pool's tombstones, ordered by the time of the delete or expiry."""
-        self._reserved_count, self._reserved_size = limits.entries // quota, limits.store_bytes // quota
+        self._min_count, self._min_size = limits.entries // quota, limits.store_bytes // quota
 
-    def exceeds_reserve(self, shed_count: int = 0, shed_size: int = 0) -> bool:
-        """Returns whether the pool would exceed its reserve without `shed_count` tombstones of `shed_size` bytes."""
-        return self.count - shed_count > self._reserved_count or self.size - shed_size > self._reserved_size
+    def exceeds_minimum(self, shed_count: int = 0, shed_size: int = 0) -> bool:
+        """Returns whether the pool would exceed its minimum without `shed_count` tombstones of `shed_size` bytes."""
+        return self.count - shed_count > self._min_count or self.size - shed_size > self._min_size
 
     @property
     def has_shed(self) -> bool:
@@ -98,7 +98,7 @@ def _is_delete(key: bytes, tombstone: Entry) -> bool:
 class Tombstones:
     """Tracks a store's tombstones, and decides which of them tombstone GC drops. The store's lock guards it."""
 
-    def __init__(self, limits: StoreLimits) -> None:
+    def __init__(self, limits: StoreLimits, seeded_keys: Collection[bytes] = ()) -> None:
         self.lifetime = limits.tombstone_micros
         """Microseconds for which a tombstone is kept, unless tombstones exceed their quota."""
         self.min_lifetime = min(limits.min_tombstone_micros, self.lifetime)
@@ -109,7 +109,7 @@ class Tombstones:
         """Bytes of the keys and attributes of all tombstones."""
         self.gc_watermark: UnixMicros = 0
         """The GC watermark, a whole second."""
-        self.seeded_keys: Collection[bytes] = ()
+        self.seeded_keys = seeded_keys
         """The keys that each node starts with an initial value for. Their tombstones are kept forever, or a starting
         node would restore that value."""
         self.legacy_until: UnixMicros = 0

@@ -4,7 +4,7 @@ import random
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from types import TracebackType
 
@@ -53,10 +53,11 @@ def make_store(
     limits: StoreLimits | None = None,
     wall: Callable[[], int] | None = None,
     monotonic: Callable[[], int] | None = None,
+    seeded_keys: Collection[bytes] = (),
 ) -> Store:
     """Returns a store. By default, its steady clock goes with its wall clock."""
     wall = wall or FakeWallClock()
-    return Store(origin, HybridClock(wall, monotonic or wall), limits)
+    return Store(origin, HybridClock(wall, monotonic or wall), limits, seeded_keys)
 
 
 class WholeExchanges(AntiEntropy):

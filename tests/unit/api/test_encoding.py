@@ -117,7 +117,7 @@ ENTRIES = {
 class RecordingRequest(Request):
     reserved = 0
 
-    def reserve_memory(self, count: int) -> None:
+    def acquire_memory(self, count: int) -> None:
         self.reserved = count
 
 

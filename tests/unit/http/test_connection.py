@@ -166,7 +166,7 @@ def test_response_that_is_not_read_reserves_only_its_own_size() -> None:
     def answer(request: Request) -> Response:
         if request.head.method == "PUT":
             return Response(200, (b"%d" % len(request.body),))
-        request.reserve_memory(6 * len(large))
+        request.acquire_memory(6 * len(large))
         return Response(200, (large,))
 
     put = b"PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\nConnection: close\r\n\r\n" + bytes(100_000)

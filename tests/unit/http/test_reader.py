@@ -105,7 +105,7 @@ def test_body_that_does_not_arrive_in_time_is_refused() -> None:
         there.sendall(HEAD + b"bod")
         reader = Reader(here, TIGHT)
         reader.read_head()
-        reader.reserve_memory(5)
+        reader.acquire_memory(5)
         assert refusal_of(lambda: reader.read_exactly(4)) == (408, "the body didn't arrive in time; send it faster")
 
 

@@ -133,7 +133,7 @@ def test_body_is_freed_before_its_memory_is_reserved_for_the_response() -> None:
     try:
         request = Request(head, Reader(socket_with(b""), Limits()), received_body=bytes(10**6))
         assert tracemalloc.get_traced_memory()[0] > 10**6
-        request.reserve_memory(10**6)
+        request.acquire_memory(10**6)
         assert tracemalloc.get_traced_memory()[0] < 10**5
         assert not request.has_unread_body
     finally:

@@ -167,7 +167,7 @@ class Machine:
         self._fail = fail
         self.made: list[FakeServer] = []
 
-    def __call__(self, host: str, port: int) -> HttpServer:
+    def __call__(self, host: str, port: int, memory_budgets: object) -> HttpServer:
         number = self._fail(host, port)
         if number:
             raise OSError(number, "the reason")

@@ -20,7 +20,7 @@ def test_only_reads_pass_a_long_read(is_read_only, wait, passes) -> None:
             wait(locks, [b"key"])
         passed.set()
 
-    with locks.reserve([b"key"], is_read_only):
+    with locks.lock_long([b"key"], is_read_only):
         threading.Thread(target=operate, daemon=True).start()
         assert passed.wait(30 if passes else 0.02) == passes
     assert passed.wait(30)

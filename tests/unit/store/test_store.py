@@ -149,7 +149,7 @@ def test_changed_seed_is_another_version() -> None:
 
 def test_deleted_seed_does_not_return_with_a_node_that_starts_long_after() -> None:
     wall = FakeWallClock()
-    running, peer = make_store(1, wall=wall), make_store(2, wall=wall)
+    running, peer = make_store(1, wall=wall, seeded_keys=SEEDS), make_store(2, wall=wall)
     running.seed(SEEDS)
     running.put(b"flag", b"on")
     running.delete([b"flag"])
