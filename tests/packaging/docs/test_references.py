@@ -11,7 +11,7 @@ from gossip.api.routes import CLIENT_ROUTES
 from gossip.client import Client, GossipcarError
 from gossip.memcached.commands import COMMANDS as MEMCACHED_COMMANDS
 from gossip.redis.commands import COMMANDS as REDIS_COMMANDS
-from gossip.redis.spec import Atomicity
+from gossip.service.effect import ATOMIC, CONDITIONAL, IN_PLACE, NONE, OVERWRITE, READ
 from tests.packaging.docs.markdown import API, DOCS
 from tests.support.cluster import cluster
 
@@ -91,10 +91,10 @@ def test_redis_commands_and_which_are_atomic() -> None:
     table, _ = tables(PORTS, "Redis commands")
     listed = [(name, words) for _, commands, words in table for name in names(commands)]
     assert sorted(name for name, _ in listed) == sorted(name.decode() for name in REDIS_COMMANDS)
-    meanings = {"no": Atomicity.NEVER, "if writes wait": Atomicity.IF_WAITING, "yes": Atomicity.ALWAYS}
+    meanings = {"no": (NONE, OVERWRITE, READ, IN_PLACE), "if writes wait": (CONDITIONAL,), "yes": (ATOMIC,)}
     for name, words in listed:
         if words in meanings:
-            assert REDIS_COMMANDS[name.encode()].atomicity([b"key", b"value"]) is meanings[words], name
+            assert REDIS_COMMANDS[name.encode()].effect([b"key", b"value"]) in meanings[words], name
 
 
 def test_memcached_commands() -> None:
