@@ -301,6 +301,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._release_acked_input()
         self._parser.close()
         self._executor.close()
+        self._account.detach()
         # Breaks a reference cycle, which would never be collected once the store has called `gc.freeze`.
         self._blocking_step = None
 

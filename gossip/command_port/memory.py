@@ -70,14 +70,14 @@ class ClientMemory:
 
     def evict(self, account: "Account") -> None:
         """Disconnects the client of an account for holding too much memory, and logs and counts the eviction."""
-        size, disconnect = account.size, account.disconnect
+        size = account.size
         if account.close():
             self._evictions.add()
             log.warning(
                 "client disconnected, because all clients together held too much memory, and this one the most",
                 extra={"bytes": size, "limit": self.max_bytes},
             )
-            disconnect()
+            account.disconnect()
 
 
 class Account:
@@ -167,5 +167,8 @@ class Account:
             self._memory.total -= self.private_bytes
             self.private_bytes = 0
             self._memory.accounts.discard(self)
-            self.disconnect = lambda: None  # breaks a cycle that would never be collected after `gc.freeze`
         return was_open
+
+    def detach(self) -> None:
+        """Drops the reference to the closed connection, a cycle that would never be collected after `gc.freeze`."""
+        self.disconnect = lambda: None

@@ -146,7 +146,8 @@ def test_majority_that_is_missing_after_a_second_is_an_error():
 @pytest.fixture
 def http():
     """Yields a function that connects to an HTTP port, and the list in which its writes stay until they are acked."""
-    api, writes = Api(), []
+    api, writes = Api(peers=[Address("10.0.0.2", 1)]), []
+    api.bootstrap.serves_reads = True
     api.services.replicate = writes.append
     server = HttpServer("127.0.0.1", 0, api.route, Limits())
     server.start()
