@@ -103,6 +103,6 @@ class DraftKeyspace(Keyspace):
     def flush_cache(self) -> None:
         """Does nothing, because it can't be undone. Callers also call `flush`, which deletes the same values."""
 
-    def transaction(self, keys: Keys, sizes: Mapping[bytes, int], is_long: bool) -> AbstractContextManager[None]:
+    def transaction(self, keys: Keys, sizes: Mapping[bytes, int], is_slow: bool) -> AbstractContextManager[None]:
         """Returns a no-op, because the whole command is atomic, and its capacity is checked at its end."""
         return nullcontext()

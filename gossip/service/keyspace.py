@@ -383,14 +383,14 @@ class Keyspace:
 
     # Transactions
 
-    def transaction(self, keys: Keys, sizes: Mapping[bytes, int], is_long: bool) -> AbstractContextManager[None]:
+    def transaction(self, keys: Keys, sizes: Mapping[bytes, int], is_slow: bool) -> AbstractContextManager[None]:
         """Makes the keyspace operations in the `with` block atomic. They must use only `keys`; None allows all keys.
 
         `sizes` maps each key that may be written to an upper bound of its size in bytes. Raises StoreFull, before
-        anything has changed, if the store lacks that capacity. The block may do slow work only if `is_long`, and must
+        anything has changed, if the store lacks that capacity. The block may do slow work only if `is_slow`, and must
         then run on a worker thread.
         """
-        return self._admitted(self._locks.lock_long(keys) if is_long else self._locks.lock(keys), sizes)
+        return self._admitted(self._locks.lock_long(keys) if is_slow else self._locks.lock(keys), sizes)
 
     @contextmanager
     def _admitted(self, isolation: AbstractContextManager[None], sizes: Mapping[bytes, int]) -> Iterator[None]:
