@@ -100,18 +100,18 @@ class Capacity:
     def admit(self, sizes: Mapping[bytes, int]) -> Iterator[None]:
         """Checks the capacity for a whole transaction, so that none of this thread's writes in the block is refused.
 
-        `sizes` maps each key to the most bytes of value and attributes that the key may get. Raises StoreFull. Takes
-        the lock itself.
+        `sizes` maps each key to the most bytes of value and attributes that the key may get. It must have each value
+        that the block makes larger. Raises StoreFull. Takes the lock itself.
         """
         table, thread = self._table, get_ident()
-        # Without sizes nothing is checked here, so each write is. An outer transaction has checked for a nested one.
-        if not sizes or thread in self._admitted_threads:
+        if thread in self._admitted_threads:  # an outer transaction has checked for this one
             yield
             return
         growths = [table.growth(key, value=None, attributes=b"") for key in sizes]
-        with table.lock:
-            new_bytes = sum(sizes.values()) + sum(size for size, _ in growths)
-            self.check_growth(new_bytes, sum(count for _, count in growths), sizes)
+        if growths:
+            with table.lock:
+                new_bytes = sum(sizes.values()) + sum(size for size, _ in growths)
+                self.check_growth(new_bytes, sum(count for _, count in growths), sizes)
         self._admitted_threads.add(thread)
         try:
             yield

@@ -122,3 +122,9 @@ def test_transaction_with_a_key_that_only_redis_takes_does_not_run(key: bytes) -
         replies = redis.talk(transaction(("SET", "a", "1"), ("SET", key, "1")))
         assert b"\r\n-EXECABORT Transaction discarded because of: UNSUPPORTED keys " in replies
         assert redis.api.values() == {}
+
+
+def test_transaction_that_writes_no_value_runs_whole_in_a_map_without_a_free_byte() -> None:
+    with serving(store_limits=StoreLimits(store_bytes=10_000)) as redis, redis.client() as client:
+        assert client.ask("SET", "old", bytes(9990)) == "+OK"
+        assert redis.talk(transaction(("EXPIRE", "old", "60"), ("DEL", "x"))).endswith(b"*2\r\n:1\r\n:0\r\n")
