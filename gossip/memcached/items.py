@@ -234,6 +234,10 @@ class Items:
                 raise CommandError(NOT_A_NUMBER)
             # A counter can be negative after concurrent decrements at several nodes, or a decrement over HTTP.
             new = max(old, old + amount) if old < 0 else max(0, old + amount) & _MAX_NUMBER
+            if cas is not None and self._keyspace.is_draft and new >= 0:
+                # The client may ask for the next CAS ID, which a draft knows for a write, but not for an increment.
+                self._keyspace.put(key, b"%d" % new, attributes_like(entry, entry.expires_at))
+                return new
             try:
                 self._keyspace.add(key, new - old, condition=partial(eq, entry))
             except ConditionFailed:

@@ -86,6 +86,7 @@ class DraftKeyspace(Keyspace):
 
     def set_expiry(self, key: bytes, expiry: int, condition: Condition | None = None) -> Entry | None:
         if self.is_counter(key) and self.peek(key):
+            self._check_all((key,), condition)
             raise IsCounter
         return self.change_attributes(key, lambda entry: replace_expiry(entry.attributes, expiry), condition)
 

@@ -11,6 +11,8 @@ A front end names the command's keys, its `Effect`, and whether its own work is 
 | CONDITIONAL | yes                     | as ATOMIC if the client waits for all or a majority, else IN_PLACE |
 | ATOMIC      | yes                     | on a draft, with its keys reserved at all nodes                    |
 
+A CONDITIONAL command with more keys than a reservation holds runs as IN_PLACE, too.
+
 A command gets a worker thread if it is slow or has to wait (`gossip.net.blocking`). The reply to a write then waits for
 the acks that the client's wait setting asks for: an atomic command has them when it returns, and for a plain write the
 connection holds the reply back if `needs_acks` says so.
@@ -26,7 +28,7 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from gossip.atomic.errors import Unconfirmed
+from gossip.atomic.errors import TooManyKeys, Unconfirmed
 from gossip.net.blocking import require_worker
 from gossip.service.atomic import AtomicCommands, DraftOutdated
 from gossip.service.effect import ATOMIC, CONDITIONAL, IN_PLACE, NONE, READ, Effect
@@ -124,7 +126,12 @@ class Executor:
                 return self._atomic.run_alone(keys, command, on_written=keyspace.record_write)
             except DraftOutdated:
                 pass  # a peer has appeared, so the command needs its reservation after all
-        return self._run_reserved(command, keys)
+        try:
+            return self._run_reserved(command, keys)
+        except TooManyKeys:
+            if effect is ATOMIC:
+                raise
+        return self._run_in_place(partial(command, keyspace), keys, is_slow=True)
 
     def reserves(self, effect: Effect, keys: Collection[bytes]) -> bool:
         """Whether a short command that was admitted would reserve its keys, so that a batch would save round trips."""

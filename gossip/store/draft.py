@@ -22,7 +22,7 @@ from gossip.store.pn_counter import integer_of
 from gossip.store.store import Condition, Store
 
 _SHARD_BYTES = 128
-"""The most bytes that an increment or a TTL change adds to the store, without the key."""
+"""The most bytes that a new counter adds to the store, without the key."""
 
 
 @dataclass(slots=True)
@@ -35,6 +35,7 @@ class _Key:
     written_at: UnixMicros
     """The timestamp of the key's last write or delete before the draft began."""
     is_overwritten: bool = False
+    is_incremented: bool = False
     written_bytes: int = 0
     """The length of the last value that the command has written under the key."""
     replays: list[Callable[[Condition], object]] = field(default_factory=list)
@@ -123,7 +124,7 @@ class Draft:
             raise NotAnInteger
         if accepts and not accepts(number + amount):
             raise OutOfRange
-        state.entry = old._replace(value=b"%d" % (number + amount))
+        state.entry, state.is_incremented = old._replace(value=b"%d" % (number + amount)), True
         if not state.is_overwritten:
             state.replays.append(partial(self._replay_increment, key, amount, attributes))
         return number + amount
@@ -135,8 +136,9 @@ class Draft:
         state = self._use(key, condition)
         if state.entry is None:
             return None
-        current, _ = split_attributes(state.entry.attributes)
-        changed = state.entry._replace(attributes=change(state.entry._replace(attributes=current)))
+        # The revision number stays, because the value's version is computed from it.
+        current, history = split_attributes(state.entry.attributes)
+        changed = state.entry._replace(attributes=change(state.entry._replace(attributes=current)) + history)
         state.entry = changed if has_value(changed, self._now) else None
         if not state.is_overwritten:
             state.replays.append(partial(self._store.change_attributes, key, change))
@@ -165,13 +167,25 @@ class Draft:
         """Stores the command's changes, and returns the changed keys. Raises StoreFull or StoreDraining."""
         replayed = {key: state for key, state in self._keys.items() if state.replays}
         items = {key: _item(state.entry) for key, state in self._keys.items() if state.is_overwritten}
-        sizes = {key: len(value) + len(attributes) for key, (value, attributes) in items.items() if value is not None}
-        sizes |= {key: len(_item(state.entry)[0] or b"") + _SHARD_BYTES for key, state in replayed.items()}
-        with self._store.capacity.admit(sizes):
+        with self._store.capacity.admit(self._sizes(items, replayed)):
             self._store.write_at(self._stamp, items)
             for key, state in replayed.items():
                 self._replay(key, state)
         return [*items, *replayed]
+
+    def _sizes(self, items: dict[bytes, tuple[bytes | None, bytes]], replayed: dict[bytes, _Key]) -> dict[bytes, int]:
+        """Returns the sizes for `Capacity.admit`: of the written values, the deleted values, and the new counters.
+
+        TTL changes and further increments take at most a few bytes per key, once, so even a full store admits them.
+        """
+        sizes = {}
+        for key, (value, attributes) in items.items():
+            if value is not None or ((stored := self._store.get_stored(key)) and stored.value is not None):
+                sizes[key] = len(value or b"") + len(attributes)
+        for key, state in replayed.items():
+            if state.is_incremented and key not in self._store.counter_keys:
+                sizes[key] = len(_item(state.entry)[0] or b"") + _SHARD_BYTES
+        return sizes
 
     def _replay(self, key: bytes, state: _Key) -> None:
         """Makes a key's increments and TTL changes, unless a write, a delete or its expiry has overtaken them."""

@@ -357,8 +357,7 @@ class Bootstrap:
         """Returns why a bootstrap with BOOTSTRAP_POLICY=strict waits for a running peer whose entries this node can't
         all store; None if there is no such peer, or the policy is best-effort."""
         for address, reason in self._shortfalls.items() if self._strict else ():
-            peer = self._peers[address]
-            if address in self._peers and (peer.is_awaited or peer.is_leaving):
+            if self._may_run(address) and not self._cannot_be_asked(address):
                 return f"{reason} (BOOTSTRAP_POLICY=strict)"
         return None
 
@@ -532,6 +531,11 @@ class Bootstrap:
 
     def _candidates(self) -> list[Address]:
         """Returns the peers that may still have entries for this node, the healthy ones first."""
-        peers = ((address, self._peers[address]) for address in self._peers.best_first())
-        running = (address for address, peer in peers if peer.is_leaving or not peer.is_dead_or_left)
-        return [address for address in running if address not in self._exhausted]
+        return [
+            address for address in self._peers.best_first() if address not in self._exhausted and self._may_run(address)
+        ]
+
+    def _may_run(self, address: Address) -> bool:
+        """Returns whether a node of this cluster may still run at the address, even one that is leaving."""
+        peer = self._peers[address]
+        return address in self._peers and (peer.is_leaving or not peer.is_dead_or_left)

@@ -72,3 +72,13 @@ def test_win_without_all_acks_is_stored_and_counted() -> None:
     api, cluster.is_lost = cluster.first, lambda node_id, step: node_id == 3
     assert replies_to([b"add a 0 0 1\r\nx\r\n"], api=api, wait="all") == b"STORED\r\n"
     assert api.services.metrics.unacked_writes.total == 1
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_conditional_increment_returns_the_cas_id_for_the_next_one(size) -> None:
+    api = Cluster(size).first
+    cas = replies_to([b"ms n 1 c\r\n1\r\n"], api=api, wait="all").split()[1][1:]
+    for number in (b"2", b"3"):
+        status, _, flag, value = replies_to([b"ma n C%b c v\r\n" % cas], api=api, wait="all").split()
+        assert (status, value, flag[1:] == cas) == (b"VA", number, False)
+        cas = flag[1:]

@@ -82,15 +82,15 @@ def test_failure_has_a_code_that_clients_raise_and_is_reported(
     error: Exception, code: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     with failing(error) as redis:
-        replies = redis.talk(commands("SET a 1, SETNX k v, GET a, MULTI, GETDEL a, EXEC, GET a")).decode().splitlines()
+        replies = redis.talk(commands("SET a 1, SADD k v, GET a, MULTI, GETDEL a, EXEC, GET a")).decode().splitlines()
         assert [line.split()[0] for line in replies] == [
             "+OK", f"-{code}", "$1", "1", "+OK", "+QUEUED", f"-{code}", "$1", "1",
         ]  # fmt: skip
         is_refusal = code == "UNSUPPORTED"  # the other failures have their own metric and alert
-        counted = {("redis", "setnx"): 1, ("redis", "exec"): 1} if is_refusal else {}
+        counted = {("redis", "sadd"): 1, ("redis", "exec"): 1} if is_refusal else {}
         assert redis.metrics.refused_commands.totals == counted
     message = "command refused" if is_refusal else "atomic command failed"
-    assert f'msg="{message}" protocol=redis command=setnx error="{code} ' in logged(caplog)[0]
+    assert f'msg="{message}" protocol=redis command=sadd error="{code} ' in logged(caplog)[0]
 
 
 def test_slow_pipeline_gets_replies_before_its_end() -> None:

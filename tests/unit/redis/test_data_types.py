@@ -82,7 +82,7 @@ def test_only_collections_with_a_ttl_are_evicted():
 
 @pytest.mark.parametrize(
     "growth",
-    [("HSET", "h", "g", b"\xf6" * 2500), ("RENAME", "h", "g"), ("COPY", "s", "t"), ("SUNIONSTORE", "t", "s"),
+    [("HSET", "h", "g", b"\xf6" * 2500), ("COPY", "h", "g"), ("COPY", "s", "t"), ("SUNIONSTORE", "t", "s"),
      ("SETRANGE", "t", 4000, "x")],
 )  # fmt: skip
 def test_transaction_whose_values_would_not_fit_runs_no_command(growth):

@@ -128,3 +128,17 @@ def test_transaction_that_writes_no_value_runs_whole_in_a_map_without_a_free_byt
     with serving(store_limits=StoreLimits(store_bytes=10_000)) as redis, redis.client() as client:
         assert client.ask("SET", "old", bytes(9990)) == "+OK"
         assert redis.talk(transaction(("EXPIRE", "old", "60"), ("DEL", "x"))).endswith(b"*2\r\n:1\r\n:0\r\n")
+
+
+def test_rename_in_a_nearly_full_map_needs_no_room_for_a_second_copy() -> None:
+    with serving(store_limits=StoreLimits(store_bytes=10_000)) as redis, redis.client() as client:
+        assert client.ask("SET", "old", bytes(9000)) == "+OK"
+        assert [client.ask("RENAME", "old", "new"), client.ask("KEYS", "*")] == ["+OK", [b"new"]]
+
+
+def test_conditional_transaction_that_finds_too_many_keys_is_decided_locally(monkeypatch) -> None:
+    monkeypatch.setattr("gossip.service.atomic.MAX_KEYS", 10)
+    with serving(wait="all") as redis, redis.client() as client:
+        client.ask("MSET", *[arg for number in range(20) for arg in (number, "value")])
+        assert redis.talk(transaction(("FLUSHDB",), ("SET", "a", "1", "NX"))).endswith(b"*2\r\n+OK\r\n+OK\r\n")
+        assert client.ask("KEYS", "*") == [b"a"]
