@@ -8,15 +8,19 @@ Invariants:
   Requests of atomic commands are never dropped, because their coordinator would go on without the peer. Each comes from
   a client that waits for it, which limits their number.
 - Idempotent retries: if a peer closes a link that has worked, the unacked pushes are sent again on a new socket.
+- Deferred acks: while no ack is urgent, arriving acks don't wake the thread. It reads them together within
+  `ACK_DELAY_SECONDS`, because a wake-up costs more CPU than an ack. No push times out while its ack is unread.
 """
 
 import math
+import queue
 import selectors
 import socket
 import threading
 import time
 from collections import deque
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from operator import attrgetter
 
 from gossip.address import Address
@@ -47,6 +51,10 @@ again."""
 MAX_QUEUED_PUSHES, MAX_QUEUED_BYTES = 4_096, 16 * 2**20
 """Limits on the number and the bytes of unacked pushes queued for one peer. Further pushes to the peer are dropped."""
 
+ACK_DELAY_SECONDS = 0.25
+"""Maximum seconds for which an ack that isn't urgent stays unread. After half this time, the thread reads it if it
+wakes for another reason."""
+
 _CONNECT_SECONDS = 1.0
 """Timeout in seconds for connecting to a peer, with the TLS handshake. An unreachable peer is given up on sooner."""
 
@@ -71,24 +79,42 @@ class Links:
         """Pushes to peers that have failed, until `poll` reports the failure to their `on_ack` callbacks."""
         self._legacy: set[Link] = set()
         """Links whose peer runs release 0.5 or older, or has not shown its release yet."""
+        self._urgent: set[Link] = set()
+        """Links that have had a push with an urgent ack since they were last idle."""
+        self._deferred_until = math.inf
+        """By when to read the acks that aren't urgent, in monotonic seconds; infinite if none is deferred."""
         self._check_at = math.inf
         """When to next check the links for overdue acks and idle timeouts, in monotonic seconds."""
         self._selector = selectors.DefaultSelector()
         self._waker = Waker()
         self._selector.register(self._waker, selectors.EVENT_READ)
+        self._wake_ups: queue.SimpleQueue[None] = queue.SimpleQueue()
+        """Not empty if `wake` was called since the last wait. Unlike `_waker`, it costs the caller no GIL switch."""
+        self._is_selecting = False
+        """Whether the thread may be waiting for the sockets, where only `_waker` reaches it."""
 
     def wake(self) -> None:
         """Interrupts the replicator thread's current or next wait in `poll`. Thread-safe."""
-        self._waker.wake()
+        if self._wake_ups.empty():
+            self._wake_ups.put(None)
+        if self._is_selecting:
+            self._waker.wake()
+
+    def read_deferred_acks(self) -> None:
+        """Makes the next `poll` read the acks that were deferred so far, or wait for them."""
+        self._deferred_until = math.inf
 
     def open_addresses(self) -> Iterable[Address]:
         """Returns the peers that have an open link."""
         return (link.address for link in self._connected)
 
-    def send(self, address: Address, messages: Sequence[Message], timeout: float, on_ack: OnAck) -> None:
+    def send(
+        self, address: Address, messages: Sequence[Message], timeout: float, on_ack: OnAck, is_urgent: bool = True
+    ) -> None:
         """Queues encoded messages for a peer, which has `timeout` seconds to ack a small one.
 
         The next `poll` sends them. `on_ack` is called once for each message, with the ack, or None on failure.
+        Without `is_urgent`, that call may be up to `ACK_DELAY_SECONDS` late. The messages leave at once in any case.
         """
         link = self._links.get(address)
         if link is None:
@@ -103,6 +129,10 @@ class Links:
                 self._failed.append(push)
             else:
                 link.add(push)
+        if is_urgent:
+            self._urgent.add(link)
+        elif self._deferred_until == math.inf:
+            self._deferred_until = time.monotonic() + ACK_DELAY_SECONDS
         if link.socket:
             self._writable[link] = None
         elif link not in self._connecting:
@@ -119,7 +149,7 @@ class Links:
         if len(self._connected) > MAX_IDLE_LINKS_IF_CROWDED and self._is_crowded():
             self._close_idle(sum(link.is_idle for link in self._connected) - MAX_IDLE_LINKS_IF_CROWDED)
         until = now if self._failed else min(until, self._check_at)
-        ready = self._selector.select(None if until == math.inf else max(0.0, until - now))
+        ready = self._wait(until, now)
         now = time.monotonic()
         for key, events in ready:
             if key.data is None:
@@ -128,7 +158,8 @@ class Links:
                 self._read(key.data, now)
         while self._connect_results:
             self._on_connect(*self._connect_results.popleft(), now)
-        if now >= self._check_at:  # acks are read first, as they may have arrived while this process was paused
+        # Acks are read first, as they may have been deferred, or have arrived while this process was paused.
+        if now >= self._check_at and self._deferred_until == math.inf:
             self._check_timeouts(now)
         while self._failed:
             self._failed.popleft().on_ack(None)
@@ -141,6 +172,29 @@ class Links:
         self._waker.close()
 
     # Sending and receiving
+
+    def _wait(self, until: float, now: float) -> list[tuple[selectors.SelectorKey, int]]:
+        """Waits at most until `until`, and returns the sockets that are ready; none while acks are deferred.
+
+        Times are in monotonic seconds.
+        """
+        # Pushes that wait for a socket, or for room on one, may depend on any ack.
+        if self._deferred_until < math.inf and not (self._urgent or self._writable or self._unconnected):
+            with suppress(queue.Empty):
+                self._wake_ups.get(timeout=max(0.0, min(until, self._deferred_until) - now))
+            if time.monotonic() < min(self._deferred_until - ACK_DELAY_SECONDS / 2, self._check_at):
+                return []
+            until = self._check_at = now  # checking the timeouts now saves a wake-up for that
+        self._deferred_until = math.inf
+        # Set before `_wake_ups` is read: a concurrent `wake` is then either seen there, or uses `_waker`.
+        self._is_selecting = True
+        if not self._wake_ups.empty():
+            until = now
+        ready = self._selector.select(None if until == math.inf else max(0.0, until - now))
+        self._is_selecting = False
+        while not self._wake_ups.empty():
+            self._wake_ups.get()
+        return ready
 
     def _write(self, link: Link, now: float) -> float:
         """Writes the pushes queued for a peer to its socket.
@@ -177,6 +231,8 @@ class Links:
             push.on_ack(self._decode_ack(link, push, encoded_ack))
         if error:
             self._on_error(link, error)
+        if link.is_idle:
+            self._urgent.discard(link)
         self._check_at = min(self._check_at, link.ack_deadline)
 
     def _decode_ack(self, link: Link, push: Push, encoded: bytes) -> Message | None:
@@ -250,6 +306,7 @@ class Links:
         """Forgets a link that has no socket, and reports its queued pushes as failed."""
         self._failed += link.take_unsent()
         self._legacy.discard(link)
+        self._urgent.discard(link)
         del self._links[link.address]
 
     # Connecting

@@ -10,6 +10,7 @@ Invariants:
   FIFO, but two broadcasts take different paths through the cluster. So the writes that may still be on their way travel
   in the same message as the publication, or, if they are too many, go straight to each peer before the publication is
   sent.
+- Deferred acks: the pushes in flight never reach their limits without one whose ack `Links` reads at once.
 """
 
 import math
@@ -26,11 +27,11 @@ from gossip.store.outbox import BATCH_KEYS, BULK_KEYS
 from gossip.store.store import Store
 from gossip.sync.broadcast import Broadcaster, Delivery
 from gossip.sync.group_commit import GroupCommit
-from gossip.sync.links import MAX_LINKS, Links
+from gossip.sync.links import ACK_DELAY_SECONDS, MAX_LINKS, Links
 from gossip.sync.membership import Membership
 from gossip.sync.peer_client import PUSH_TIMEOUT
 from gossip.sync.wire.codec import ENTRY_BYTES
-from gossip.sync.wire.messages import MESSAGE_BUDGET, Message
+from gossip.sync.wire.messages import MESSAGE_BUDGET, NO_RELAY, SMALL_MESSAGE_BYTES, Message
 
 FIRST_WRITE_SECONDS = 0.001
 """Seconds by which the first push after a quiet time is delayed. The writing thread meanwhile replies to its client or,
@@ -125,6 +126,9 @@ class Pusher:
         when it is submitted to collect acks."""
         self._push_at = 0.0
         """When the next push may start, after the pause that batches writes, in seconds on the monotonic clock."""
+        self._defers_acks_until = 0.0
+        """Until when the replicator thread probably has deferred acks, in monotonic seconds. Waking it doesn't release
+        the GIL then, so the writing thread goes first without `FIRST_WRITE_SECONDS`."""
         self._bulk_until = 0.0
         self._own: set[_Broadcast] = set()
         """Broadcasts of this node's writes that wait for acks."""
@@ -197,7 +201,11 @@ class Pusher:
             broadcast = _Broadcast(steps, self._relaying.discard)
             self._relaying.add(broadcast)
             self._advance(broadcast)
-        if now < self._push_at:
+        return self._step_own(now)
+
+    def _step_own(self, now: float) -> float:
+        """Pushes this node's writes and publications if they are due. Returns when to look for them again."""
+        if self.is_scheduled and now < self._push_at:
             return self._push_at
         was_scheduled = self.is_scheduled
         # Cleared before `_has_unsent` is read: a concurrent write is then either seen there, or finds both flags false
@@ -208,13 +216,14 @@ class Pusher:
             self.is_polling = now < poll_at
             return poll_at if self.is_polling else math.inf
         self.is_scheduled = True
-        if not was_scheduled:
-            self._push_at = now + FIRST_WRITE_SECONDS
-        elif _has_capacity(self._own):
-            self._push(now)
-        else:
+        if not was_scheduled and now >= self._defers_acks_until:
+            self._push_at = max(self._push_at, now + FIRST_WRITE_SECONDS)
+        if now < self._push_at:
+            return self._push_at
+        if not _has_capacity(self._own):
             return math.inf
-        return self._push_at
+        self._push(now)
+        return self._push_at if self.is_scheduled else self._step_own(now)
 
     def _push(self, now: float) -> None:
         """Broadcasts one batch of writes, or the pending pub/sub messages, and sets when the next batch may follow.
@@ -225,20 +234,23 @@ class Pusher:
             self._overtakable.popleft()
         may_publish = self._bridge.has_changes and not self._barrier
         publication_bytes = self._bridge.seal() if may_publish else 0
-        self._push_at = now
+        self._push_at, is_single_write = now, False
         if publication_bytes:
             self._push_publications(publication_bytes)
             pause = PUBLICATION_PAUSE
         else:
             keys = self._outbox.take() + (self._bridge.write_sealed() if may_publish else [])
             self._push_writes(keys)
-            pause = 0.0 if self._outbox.has_backlog else BATCH_PAUSE if len(keys) > 1 else WRITE_PAUSE
+            is_single_write = len(keys) <= 1
+            pause = 0.0 if self._outbox.has_backlog else WRITE_PAUSE if is_single_write else BATCH_PAUSE
         if not self._broadcaster.fanout:
             pause = GOSSIP_ONLY_PAUSE
         elif not self._peers.push_targets() and not self._outbox.has_backlog:
             pause = ALONE_PAUSE
         if not self.is_draining:
             self._push_at = max(self._push_at, now + pause)
+            # A single write is seldom followed by another within the pause, so the next write has to wake the thread.
+            self.is_scheduled = not is_single_write
 
     def _push_writes(self, keys: list[bytes]) -> None:
         is_bulk = len(keys) >= BULK_KEYS and self._outbox.has_backlog
@@ -306,11 +318,27 @@ class Pusher:
             if not broadcast.deliveries:
                 broadcast.ended_at = self._now()
                 broadcast.on_end(broadcast)
+        if not broadcast.deliveries:
+            return
         broadcast.missing_acks = len(broadcast.deliveries)
+        self._note_bulk_load(broadcast.deliveries[0].message)
+        is_urgent = self._needs_acks_at_once(broadcast)
+        self._defers_acks_until = 0.0 if is_urgent else self._now() + ACK_DELAY_SECONDS
         for delivery in broadcast.deliveries:
-            self._note_bulk_load(delivery.message)
             on_ack = partial(self._on_ack, broadcast, delivery)
-            self._links.send(delivery.address, [delivery.message], PUSH_TIMEOUT, on_ack)
+            self._links.send(delivery.address, [delivery.message], PUSH_TIMEOUT, on_ack, is_urgent)
+
+    def _needs_acks_at_once(self, broadcast: _Broadcast) -> bool:
+        """Returns whether further pushes may depend on the acks of a broadcast's current deliveries.
+
+        None does after a small push of this node's own writes that goes straight to each peer, while the pushes in
+        flight are well below their limits.
+        """
+        if broadcast not in self._own or len(self._own) >= MAX_IN_FLIGHT // 2 or self.is_draining:
+            return True
+        message = broadcast.deliveries[0].message  # the messages differ only in their relay ranges
+        is_large = message.truncated or len(message.encoded) > SMALL_MESSAGE_BYTES
+        return is_large or any(delivery.message.relay_to != NO_RELAY for delivery in broadcast.deliveries)
 
     def _on_ack(self, broadcast: _Broadcast, delivery: Delivery, ack: Message | None) -> None:
         delivery.accepted = ack is not None

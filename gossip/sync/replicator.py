@@ -147,5 +147,6 @@ class Replicator:
         with self._stepped:
             if not self._pusher.is_draining:
                 self._pusher.drain()
+                self._links.read_deferred_acks()
             self._stepped.notify_all()
             return min(self._group_commit.step(now), self._pusher.step(now))

@@ -40,6 +40,8 @@ class Cluster:
         """Peers refuse an entry of each message that has this key."""
         self.received = []
         """(peer, message) for each push that has arrived."""
+        self.urgencies = []
+        """For each call of `send`, whether its acks were to be read at once."""
         self.links = defaultdict(deque)
         self.metrics, self.faults = Metrics(), FaultReporter()
         self.peers = Membership(lambda: self.addresses, (), random.Random(1), self.clock, port=1)
@@ -56,7 +58,8 @@ class Cluster:
     def open_addresses(self):
         return self.links.keys()
 
-    def send(self, address, messages, timeout, on_ack):
+    def send(self, address, messages, timeout, on_ack, is_urgent=True):
+        self.urgencies.append(is_urgent)
         self.links[address] += [(message, on_ack) for message in messages]
 
     def write(self, *keys, wanted="all", seconds=1.0):

@@ -19,6 +19,7 @@ from gossip.metrics import Metrics
 from gossip.net.limits import Limits
 from gossip.pubsub.broker import Broker
 from gossip.security.signing import Signer
+from gossip.store.entry import Entry
 from gossip.sync import links
 from gossip.sync.acks import PendingWrite
 from gossip.sync.links import Links
@@ -28,7 +29,7 @@ from gossip.sync.replicator import Replicator
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message, NodeMeta, State
 from gossip.sync.wire.transport import Transport
-from tests.support.fakes import TinyServer, make_anti_entropy, make_store, receive_request
+from tests.support.fakes import NOON, TinyServer, make_anti_entropy, make_store, receive_request
 from tests.support.nodes import wait_until
 from tests.unit.api.api import Api
 
@@ -70,6 +71,13 @@ class Writer:
 
     def write(self, *arguments, **options):
         return self.start_write(*arguments, **options).wait()
+
+    def push_once(self):
+        """Sends each peer exactly one push, and waits for the acks. Its key bypasses the outbox."""
+        self.store.merge([(b"k", Entry(NOON, 1000, b"v"))])
+        write = PendingWrite([b"k"], "all", time.monotonic() + 30)
+        self.replicator.replicate(write)
+        return write.wait()
 
 
 @contextmanager
@@ -300,3 +308,48 @@ def test_stopping_node_pushes_its_writes_then_leaves_and_still_counts_acks():
         late = PendingWrite([b"a"], "all", time.monotonic() + 30)
         node.replicator.replicate(late)
         assert late.wait() == (3, True)
+
+
+def test_acks_of_plain_writes_are_counted_although_no_further_write_follows():
+    with peer_ports(2) as (addresses, _), Writer(addresses) as node:
+        assert node.push_once() == (2, True)
+        node.store.put(b"a", b"1")
+        wait_until(lambda: node.metrics.pushes_sent.total == 4)
+
+
+@contextmanager
+def node_with_a_deferred_ack(monkeypatch):
+    """Yields a node that would not read its peer's ack for an hour, and the peer's store."""
+    monkeypatch.setattr(links, "ACK_DELAY_SECONDS", 3600)
+    monkeypatch.setattr("gossip.sync.pusher.PUSH_TIMEOUT", 3600)
+    monkeypatch.setattr("gossip.sync.group_commit.ACK_SECONDS", 3600)
+    with peer_ports(1) as (addresses, [store]), Writer(addresses) as node:
+        assert node.push_once() == (1, True)
+        node.store.put(b"a", b"1")
+        wait_until(lambda: store.get(b"a"))
+        yield node, store
+
+
+def test_deferred_ack_delays_neither_later_pushes_nor_a_write_that_waits(monkeypatch):
+    with node_with_a_deferred_ack(monkeypatch) as (node, store):
+        node.store.put(b"b", b"1")
+        wait_until(lambda: store.get(b"b"))
+        assert node.metrics.pushes_sent.total == 1
+        assert node.push_once() == (1, True)
+        assert node.metrics.pushes_sent.total == 4
+
+
+def test_stopping_node_reads_its_deferred_acks(monkeypatch):
+    with node_with_a_deferred_ack(monkeypatch) as (node, _):
+        node.replicator.drain(30)
+        assert node.metrics.pushes_sent.total == 2
+
+
+def test_push_does_not_time_out_while_its_ack_is_unread(monkeypatch):
+    monkeypatch.setattr(links, "ACK_DELAY_SECONDS", 3600)
+    monkeypatch.setattr("gossip.sync.pusher.PUSH_TIMEOUT", 2)
+    with peer_ports(1) as (addresses, _), Writer(addresses) as node:
+        assert node.push_once() == (1, True)
+        node.store.put(b"a", b"1")
+        wait_until(lambda: node.metrics.pushes_sent.total == 2)
+        assert (node.metrics.links_opened.total, node.faults.counts) == (1, {})

@@ -258,3 +258,51 @@ def test_publications_keep_their_order_during_a_bulk_load():
     cluster.run(0.1)
     numbers = [int(key.rpartition(b":")[2]) for key in cluster.keys if is_publication(key)]
     assert numbers == [*range(1, 11)]
+
+
+def test_acks_of_a_small_direct_push_may_be_read_later():
+    cluster = Cluster(3)
+    cluster.store.put(b"a", b"1")
+    cluster.run(0.001)
+    assert cluster.urgencies == [False] * 3
+
+
+@pytest.mark.parametrize(
+    ("peers", "start"),
+    [
+        (9, lambda cluster: cluster.store.put(b"a", b"1")),
+        (3, lambda cluster: cluster.store.put(b"a", bytes(10_000))),
+        (3, lambda cluster: (cluster.store.put(b"a", b"1"), cluster.pusher.drain())),
+        (3, lambda cluster: (cluster.store.merge([(b"a", ENTRY)]), cluster.pusher.relay(message_from_peer(b"a")))),
+    ],
+    ids=["through a relay", "large", "stopping", "for a peer"],
+)
+def test_acks_are_read_at_once_if_further_pushes_may_depend_on_them(peers, start):
+    cluster = Cluster(peers)
+    start(cluster)
+    cluster.run(0.001)
+    assert {*cluster.urgencies} == {True}
+
+
+def test_acks_are_read_at_once_before_too_many_pushes_are_in_flight():
+    cluster = Cluster(1)
+    cluster.hanging = {*cluster.addresses}
+    for number in range(9):
+        cluster.store.put(b"%d" % number, b"1")
+        cluster.run(0.025)
+    assert cluster.urgencies == [False] * 7 + [True] * 2
+
+
+def test_write_after_a_single_write_waits_for_the_end_of_the_pause_and_no_longer():
+    cluster = Cluster(1)
+    cluster.store.put(b"a", b"1")
+    cluster.run(0.005)
+    cluster.store.put(b"b", b"1")
+    cluster.run(0.015)
+    assert cluster.keys == [b"a"]
+    cluster.run(0.002)
+    assert cluster.keys == [b"a", b"b"]
+    cluster.run(0.1)
+    cluster.store.put(b"c", b"1")
+    cluster.run()
+    assert cluster.keys == [b"a", b"b", b"c"]
