@@ -41,6 +41,7 @@ _MAGIC = b"GC"
 _HEADER = struct.Struct(">2sBBQQQQQIB")
 """Binary layout of the fixed start of each message between nodes; the class `_Header` names its fields. The cluster's
 name follows it."""
+_CLUSTER_LENGTH_OFFSET = _HEADER.size - 1
 
 # Bits of the `flags` field at the start of a message between nodes. In order: the message begins a Merkle tree
 # comparison; it leaves data out; the sender is shutting down; is still bootstrapping; asks to be included in `wait=all`
@@ -267,7 +268,7 @@ def split_atomic(data: bytes) -> tuple[bytes, bytes]:
 
 def _split_first_section(data: bytes, wanted_tag: int) -> tuple[bytes, bytes]:
     try:
-        start = _first_section_offset(data)
+        start = _HEADER.size + data[_CLUSTER_LENGTH_OFFSET]
         tag, length = _SECTION.unpack_from(data, start)
     except (IndexError, struct.error):
         return b"", data
@@ -276,12 +277,6 @@ def _split_first_section(data: bytes, wanted_tag: int) -> tuple[bytes, bytes]:
     content = start + _SECTION.size
     end = content + length
     return data[content:end], data[:start] + data[end:]
-
-
-def _first_section_offset(data: bytes) -> int:
-    """Returns the offset in an encoded message after the header and the cluster's name. Raises IndexError."""
-    cluster_length = data[_HEADER.size - 1]  # the header's last byte is the length of the cluster's name
-    return _HEADER.size + cluster_length
 
 
 def is_cheap_to_answer(data: bytes) -> bool:
@@ -301,7 +296,7 @@ def _has_no_anti_entropy_sections(data: bytes) -> bool:
     """Returns whether an encoded message has only complete sections, and none with hashes, digests or wanted keys."""
     if len(data) < _HEADER.size:
         return False
-    position = _first_section_offset(data)
+    position = _HEADER.size + data[_CLUSTER_LENGTH_OFFSET]
     while position <= len(data) - _SECTION.size:
         tag, length = _SECTION.unpack_from(data, position)
         if tag in (_TAG_CHILD_HASHES, _TAG_KEY_DIGESTS, _TAG_WANTS):
@@ -485,7 +480,9 @@ def _read_entries(data: bytes, entries: list[tuple[bytes, Entry]], items: int) -
             raise _size_error(data, end)
         for time, node_id, key_length, value_length, attributes_length, kind in _ENTRY.iter_unpack(data[start:end]):
             start, end = end, end + key_length
-            key = _check_key(data[start:end])
+            key = data[start:end]
+            if not (key and key.isascii()):
+                _check_key(key)
             start, end = end, end + value_length
             value: bytes | None = data[start:end]
             start, end = end, end + attributes_length

@@ -1,4 +1,4 @@
-"""The HTTP heads of the peer protocol on the client side: encodes requests, and parses responses."""
+"""The HTTP heads of the peer protocol: encodes and recognizes requests, and parses responses."""
 
 import re
 from functools import lru_cache
@@ -45,7 +45,7 @@ def encode_head(address: Address, length: int, coding: str = "", signature: str 
 
     `coding` is the Content-Encoding, and `signature` is the request's signature. `claim` is the sender's IP address and
     a random token, by which the peer can verify the sender (see `gossip.sync.admission`). Each header is left out if
-    its value is empty. The order of the headers is fixed, because release 0.5 has a fast path for exactly this form.
+    its value is empty. The order of the headers is fixed, because receivers have a fast path for exactly this form.
     """
     head = b"%bContent-Length: %d\r\n" % (_constant_lines(address, claim), length)
     if coding:
@@ -61,6 +61,17 @@ def _constant_lines(address: Address, claim: str) -> bytes:
     if claim:
         lines += f"{CLAIM_HEADER}: {claim}\r\n"
     return f"{lines}Content-Type: {CONTENT_TYPE}\r\nAccept-Encoding: {CONTENT_ENCODING}\r\n".encode()
+
+
+match_plain_head = re.compile(
+    (
+        rf"POST {EXCHANGE_PATH} HTTP/1\.1\r\nHost: [\w.:\[\]-]{{1,300}}\r\n"
+        rf"(?:{CLAIM_HEADER}: (?P<claim>[!-~]{{1,100}} [!-~]{{1,100}})\r\n)?"
+        rf"Content-Type: {re.escape(CONTENT_TYPE)}\r\nAccept-Encoding: {CONTENT_ENCODING}\r\n"
+        r"Content-Length: (?P<length>[0-9]{1,9})\r\n\r\n"
+    ).encode()
+).match
+"""Matches the head that `encode_head` makes for a request that is neither compressed nor signed."""
 
 
 def parse_head(received: bytes) -> ResponseHead | None:
