@@ -4,6 +4,7 @@ from functools import partial
 
 from gossip.api.access import AccessControl
 from gossip.api.negotiation import with_json_errors
+from gossip.api.peer_connection import PeerPortConnection
 from gossip.api.routes import CLIENT_ROUTES, HEALTH_ROUTES, PEER_ROUTES, Router
 from gossip.api.services import ApiServices
 from gossip.http.connection import Connection, LoggedConnection
@@ -26,6 +27,7 @@ def open_peer_port(settings: Settings, services: ApiServices, credentials: Crede
         limits=PEER_LIMITS,
         tls=tls,
         before_serving=services.before_serving,
+        connection_class=partial(PeerPortConnection, services),
     )
     return open_servers(settings.peer_host, settings.peer_port, make, name="PEER_PORT")
 

@@ -1,0 +1,63 @@
+"""A connection to the peer port, with a fast path for plain pushes.
+
+Each write of a cluster arrives at every other node as a push, and usually wakes an idle process whose CPU caches are
+cold. Each step of a general HTTP request is then several times as dear as under load.
+
+Invariant: the fast path refuses nothing. It acks an unsigned push from an admitted host, if `Receiver` has accepted the
+same metadata before. All other input, valid or not, goes to `gossip.api.exchange`.
+"""
+
+import socket
+from functools import lru_cache
+from typing import Any
+
+from gossip.api.exchange import ACCEPTED_CODING
+from gossip.api.services import ApiServices
+from gossip.clock import MICROS, wall_micros
+from gossip.http.connection import Connection, HttpHost
+from gossip.http.response import Response, encode_head
+from gossip.sync.wire.codec import CONTENT_TYPE
+from gossip.sync.wire.http_heads import match_plain_head
+from gossip.sync.wire.messages import SMALL_MESSAGE_BYTES, PeerFault
+
+
+class PeerPortConnection(Connection):
+    """Acks a plain push straight from the received bytes, and serves other requests like any HTTP connection."""
+
+    def __init__(self, services: ApiServices, client: socket.socket, address: Any, server: HttpHost) -> None:
+        super().__init__(client, address, server)
+        self._services = services
+
+    def _serve_fast_path(self, received: bytes) -> bytes:
+        if ack := self._ack_plain_push(received):
+            response = _ack_response(ack, wall_micros() // MICROS)
+            self._unsent.append(response)
+            self._unsent_bytes += len(response)
+            return b""
+        return super()._serve_fast_path(received)
+
+    def _ack_plain_push(self, received: bytes) -> bytes | None:
+        """Merges a push and returns the encoded ack. Returns None unless `received` is exactly one plain push."""
+        services, head = self._services, match_plain_head(received)
+        if not head or services.signer or self.partial or self.server.stopping:
+            return None
+        push = received[head.end() :]
+        if len(push) != int(head["length"]) or len(push) > SMALL_MESSAGE_BYTES:
+            return None
+        host: str | None = self.reader.client_ip
+        if services.admission:
+            host = services.admission.known_host(self.reader.client_ip, (head["claim"] or b"").decode())
+        try:
+            ack = services.receiver.ack_known_push(push, host) if host else None
+        except PeerFault:
+            return None
+        if ack:
+            services.metrics.bytes_received.add(len(push))
+            services.metrics.bytes_sent.add(len(ack))
+        return ack
+
+
+@lru_cache(maxsize=4)
+def _ack_response(ack: bytes, _unix_seconds: int) -> bytes:
+    """Returns the HTTP response with an ack. The time is part of the cache key, because of the Date header."""
+    return encode_head(Response(200, (), CONTENT_TYPE, ACCEPTED_CODING), len(ack)) + ack
