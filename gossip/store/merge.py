@@ -88,9 +88,13 @@ class Merger:
     def merge(self, items: Iterable[tuple[bytes, Entry]]) -> MergeResult:
         """Merges (key, entry) pairs of other nodes, and returns the outcome. Takes the lock itself, in batches."""
         result, ordered = MergeResult(), list(items)
-        if len(ordered) > 1:
+        if len(ordered) == 1:  # most pushes; they need no sorting and no batches
+            with self._table.lock:
+                self._merge_batch(ordered, result)
+            self._table.after_change()
+        else:
             ordered.sort(key=self._merge_order)
-        self._table.in_batches(ordered, lambda batch: self._merge_batch(batch, result))
+            self._table.in_batches(ordered, lambda batch: self._merge_batch(batch, result))
         return result
 
     def _merge_order(self, item: tuple[bytes, Entry]) -> int:
@@ -133,7 +137,7 @@ class Merger:
         the store is full. Counts it in `result` as applied, stale or refused."""
         table = self._table
         old = table.find(key)
-        expiry, used = expiry_and_last_use(entry)
+        expiry, used = expiry_and_last_use(entry) if entry.attributes else (0, 0)
         if 0 < expiry <= now:
             entry = entry._replace(value=None)
         winner = self._resolve(key, entry, old, now, result)
@@ -153,7 +157,7 @@ class Merger:
         # Only a new write shows the replication lag. A promotion or a TTL change keeps the old timestamp. Initial
         # values, and the entries that the bootstrap copies, are older than this node.
         is_new_write = stamp == latest >= self._started and not (old and stamp == old.stamp)
-        if is_new_write and not _is_ttl_change(key, winner, old):
+        if is_new_write and not (winner.attributes and _is_ttl_change(key, winner, old)):
             self.replication_lag.add(now - stamp)
 
     def _resolve(
