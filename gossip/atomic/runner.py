@@ -11,6 +11,7 @@ from gossip.address import Address
 from gossip.atomic.coordinator import Ask, Replies, Reply, Sleep, Steps
 from gossip.atomic.messages import YES, decode_vote, encode_request
 from gossip.atomic.reservations import Reservations
+from gossip.sync import compat
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.wire import codec
 from gossip.sync.wire.link import OnAck
@@ -42,8 +43,7 @@ def reply_from(ask: Ask, acks: list[Message | None]) -> Reply | None:
         return None
     last = received[-1]
     try:
-        # A node of release 0.5 or older takes the request for a plain push. It stores the entries, and objects to none.
-        vote = decode_vote(last.atomic, len(ask.request.keys)) if last.atomic else YES
+        vote = decode_vote(last.atomic, len(ask.request.keys)) if compat.votes(last) else YES
     except PeerFault:
         return None
     return Reply(last.sender.node_id, vote, last.entries, has_stored=not any(ack.refused for ack in received))

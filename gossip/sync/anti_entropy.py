@@ -20,10 +20,11 @@ from functools import lru_cache
 
 from gossip import __version__
 from gossip.clock import MICROS
-from gossip.store.entry import NEVER, Entry
+from gossip.store.entry import Entry
 from gossip.store.merge import MergeResult
 from gossip.store.merkle import ROOT
 from gossip.store.store import Store
+from gossip.sync import compat
 from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.message_builder import MessageBuilder
 from gossip.sync.staleness import StalenessGuard
@@ -245,10 +246,8 @@ class AntiEntropy:
     def is_stale(self, sender: NodeMeta) -> bool:
         """Returns whether a peer was disconnected for so long that it may hold deleted keys (see
         `gossip.sync.staleness`)."""
-        # `gc_watermark` is the time up to which a node has dropped tombstones. Release 0.2.0 neither sends nor reads
-        # it, so such a peer would never learn from it that it must discard its old entries. It is therefore left out
-        # when judging whether such a peer has missed deletes.
-        gc_watermark = self._store.tombstones.gc_watermark if sender.gc_watermark else 0
+        # A peer that doesn't read the GC watermark would never learn from it that it must discard its old entries.
+        gc_watermark = self._store.tombstones.gc_watermark if compat.drops_tombstones_early(sender) else 0
         return self.staleness.is_stale(sender.sync_window, gc_watermark)
 
     def _merge_watermarks(self, message: Message) -> bool:
@@ -262,19 +261,8 @@ class AntiEntropy:
         if sender.cluster != self._cluster:
             names = " and ".join(sorted((repr(sender.cluster), repr(self._cluster))))
             raise OtherCluster(f"the nodes belong to different clusters, {names}; {OTHER_CLUSTER_ADVICE}")
-        eviction = sender.eviction_watermark
-        if eviction is None:
-            # A sender that doesn't say how far it has evicted runs release 0.3.0 or earlier, which can't evict, so this
-            # node suspends its own eviction. Acks (`time` is 0) and requests that only ask for a node's ID
-            # (`max_value_bytes` is 0) don't say it in any release, and so suspend nothing.
-            lacks_eviction = sender.time != 0 and sender.max_value_bytes != 0
-            eviction = EvictionWatermark(until=0, legacy_until=NEVER if lacks_eviction else 0)
+        eviction, gc = compat.eviction_watermark_of(sender), compat.gc_watermark_of(sender)
         self._store.cache.adopt_watermark(eviction.until, eviction.legacy_until, sender.latest_time, message.entries)
-        gc = sender.gc_watermark
-        if gc is None:
-            # A sender that says when it last synced, but not how far it has dropped tombstones, runs release 0.2.0.
-            # This node then stops dropping tombstones before `TOMBSTONE_TTL`.
-            gc = GcWatermark(until=0, legacy_until=NEVER if sender.sync_window.until else 0)
         was_stale = self.staleness.on_peer_window(sender.sync_window, gc.until)
         self._store.expiry.adopt_gc_watermark(gc.until, gc.legacy_until, self.staleness.own_until)
         return was_stale

@@ -25,6 +25,7 @@ from operator import attrgetter
 
 from gossip.address import Address
 from gossip.net.poller import Waker
+from gossip.sync import compat
 from gossip.sync.peer_client import PeerClient
 from gossip.sync.wire.link import Link, OnAck, Push
 from gossip.sync.wire.messages import Message, PeerFault
@@ -36,13 +37,6 @@ MAX_LINKS = 64
 
 MAX_IDLE_LINKS_IF_CROWDED = 16
 """Number of idle links that stay open if the cluster is too large for a link to each peer."""
-
-MAX_LEGACY_PEERS = 32
-"""Number of peers up to which idle links stay open if a peer runs release 0.5 or older. Such a peer accepts only 64
-connections, health probes included."""
-
-LEGACY_SIGNED_RATE = 1_200
-"""Signed pushes per second that all nodes together send to a release up to 0.5, which refuses more than 1,600."""
 
 TLS_LINK_SECONDS = 8.0
 """Age in seconds at which a link with TLS is reconnected. The peer closes it after 10 s, to check the certificate
@@ -78,7 +72,7 @@ class Links:
         self._failed: deque[Push] = deque()
         """Pushes to peers that have failed, until `poll` reports the failure to their `on_ack` callbacks."""
         self._legacy: set[Link] = set()
-        """Links whose peer runs release 0.5 or older, or has not shown its release yet."""
+        """Links whose peer has not shown yet that it `accepts_links`."""
         self._urgent: set[Link] = set()
         """Links that have had a push with an urgent ack since they were last idle."""
         self._deferred_until = math.inf
@@ -221,29 +215,29 @@ class Links:
 
     def _read(self, link: Link, now: float) -> None:
         acked: list[tuple[Push, bytes]] = []
-        error = None
+        error, is_new_socket = None, link.last_ack == -math.inf
         try:
             for push_and_ack in link.read(now):
                 acked.append(push_and_ack)  # noqa: PERF402 - the acks before an error count
         except (PeerFault, OSError, ValueError) as caught:
             error = caught
         for push, encoded_ack in acked:
-            push.on_ack(self._decode_ack(link, push, encoded_ack))
+            push.on_ack(self._decode_ack(link, push, encoded_ack, is_new_socket))
         if error:
             self._on_error(link, error)
         if link.is_idle:
             self._urgent.discard(link)
         self._check_at = min(self._check_at, link.ack_deadline)
 
-    def _decode_ack(self, link: Link, push: Push, encoded: bytes) -> Message | None:
+    def _decode_ack(self, link: Link, push: Push, encoded: bytes, is_new_socket: bool) -> Message | None:
         """Returns a peer's ack; None if it is malformed, or if the peer is leaving and so can't keep the entries."""
         try:
             ack = self._client.read_ack(link.address, push.message, encoded)
         except PeerFault as fault:
             self._client.failed(link.address, fault)
             return None
-        if link in self._legacy or not ack.supports_links:
-            self._set_legacy(link, not ack.supports_links)
+        if is_new_socket or link in self._legacy:  # a peer of another release needs a new socket
+            self._set_legacy(link, not compat.accepts_links(ack))
         if ack.sender.leaving:
             return None
         self._client.metrics.pushes_sent.add()
@@ -257,7 +251,7 @@ class Links:
             self._legacy.discard(link)
             link.next_send = 0.0
         is_rate_limited = is_legacy and self._transport.signs
-        link.send_interval = self._client.peers.size() / LEGACY_SIGNED_RATE if is_rate_limited else 0.0
+        link.send_interval = self._client.peers.size() / compat.LEGACY_SIGNED_RATE if is_rate_limited else 0.0
 
     # Failures
 
@@ -328,7 +322,7 @@ class Links:
     def _is_crowded(self) -> bool:
         """Whether the peers' connection limits don't allow an open link from each node to each other node."""
         has_legacy_peer = any(link.last_ack > -math.inf for link in self._legacy)
-        return self._client.peers.size() > (MAX_LEGACY_PEERS if has_legacy_peer else MAX_LINKS)
+        return self._client.peers.size() > (compat.MAX_LEGACY_PEERS if has_legacy_peer else MAX_LINKS)
 
     def _connect(self, link: Link, after_timeout: bool) -> None:
         first_push = link.unsent[0] if link.unsent else None

@@ -20,7 +20,7 @@ from gossip.net.limits import Limits
 from gossip.pubsub.broker import Broker
 from gossip.security.signing import Signer
 from gossip.store.entry import Entry
-from gossip.sync import links
+from gossip.sync import compat, links
 from gossip.sync.acks import PendingWrite
 from gossip.sync.links import Links
 from gossip.sync.membership import Membership
@@ -270,7 +270,7 @@ def test_idle_link_is_closed(monkeypatch):
 
 @pytest.mark.parametrize("is_legacy", [False, True])
 def test_signed_pushes_are_paced_only_for_releases_that_limit_their_rate(is_legacy, monkeypatch):
-    monkeypatch.setattr(links, "LEGACY_SIGNED_RATE", 0.01)
+    monkeypatch.setattr(compat, "LEGACY_SIGNED_RATE", 0.01)
     if is_legacy:
         monkeypatch.setattr(codec, "_SUPPORTS_LINKS", 0)
     with peer_ports(1, signed=True) as (addresses, _), Writer(addresses, make_signer()) as node:

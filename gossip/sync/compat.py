@@ -1,0 +1,65 @@
+"""What a peer of an earlier release can do. Each capability is read from the peer's message, never from its version.
+
+| a peer can | since | otherwise, this node |
+| --- | --- | --- |
+| drop tombstones early | 0.3 | keeps tombstones for the whole `TOMBSTONE_TTL`, as far as they fit |
+| evict cache entries | 0.4 | evicts nothing |
+| tell its version | 0.5 | shows the version as `<0.5` |
+| accept a link from each of 64 peers | 0.6 | keeps fewer idle links, and paces signed pushes |
+| vote on atomic commands | 0.6 | counts the peer's ack as a yes |
+
+One more capability comes with entries instead: a counter shard says whether its node keeps increments across a TTL
+change (see `gossip.store.ttl`). Whatever all peers get alike for the sake of earlier releases is explained where it is
+sent.
+"""
+
+from gossip.store.entry import NEVER
+from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, Message, NodeMeta
+
+MAX_LEGACY_PEERS = 32
+"""Number of peers up to which idle links stay open unless each peer `accepts_links`. Any other peer accepts only 64
+connections, health probes included."""
+
+LEGACY_SIGNED_RATE = 1_200
+"""Signed pushes per second that all nodes together send to a peer, unless it `accepts_links`. Any other peer refuses
+more than 1,600."""
+
+
+def drops_tombstones_early(sender: NodeMeta) -> bool:
+    """Returns whether a peer sends and reads GC watermarks."""
+    return sender.gc_watermark is not None
+
+
+def gc_watermark_of(sender: NodeMeta) -> GcWatermark:
+    """Returns a peer's GC watermark. For a peer that can't drop tombstones early, it makes all nodes keep theirs."""
+    if sender.gc_watermark is not None:
+        return sender.gc_watermark
+    # Messages without a sync window, such as acks, have no watermark in any release.
+    return GcWatermark(until=0, legacy_until=NEVER if sender.sync_window.until else 0)
+
+
+def eviction_watermark_of(sender: NodeMeta) -> EvictionWatermark:
+    """Returns a peer's eviction watermark. For a peer that can't evict, it suspends eviction on all nodes."""
+    if sender.eviction_watermark is not None:
+        return sender.eviction_watermark
+    # Acks (`time` is 0) and requests for a node's ID (`max_value_bytes` is 0) have no watermark in any release.
+    lacks_eviction = sender.time != 0 and sender.max_value_bytes != 0
+    return EvictionWatermark(until=0, legacy_until=NEVER if lacks_eviction else 0)
+
+
+def version_of(opening: Message) -> str:
+    """Returns the release of the peer that has sent the first message of a gossip round, for display."""
+    return opening.sender.version or "<0.5"
+
+
+def accepts_links(ack: Message) -> bool:
+    """Returns whether the sender of an ack accepts a link from each of 64 peers, and pushes at any rate."""
+    return ack.supports_links
+
+
+def votes(ack: Message) -> bool:
+    """Returns whether a peer has voted in its ack of an atomic command's request.
+
+    Any other peer takes the request for a plain push: it stores the entries, and objects to none.
+    """
+    return bool(ack.atomic)
