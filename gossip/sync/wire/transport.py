@@ -51,20 +51,24 @@ class Transport(BaseHandler):
     """Sends bytes to peers and returns their responses. It is the handler of its own `urllib` opener. Thread-safe."""
 
     def __init__(
-        self, limit: int, metrics: Metrics | None = None, signer: Signer | None = None, tls: ClientTls | None = None
+        self,
+        limit: int,
+        metrics: Metrics | None = None,
+        signer: Signer | None = None,
+        tls: ClientTls | None = None,
+        claim: str = "",
     ) -> None:
         """Responses may have `limit` bytes, before and after decompression.
 
-        With a `signer`, each request is signed, and each response must be signed.
+        With a `signer`, each request is signed, and each response must be signed. A `claim` goes into a header of each
+        request, so that peers can admit this node (see `gossip.sync.admission`).
         """
         self.max_message_bytes = limit
         self.signs = signer is not None
-        self.claim = ""
-        """The header value by which each request to a peer identifies this node: its IP address and a random token. The
-        peer verifies it by asking that address for the token's hash. Empty for no such header."""
         self.dialer = Dialer(tls)
         self._metrics = metrics or Metrics()
         self._signer = signer
+        self._claim = claim
         self._pool = ConnectionPool()
         self._accept_compressed: BoundedDict[Address, None] = BoundedDict(_MAX_ADDRESSES)
         """Peers that have said that they accept compressed requests."""
@@ -135,7 +139,7 @@ class Transport(BaseHandler):
         challenge, signature = None, ""
         if self._signer:
             challenge, signature = self._signer.sign_request("POST", EXCHANGE_PATH, coding, body, nonces)
-        return encode_head(address, len(body), coding, signature, self.claim), body, challenge
+        return encode_head(address, len(body), coding, signature, self._claim), body, challenge
 
     def decode_response(self, address: Address, challenge: Challenge | None, head: ResponseHead, body: bytes) -> bytes:
         """Returns the message in a peer's response, verified and decompressed. Raises PeerFault.
