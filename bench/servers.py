@@ -4,7 +4,6 @@ Each server is a process on this machine, with free ports. Leaving the server's 
 """
 
 import re
-import socket
 import subprocess
 import tempfile
 from collections.abc import Iterator, Sequence
@@ -18,6 +17,7 @@ from bench.load import Connection
 from gossip.client.ports import free_ports
 from tests.support.cluster import peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.programs import server_process
 from tests.support.resp import connected
 
 SETTLE_SECONDS = 120
@@ -139,23 +139,6 @@ def find_code(version: str, scratch: Path) -> Path:
     return scratch
 
 
-def is_listening(port: int) -> bool:
-    """Returns whether a loopback port accepts connections."""
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
-@contextmanager
-def _process(command: list[str], port: int) -> Iterator[int]:
-    """Runs a server program, and yields its process ID once it listens on the port."""
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
-        try:
-            wait_until(lambda: is_listening(port), what=command[0])
-            yield process.pid
-        finally:
-            process.kill()
-
-
 @contextmanager
 def redis(replicas: int) -> Iterator[Service]:
     """Runs a `redis-server` primary with this many replicas, without persistence."""
@@ -169,7 +152,7 @@ def redis(replicas: int) -> Iterator[Service]:
             command += ["--repl-diskless-sync-delay", "0"]
             if port != primary:
                 command += ["--replicaof", "127.0.0.1", str(primary)]
-            pids.append(stack.enter_context(_process(command, port)))
+            pids.append(stack.enter_context(server_process(command, port)))
         with connected(primary) as client:
 
             def is_acked_by_all() -> bool:
@@ -185,5 +168,5 @@ def memcached(megabytes: int = 64) -> Iterator[Service]:
     """Runs `memcached` with one worker thread and this much memory for items."""
     (port,) = free_ports(1)
     command = ["memcached", "-l", "127.0.0.1", "-p", str(port), "-m", str(megabytes), "-t", "1", "-u", "nobody"]
-    with _process(command, port) as pid:
+    with server_process(command, port) as pid:
         yield Service([pid], {"memcached": [port]})

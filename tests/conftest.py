@@ -1,10 +1,15 @@
-"""The options `--full` and `--half`, the folders' names of release 0.5, and the rule that CI skips no test."""
+"""The options `--full` and `--half`, npm packages, the folders' names of 0.5, and the rule that CI skips no test."""
 
 import os
 import re
+from collections.abc import Callable
+from functools import cache
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+
+from tests.support.programs import install_npm_packages
 
 _MOVED = {
     "properties": "unit/properties",
@@ -33,6 +38,17 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 @pytest.fixture(scope="session")
 def is_full_run(request: pytest.FixtureRequest) -> bool:
     return request.config.getoption("--full")
+
+
+@pytest.fixture(scope="session")
+def install_once(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Path], Path]:
+    return cache(lambda source: install_npm_packages(source, tmp_path_factory.mktemp("npm")))
+
+
+@pytest.fixture(scope="module")
+def packages(request: pytest.FixtureRequest, install_once: Callable[[Path], Path]) -> Path:
+    """A folder in which Node.js programs find the packages of the `package.json` beside the test."""
+    return install_once(request.path.parent)
 
 
 def _follow_move(argument: str) -> str:

@@ -3,7 +3,6 @@
 Each application is source code with a `{settings}` placeholder, which a test fills from `docs/redis-memcached.md`.
 """
 
-import socket
 import subprocess
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -15,6 +14,7 @@ import requests
 from gossip.client.ports import free_ports
 from tests.support.cluster import peers_flag
 from tests.support.nodes import RunningNode, wait_until
+from tests.support.programs import is_listening
 
 OUTAGE_SECONDS = 1.5
 """Seconds for which a killed sidecar stays down while requests wait for it."""
@@ -131,11 +131,6 @@ def listening(command: list[str], port: int, **variables: str) -> Iterator[str]:
     finally:
         process.kill()
         process.wait()
-
-
-def is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 @contextmanager

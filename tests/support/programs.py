@@ -1,9 +1,15 @@
-"""Helpers that find and run external programs, such as curl, which tests use as clients."""
+"""Helpers that find and run external programs, such as curl and Redis."""
 
 import shutil
+import socket
 import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
+
+from tests.support.nodes import wait_until
 
 
 def program(name: str) -> str:
@@ -19,3 +25,32 @@ def run(*command: str, given: bytes = b"", seconds: float = 60.0) -> bytes:
     done = subprocess.run(command, input=given, capture_output=True, timeout=seconds, check=False)
     assert done.returncode == 0, done.stderr.decode()
     return done.stdout
+
+
+def install_npm_packages(source: Path, folder: Path) -> Path:
+    """Installs the packages of the `package.json` in `source` into `folder`, and returns `folder`.
+
+    The web programs in `source` are copied, too, because Node.js looks for packages beside a program.
+    """
+    for path in source.iterdir():
+        if path.suffix in (".html", ".js", ".json", ".ts"):
+            shutil.copy(path, folder)
+    run(program("npm"), "install", "--silent", "--no-audit", "--no-fund", f"--prefix={folder}", seconds=300)
+    return folder
+
+
+def is_listening(port: int) -> bool:
+    """Returns whether a loopback port accepts connections."""
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextmanager
+def server_process(command: list[str], port: int) -> Iterator[int]:
+    """Runs a server program, and yields its process ID once it listens on the port."""
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+        try:
+            wait_until(lambda: is_listening(port), what=command[0])
+            yield process.pid
+        finally:
+            process.kill()

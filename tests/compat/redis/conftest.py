@@ -5,8 +5,6 @@ Redis server stands in for all three: a test that fails then expects something t
 """
 
 import os
-import shutil
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,10 +12,9 @@ from pathlib import Path
 import pytest
 
 from gossip.client.ports import free_ports
-from tests.compat.applications import is_listening
 from tests.support.cluster import cluster
-from tests.support.nodes import ROOT, RunningNode, wait_until
-from tests.support.programs import program, run
+from tests.support.nodes import ROOT, RunningNode
+from tests.support.programs import program, server_process
 from tests.support.resp import Servers
 
 TARGET = os.environ.get("REDIS_TEST_TARGET", str(ROOT))
@@ -64,23 +61,9 @@ def reference() -> Iterator[Servers]:
         yield Servers((port, port, port), is_redis=True)
 
 
-@pytest.fixture(scope="session")
-def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder in which programs find the npm packages."""
-    folder = tmp_path_factory.mktemp("npm")
-    shutil.copy(Path(__file__).with_name("package.json"), folder)
-    run(program("npm"), "install", "--silent", "--no-audit", "--no-fund", f"--prefix={folder}", seconds=300)
-    return folder
-
-
 @contextmanager
 def _redis_server() -> Iterator[int]:
     (port,) = free_ports(1)
     options = ["--bind", "127.0.0.1", "--port", str(port), "--save", "", "--appendonly", "no"]
-    server = subprocess.Popen([program("redis-server"), *options], stdout=subprocess.DEVNULL)
-    try:
-        wait_until(lambda: is_listening(port), what="Redis")
+    with server_process([program("redis-server"), *options], port):
         yield port
-    finally:
-        server.terminate()
-        server.wait()

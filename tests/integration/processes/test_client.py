@@ -24,19 +24,6 @@ from tests.support.nodes import ROOT, RunningNode, wait_until
 EXAMPLES = [test for part in (Client, Operations) for test in doctest.DocTestFinder().find(part) if test.examples]
 
 
-@pytest.fixture(scope="module")
-def node() -> Iterator[RunningNode]:
-    with RunningNode() as running:
-        yield running
-
-
-@pytest.fixture
-def client(node: RunningNode) -> Iterator[Client]:
-    with Client(node.url, timeout=10) as client:
-        yield client
-        client.delete(*client.keys())
-
-
 def run_examples(example: doctest.DocTest) -> None:
     report: list[str] = []
     result = doctest.DocTestRunner(optionflags=doctest.REPORT_NDIFF).run(example, out=report.append)

@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
@@ -20,19 +20,6 @@ from tests.support.nodes import ROOT, RunningNode, wait_until
 T = TypeVar("T")
 
 FORK = multiprocessing.get_context("fork")
-
-
-@pytest.fixture(scope="module")
-def node() -> Iterator[RunningNode]:
-    with RunningNode() as running:
-        yield running
-
-
-@pytest.fixture
-def client(node: RunningNode) -> Iterator[Client]:
-    with Client(node.url, timeout=10) as client:
-        yield client
-        client.delete(*client.keys())
 
 
 def forked(function: Callable[[], T]) -> T:

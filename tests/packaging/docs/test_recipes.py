@@ -5,7 +5,6 @@ Only the addresses and the client's timeout are replaced.
 
 import json
 import re
-import shutil
 import socket
 import subprocess
 import sys
@@ -22,7 +21,7 @@ from tests.compat.applications import Pods
 from tests.packaging.docs.markdown import GUIDE
 from tests.support.cluster import cluster
 from tests.support.nodes import ROOT, RunningNode, wait_until
-from tests.support.programs import program, run
+from tests.support.programs import program
 
 INTRODUCTION, *RECIPES = GUIDE.read_text().partition("\n## Recipes\n")[2].split("\n### ")
 
@@ -162,15 +161,6 @@ def other_pod(nodes: list[RunningNode]) -> Iterator[Client]:
 @pytest.fixture(params=["python", "js"])
 def language(request: pytest.FixtureRequest) -> str:
     return str(request.param)
-
-
-@pytest.fixture(scope="module")
-def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the npm packages of the recipes."""
-    folder = tmp_path_factory.mktemp("npm")
-    shutil.copy(Path(__file__).with_name("package.json"), folder)
-    run(program("npm"), "install", "--silent", "--no-audit", "--no-fund", f"--prefix={folder}", seconds=300)
-    return folder
 
 
 @pytest.fixture
