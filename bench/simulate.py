@@ -1,29 +1,24 @@
-"""Simulates how writes spread in clusters of up to a million nodes.
+"""Simulates how writes spread in clusters of up to 10,000 nodes.
 
-Up to 10,000 nodes run the real code, on one thread in virtual time. Their messages are encoded, and the bytes counted
-without HTTP, which adds about 370 bytes per request. A lean model of the same algorithms (`bench/lean.py`) covers
-larger clusters. Where both run, both results are printed. From 1,000 nodes on, each row can take minutes.
+The nodes run the real code, on one thread in virtual time. Their messages are encoded, and the bytes counted without
+HTTP, which adds about 370 bytes per request. From 1,000 nodes on, each row can take minutes.
 
 In the tables, a round is one `GOSSIP_INTERVAL`, `lost` is the fraction of messages that are lost, and `copies` is how
 often a node receives the write. TCP retransmits lost packets, so a message is lost only if a machine fails, the network
 is partitioned, or a peer doesn't answer in time.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+import math
+from collections.abc import Iterable, Iterator
 from itertools import islice
-from pathlib import Path
 from statistics import mean
 
-from bench import lean, scale_plot, spreading
+from bench import spreading
 from bench.common import argument_parser, print_cells, print_table_head
-from bench.scale_plot import REAL, Points
-from gossip.sync.peer_client import PUSH_TIMEOUT
 from tests.support.simulator import synchronous
 
 RUNS = {10: 20, 100: 10, 1_000: 3, 10_000: 1}
-"""Number of simulations of the real code by cluster size. Each simulation has a different seed."""
-LEAN_RUNS = {10: 200, 100: 200, 1_000: 100, 10_000: 50, 100_000: 10, 1_000_000: 3}
-"""Number of simulations of the lean model by cluster size."""
+"""Number of simulations by cluster size. Each simulation has a different seed."""
 LOSSES = (0.0, 0.1, 0.2, 0.4)
 FANOUTS = (1, 2, 3, 8)
 CHURN = 0.01
@@ -58,7 +53,7 @@ def mean_and_max(figures: Iterable[float]) -> str:
 
 
 def rounds_only() -> Rows:
-    """Yields rows on how gossip rounds alone spread a write in the real code, by cluster size and message loss."""
+    """Yields rows on how gossip rounds alone spread a write, by cluster size and message loss."""
     for nodes, runs in RUNS.items():
         for loss in LOSSES:
             results = [spreading.propagate(nodes, seed, loss) for seed in range(runs)]
@@ -67,76 +62,49 @@ def rounds_only() -> Rows:
             yield [f"{nodes:,}", percent(loss), rounds, f"{sent:,.0f}", f"{copies:.2f}"]
 
 
-def synchronous_rounds(points: Points) -> Rows:
-    """Yields rows that compare the real code, the lean model and theory in lockstep rounds. Adds the plot's points."""
-    for nodes, runs in LEAN_RUNS.items():
-        for loss in LOSSES:
-            rounds = mean(lean.rounds_to_all(nodes, seed, loss) for seed in range(runs))
-            points.setdefault(f"{percent(loss)} lost", []).append((nodes, rounds))
-            real = ""
-            if nodes in RUNS and loss in (0.0, 0.2):
-                real_rounds = mean(synchronous.rounds_to_all(nodes, seed, loss) for seed in range(RUNS[nodes]))
-                points.setdefault(REAL, []).append((nodes, real_rounds))
-                real = f"{real_rounds:.1f}"
-            theory = f"{scale_plot.theory(nodes):.1f}" if not loss else ""
-            yield [f"{nodes:,}", percent(loss), real, f"{rounds:.1f}", theory]
+def theory(nodes: int) -> float:
+    """Returns the expected number of push-pull gossip rounds until all nodes have a write (Karp et al. 2000)."""
+    return math.log(nodes, 3) + math.log2(math.log(nodes))
 
 
-def broadcast(points: Points) -> Rows:
-    """Yields rows with the hops and latency of a loss-free broadcast, by size and fan-out. Adds the plot's points."""
-    for nodes in LEAN_RUNS:
-        for fanout in FANOUTS:
-            if fanout == 1 and nodes > 1_000:
-                continue  # With fan-out 1, the broadcast is a chain through all nodes, which is slow to simulate.
-            hops = lean.broadcast(nodes, fanout, seed=1).hops
-            if fanout > 1:
-                points.setdefault(f"fan-out {fanout}", []).append((nodes, hops))
-            cells: list[object] = ["", "", "", ""]
-            if nodes in RUNS and (nodes < 10_000 or fanout == 3):  # Each run with 10,000 nodes takes a minute.
-                results = [spreading.push_only(nodes, fanout, seed) for seed in range(min(3, RUNS[nodes]))]
-                assert all(result.stored == nodes for result in results)
-                if fanout > 1:
-                    points.setdefault(REAL, []).append((nodes, results[0].hops))
-                p50 = 1000 * max(result.p50 for result in results)
-                last = 1000 * max(result.last for result in results)
-                cells = [
-                    max(result.hops for result in results),
-                    f"{p50:.0f}",
-                    f"{last:.0f}",
-                    f"{results[0].copies:.2f}",
-                ]
-            yield [f"{nodes:,}", fanout, *cells, hops]
+def synchronous_rounds() -> Rows:
+    """Yields rows that compare the code with theory in lockstep rounds."""
+    for nodes, runs in RUNS.items():
+        for loss in (0.0, 0.2):
+            rounds = mean(synchronous.rounds_to_all(nodes, seed, loss) for seed in range(runs))
+            yield [f"{nodes:,}", percent(loss), f"{rounds:.1f}", "" if loss else f"{theory(nodes):.1f}"]
+
+
+def broadcast() -> Rows:
+    """Yields rows with the hops and latency of a loss-free broadcast, by size and fan-out."""
+    for nodes, runs in RUNS.items():
+        for fanout in FANOUTS if nodes < 10_000 else [3]:  # Each run with 10,000 nodes takes a minute.
+            results = [spreading.push_only(nodes, fanout, seed) for seed in range(min(3, runs))]
+            assert all(result.stored == nodes for result in results)
+            hops = max(result.hops for result in results)
+            p50 = 1000 * max(result.p50 for result in results)
+            last = 1000 * max(result.last for result in results)
+            yield [f"{nodes:,}", fanout, hops, f"{p50:.0f}", f"{last:.0f}", f"{results[0].copies:.2f}"]
 
 
 def broadcast_with_losses() -> Rows:
     """Yields rows with the reach and latency of a broadcast with fan-out 3, by cluster size and message loss."""
-    for nodes, runs in LEAN_RUNS.items():
+    for nodes in [nodes for nodes in RUNS if nodes <= 1_000]:
         for loss in LOSSES[1:]:
-            models = [lean.broadcast(nodes, fanout=3, seed=seed, loss=loss) for seed in range(min(10, runs))]
-            reached = mean(model.reached for model in models) / nodes
-            p50 = PUSH_TIMEOUT * mean(model.timeouts for model in models)
-            cells = ["", "", ""]
-            if nodes in RUNS and nodes <= 1_000:
-                seeds = range(RUNS[nodes])
-                results = [spreading.push_only(nodes, fanout=3, seed=seed, loss=loss, seconds=60) for seed in seeds]
-                cells = [
-                    percent(mean(result.stored for result in results) / nodes),
-                    f"{mean(result.p50 for result in results):.1f}",
-                    mean_and_max(spreading.propagate(nodes, seed, loss, fanout=3).rounds for seed in seeds),
-                ]
-            yield [f"{nodes:,}", percent(loss), *cells, percent(reached), f"{p50:.1f}"]
+            seeds = range(RUNS[nodes])
+            results = [spreading.push_only(nodes, fanout=3, seed=seed, loss=loss, seconds=60) for seed in seeds]
+            reached = percent(mean(result.stored for result in results) / nodes)
+            p50 = f"{mean(result.p50 for result in results):.1f}"
+            with_rounds = mean_and_max(spreading.propagate(nodes, seed, loss, fanout=3).rounds for seed in seeds)
+            yield [f"{nodes:,}", percent(loss), reached, p50, with_rounds]
 
 
 def churn() -> Rows:
     """Yields rows on how a write spreads while empty nodes keep replacing others, by cluster size."""
-    simulations: tuple[Callable[..., Iterator[int]], ...] = (synchronous.rounds, lean.rounds)
-    for nodes in list(LEAN_RUNS)[1:]:
-        cells: list[object] = [] if nodes in RUNS else ["", ""]
-        for rounds in simulations if nodes in RUNS else simulations[1:]:
-            stored = list(islice(rounds(nodes, 1, churn=CHURN), STEADY.stop))
-            reached = next(number for number, count in enumerate(stored, 1) if count >= 0.98 * nodes)
-            cells += [reached, percent(mean(stored[STEADY]) / nodes)]
-        yield [f"{nodes:,}", *cells]
+    for nodes in list(RUNS)[1:]:
+        stored = list(islice(synchronous.rounds(nodes, 1, churn=CHURN), STEADY.stop))
+        reached = next(number for number, count in enumerate(stored, 1) if count >= 0.98 * nodes)
+        yield [f"{nodes:,}", reached, percent(mean(stored[STEADY]) / nodes)]
 
 
 def partial_discovery() -> Rows:
@@ -159,14 +127,10 @@ def idle() -> Rows:
 
 def main(arguments: list[str]) -> None:
     parser = argument_parser("simulate", __doc__)
-    parser.add_argument("--max-nodes", type=int, default=1_000_000, help="the largest cluster; default 1,000,000")
-    parser.add_argument("--plot", type=Path, help="also draw rounds and hops into this file")
-    options = parser.parse_args(arguments)
-    for sizes in (RUNS, LEAN_RUNS):
-        for nodes in [nodes for nodes in sizes if nodes > options.max_nodes]:
-            del sizes[nodes]
-    rounds: Points = {}
-    hops: Points = {}
+    parser.add_argument("--max-nodes", type=int, default=max(RUNS), help="the largest cluster; default 10,000")
+    max_nodes = parser.parse_args(arguments).max_nodes
+    for nodes in [nodes for nodes in RUNS if nodes > max_nodes]:
+        del RUNS[nodes]
     print_table(
         "Gossip rounds only (`GOSSIP_FANOUT=0`), until all nodes have a write of 100 bytes",
         ["nodes", "lost", "rounds, mean / maximum", "bytes sent by a node", "copies"],
@@ -174,22 +138,22 @@ def main(arguments: list[str]) -> None:
     )
     print_table(
         "Rounds until all nodes have the write, if all contact a random peer at the same moment, as the theory assumes",
-        ["nodes", "lost", "real code", "lean model", "theory"],
-        synchronous_rounds(rounds),
+        ["nodes", "lost", "rounds", "theory"],
+        synchronous_rounds(),
     )
     print_table(
         "Broadcast only; a message takes 1 ms",
-        ["nodes", "fan-out", "hops", "p50, ms", "maximum, ms", "copies", "hops, lean model"],
-        broadcast(hops),
+        ["nodes", "fan-out", "hops", "p50, ms", "maximum, ms", "copies"],
+        broadcast(),
     )
     print_table(
         "Broadcast with fan-out 3 and lost messages; the time until all nodes have the write, with gossip rounds",
-        ["nodes", "lost", "reached", "p50, s", "all with rounds, s", "reached, lean model", "p50, s"],
+        ["nodes", "lost", "reached", "p50, s", "all with rounds, s"],
         broadcast_with_losses(),
     )
     print_table(
         f"{percent(CHURN)} of the nodes replaced by empty ones after each round",
-        ["nodes", "rounds to 98 %", "then", "lean model: rounds to 98 %", "then"],
+        ["nodes", "rounds to 98 %", "then"],
         churn(),
     )
     print_table(
@@ -198,5 +162,3 @@ def main(arguments: list[str]) -> None:
         partial_discovery(),
     )
     print_table("Idle cluster: bytes sent by a node in a round", ["nodes", "average", "maximum"], idle())
-    if options.plot:
-        scale_plot.draw(options.plot, rounds, hops)
