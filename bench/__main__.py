@@ -1,7 +1,7 @@
 """The entry point of all benchmarks: `python -m bench [SUBCOMMAND] [OPTION ...]`, in the repository's top folder.
 
 Each subcommand is the module of its name, with `_` for `-`, and has a function `main(arguments)`. Only the chosen
-module is imported, because some modules need large libraries such as matplotlib.
+module is imported, so that the benchmarks of memory and start-up don't load the others.
 """
 
 import importlib
@@ -15,6 +15,7 @@ SUBCOMMANDS = {
     "headline": "throughput, latency and CPU of three nodes, beside Redis with two replicas (the default)",
     "atomic": "cost of atomic commands: beside a waiting write, on a hot key, and by the size of a hash",
     "compare": "CPU and throughput of this checkout, relative to another git revision or folder",
+    "plain-writes": "CPU of plain HTTP writes on eight nodes, relative to release 0.5 or another version",
     "scale": "latency, CPU and new connections of a write that waits for up to 64 nodes",
     "cpu": "CPU of each pod by writes per second, number of pods and wait setting",
     "protocols": "a lone node beside Redis and memcached, with pipelines and reads of many keys",
@@ -32,7 +33,7 @@ SUBCOMMANDS = {
     "soak": "checks that memory, file descriptors and threads stay flat for hours",
     "cache-hits": "hit ratio of a full cache, beside memcached and an exact LRU",
     "peers": "CPU of membership operations, and size of DNS answers, with thousands of peers",
-    "simulate": "simulated spread of a write in clusters of up to a million nodes",
+    "simulate": "simulated spread of a write in clusters of up to 10,000 nodes",
     "pictures": "redraws the SVG files in docs/pictures/",
 }
 """The line in `--help` for each subcommand."""

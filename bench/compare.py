@@ -94,14 +94,17 @@ def main(arguments: list[str]) -> None:
     parser = argument_parser("compare", __doc__)
     parser.add_argument("other", help="a git revision, or a folder that contains gossipcar.py")
     add_run_options(parser, runs=5, seconds=1)
-    parser.add_argument("--only", default="", metavar="SUBSTRING", help="measure only rows whose name contains this")
+    parser.add_argument(
+        "--only", action="append", metavar="SUBSTRING", help="measure only rows whose name contains this; repeatable"
+    )
     options = parser.parse_args(arguments)
     rows_by_setup: dict[Setup, list[Row]] = {}
     for row in all_rows():
-        if options.only.lower() in row.name.lower():
+        if any(text.lower() in row.name.lower() for text in options.only or [""]):
             rows_by_setup.setdefault(row.setup, []).append(row)
     if not rows_by_setup:
-        parser.error(f"no row contains {options.only!r}; the rows are:\n" + "\n".join(row.name for row in all_rows()))
+        wanted = " or ".join(map(repr, options.only))
+        parser.error(f"no row contains {wanted}; the rows are:\n" + "\n".join(row.name for row in all_rows()))
     valid = []
     with tempfile.TemporaryDirectory() as scratch:
         roots = ROOT, servers.find_code(options.other, Path(scratch))

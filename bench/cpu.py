@@ -5,29 +5,11 @@ benchmark. Each figure is the CPU of an average node in percent of a core, as th
 that the client fell behind, because it waits for each reply and all nodes share this machine's cores.
 """
 
-import time
 from statistics import median
 
 from bench import servers, workloads
 from bench.common import add_run_options, argument_parser, machine, print_cells, print_table_head
-from bench.load import Workload, run_paced
-from bench.measurement import cpu_seconds
-
-MIN_RATE_FRACTION = 0.95
-"""A run counts only if the client has sent at least this fraction of the writes that were due."""
-
-
-def percent_per_node(cluster: servers.Cluster, workload: Workload, per_second: int, seconds: float) -> float | None:
-    """Returns the CPU of an average node in percent of a core during one run, or None if the client fell behind."""
-    start, cpu_before = time.perf_counter(), sum(map(cpu_seconds, cluster.pids))
-    if not per_second:
-        time.sleep(seconds)
-    else:
-        run = run_paced(cluster.ports[workload.protocol], workload, per_second, seconds)
-        if len(run.latencies) < MIN_RATE_FRACTION * per_second * seconds:
-            return None
-    cpu = sum(map(cpu_seconds, cluster.pids)) - cpu_before
-    return 100 * cpu / (time.perf_counter() - start) / len(cluster.pids)
+from bench.measurement import cores_at_rate
 
 
 def measure_cluster(size: int, wait: str, rates: list[int], runs: int, seconds: float) -> list[str]:
@@ -35,8 +17,8 @@ def measure_cluster(size: int, wait: str, rates: list[int], runs: int, seconds: 
     workload, cells = workloads.redis_setex(), []
     with servers.cluster(size, f"--redis-wait={wait}") as cluster:
         for rate in rates:
-            percents = [percent_per_node(cluster, workload, rate, seconds) for _ in range(runs)]
-            valid = [percent for percent in percents if percent is not None]
+            figures = [cores_at_rate(cluster, workload, rate, seconds) for _ in range(runs)]
+            valid = [100 * cores / size for cores in figures if cores is not None]
             cells.append(f"{median(valid):.1f}" if 2 * len(valid) > runs else "overloaded")
     return cells
 

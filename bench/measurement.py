@@ -18,6 +18,9 @@ from bench.servers import Service
 WARM_UP_SECONDS = 0.3
 """Duration of the unmeasured first run, in which nodes open their connections and start their threads."""
 
+MIN_RATE_FRACTION = 0.95
+"""A paced run counts only if the client has sent at least this fraction of the requests that were due."""
+
 
 class Figures(NamedTuple):
     """The result of one run, or the medians of several runs."""
@@ -83,6 +86,18 @@ def measure(service: Service, workload: Workload, load: Load, seconds: float) ->
         first_cpu_micros=cpu[0] / operations * 1e6,
         operations=operations,
     )
+
+
+def cores_at_rate(service: Service, workload: Workload, per_second: int, seconds: float) -> float | None:
+    """Returns the cores that a service uses under a steady load, which may be 0; None if the client fell behind."""
+    start, cpu_before = time.perf_counter(), sum(map(cpu_seconds, service.pids))
+    if not per_second:
+        time.sleep(seconds)
+    else:
+        run = run_paced(service.ports[workload.protocol], workload, per_second, seconds)
+        if len(run.latencies) < MIN_RATE_FRACTION * per_second * seconds:
+            return None
+    return (sum(map(cpu_seconds, service.pids)) - cpu_before) / (time.perf_counter() - start)
 
 
 def warm_up(service: Service, workload: Workload, load: Load, seconds: float) -> None:

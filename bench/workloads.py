@@ -81,6 +81,13 @@ def http_put(wait_for_all: bool = False) -> Workload:
     return Workload("http", requests, http_reply((b"201", b"204"), body_bytes=0), is_write=True)
 
 
+def http_plain_put() -> Workload:
+    """Returns the original API's `PUT /map?k=<key>`, with values of 100 bytes, no TTL and no optional headers."""
+    head = b"PUT /map?k=%b HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n"
+    requests = [head % key + value[:100] for key, value in ITEMS]
+    return Workload("http", itertools.cycle(requests), http_reply((b"201", b"204"), body_bytes=0), is_write=True)
+
+
 def http_get() -> Workload:
     """Returns `GET /map/<key>`. A miss is a failure."""
     requests = _traced((b"GET /map/%b HTTP/1.1\r\n" % key, b"") for key, _ in ITEMS)
