@@ -135,6 +135,8 @@ PICTURES = {
 
 
 def main(arguments: list[str]) -> None:
-    argument_parser("pictures", __doc__).parse_args(arguments)
+    parser = argument_parser("pictures", __doc__)
+    parser.add_argument("--folder", type=Path, default=DOCS / "pictures", help="default docs/pictures")
+    folder = parser.parse_args(arguments).folder
     for name, draw in PICTURES.items():
-        (DOCS / "pictures" / f"{name}.svg").write_text(str(draw()))
+        (folder / f"{name}.svg").write_text(str(draw()))

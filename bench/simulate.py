@@ -128,9 +128,12 @@ def idle() -> Rows:
 def main(arguments: list[str]) -> None:
     parser = argument_parser("simulate", __doc__)
     parser.add_argument("--max-nodes", type=int, default=max(RUNS), help="the largest cluster; default 10,000")
-    max_nodes = parser.parse_args(arguments).max_nodes
-    for nodes in [nodes for nodes in RUNS if nodes > max_nodes]:
-        del RUNS[nodes]
+    parser.add_argument("--max-runs", type=int, default=max(RUNS.values()), help="simulations per row; default 20")
+    options = parser.parse_args(arguments)
+    for nodes, runs in [*RUNS.items()]:
+        RUNS[nodes] = min(runs, options.max_runs)
+        if nodes > options.max_nodes:
+            del RUNS[nodes]
     print_table(
         "Gossip rounds only (`GOSSIP_FANOUT=0`), until all nodes have a write of 100 bytes",
         ["nodes", "lost", "rounds, mean / maximum", "bytes sent by a node", "copies"],

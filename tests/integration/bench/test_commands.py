@@ -8,9 +8,36 @@ import sys
 import pytest
 
 from bench.__main__ import SUBCOMMANDS
+from tests.support.netns.network import namespaces_or_skip
 from tests.support.nodes import ROOT
 
 TINY = ("--runs=1", "--seconds=0.02")
+TINY_RUNS = {
+    "headline": [*TINY, "--clients=1"],
+    "atomic": TINY,
+    "compare": [str(ROOT), *TINY, "--only=GET, 3 nodes, 1 client", "--only=SETEX no wait, 8 nodes, 80/s"],
+    "plain-writes": [str(ROOT), "--nodes=2", "--rates=80", *TINY],
+    "scale": ["--nodes=2", *TINY],
+    "cpu": ["--nodes=2", "--rates", "0", "10", *TINY],
+    "protocols": [*TINY, "--clients=1"],
+    "replication-lag": ["--nodes=2", "--writes=2", "--rate=100", "--seconds=0.2"],
+    "messages": ["--nodes=2", "--rates=100", "--seconds=0.2"],
+    "watchers": ["--watchers=2", "--rate=100", "--seconds=0.5"],
+    "rate-limits": ["--nodes=2", "--max=5", "--per=1", "--load=2", "--windows=2"],
+    "delays": ["--keys=2000"],
+    "bootstrap": ["--entries=1000"],
+    "anti-entropy": ["--sizes=1000"],
+    "rollout": ["--seconds=0.2"],
+    "memory": ["--max-entries=1000"],
+    "sessions": ["--counts", "0", "100"],
+    "full-map": ["--mebibytes=1"],
+    "soak": ["--minutes=0.2", "--nodes=2", "--rate=20", "--deletes=5"],
+    "cache-hits": ["--reads=1000"],
+    "peers": ["--sizes=10", "--records=10"],
+    "simulate": ["--max-nodes=100", "--max-runs=1"],
+    "pictures": ["--folder={scratch}"],
+}
+"""The options with which the release run tries each subcommand."""
 GOSSIPCAR_OPERATIONS = [
     "`SETEX`, waits for all pods",
     "`SET NX EX`, atomic across pods",
@@ -61,6 +88,22 @@ def test_help_lists_each_subcommand():
 @pytest.mark.parametrize("subcommand", SUBCOMMANDS)
 def test_subcommand_has_help(subcommand):
     assert bench(subcommand, "--help").startswith(f"usage: python -m bench {subcommand} ")
+
+
+def test_each_subcommand_has_a_tiny_run():
+    assert TINY_RUNS.keys() == SUBCOMMANDS.keys()
+
+
+def pytest_generate_tests(metafunc):
+    if "tried_subcommand" in metafunc.fixturenames:
+        metafunc.parametrize("tried_subcommand", TINY_RUNS if metafunc.config.getoption("--full") else ["plain-writes"])
+
+
+def test_subcommand_runs_at_a_tiny_size(tried_subcommand, tmp_path):
+    if tried_subcommand == "rollout":
+        namespaces_or_skip()
+    options = [option.replace("{scratch}", str(tmp_path)) for option in TINY_RUNS[tried_subcommand]]
+    assert bench(tried_subcommand, *options) or [*tmp_path.iterdir()]
 
 
 def test_atomic_commands_are_compared_with_a_waiting_write():
