@@ -29,32 +29,25 @@ class PeerPortConnection(Connection):
         self._services = services
 
     def _serve_fast_path(self, received: bytes) -> bytes:
-        if ack := self._ack_plain_push(received):
-            response = _ack_response(ack, wall_micros() // MICROS)
-            self._unsent.append(response)
-            self._unsent_bytes += len(response)
-            return b""
-        return super()._serve_fast_path(received)
-
-    def _ack_plain_push(self, received: bytes) -> bytes | None:
-        """Merges a push and returns the encoded ack. Returns None unless `received` is exactly one plain push."""
         services, head = self._services, match_plain_head(received)
         if not head or services.signer or self.partial or self.server.stopping:
-            return None
-        push = received[head.end() :]
-        if len(push) != int(head["length"]) or len(push) > SMALL_MESSAGE_BYTES:
-            return None
-        host: str | None = self.reader.client_ip
-        if services.admission:
-            host = services.admission.known_host(self.reader.client_ip, (head["claim"] or b"").decode())
+            return super()._serve_fast_path(received)
+        claim, length = head.groups(b"")
+        push, source = received[head.end() :], self.reader.client_ip
+        host = services.admission.known_host(source, claim.decode()) if services.admission else source
+        is_one_small_message = len(push) == int(length) <= SMALL_MESSAGE_BYTES
         try:
-            ack = services.receiver.ack_known_push(push, host) if host else None
+            ack = services.receiver.ack_known_push(push, host) if host and is_one_small_message else None
         except PeerFault:
-            return None
-        if ack:
-            services.metrics.bytes_received.add(len(push))
-            services.metrics.bytes_sent.add(len(ack))
-        return ack
+            ack = None
+        if not ack:
+            return super()._serve_fast_path(received)
+        services.metrics.bytes_received.add(len(push))
+        services.metrics.bytes_sent.add(len(ack))
+        response = _ack_response(ack, wall_micros() // MICROS)
+        self._unsent.append(response)
+        self._unsent_bytes += len(response)
+        return b""
 
 
 @lru_cache(maxsize=4)

@@ -65,13 +65,14 @@ def _constant_lines(address: Address, claim: str) -> bytes:
 
 match_plain_head = re.compile(
     (
-        rf"POST {EXCHANGE_PATH} HTTP/1\.1\r\nHost: [\w.:\[\]-]{{1,300}}\r\n"
-        rf"(?:{CLAIM_HEADER}: (?P<claim>[!-~]{{1,100}} [!-~]{{1,100}})\r\n)?"
+        rf"POST {EXCHANGE_PATH} HTTP/1\.1\r\nHost: [!-~]+\r\n"
+        rf"(?:{CLAIM_HEADER}: ([ -~]+)\r\n)?"
         rf"Content-Type: {re.escape(CONTENT_TYPE)}\r\nAccept-Encoding: {CONTENT_ENCODING}\r\n"
-        r"Content-Length: (?P<length>[0-9]{1,9})\r\n\r\n"
+        r"Content-Length: ([0-9]{1,9})\r\n\r\n"
     ).encode()
 ).match
-"""Matches the head that `encode_head` makes for a request that is neither compressed nor signed."""
+"""Matches the head that `encode_head` makes for a request that is neither compressed nor signed. The groups are the
+claim, if any, and the length of the body."""
 
 
 def parse_head(received: bytes) -> ResponseHead | None:
