@@ -210,7 +210,7 @@ class AntiEntropy:
         """Merges the entries of a push whose sender metadata is identical to that of an earlier push, and so needs no
         processing. Returns the ack and the result of the merge."""
         merged = self._store.merge(entries)
-        return self._cached_ack(self._store.draining, sum(merged.refused.values())), merged
+        return self._cached_ack(self._store.draining, sum(merged.refused.values()) if merged.refused else 0), merged
 
     def _make_ack(self, leaving: bool, refused: int) -> Message:
         """Returns an encoded ack for a push of which `refused` entries were refused. `leaving` says whether this node

@@ -38,6 +38,8 @@ class MembershipView:
         self.valid_until = valid_until
         """The monotonic time at which this snapshot of the membership expires, because a peer's backoff or another
         timeout ends then."""
+        self.is_invalidated = valid_until == -math.inf
+        """Whether the membership table has changed since this snapshot was built."""
         self.addresses = [*peers]
         self.peers = peers.copy()
         """The membership record of each peer address, except for the addresses that lead to this node itself."""
@@ -48,12 +50,7 @@ class MembershipView:
 
     def invalidate(self) -> None:
         """Marks this membership snapshot as outdated, so that `Membership` builds a new one at the next access."""
-        self.valid_until = -math.inf
-
-    @property
-    def is_invalidated(self) -> bool:
-        """Whether the membership table has changed since this snapshot was built."""
-        return self.valid_until == -math.inf
+        self.is_invalidated, self.valid_until = True, -math.inf
 
     @cached_property
     def probe_targets(self) -> list[Address]:

@@ -11,7 +11,7 @@ Invariants:
 import struct
 import zlib
 from collections.abc import Iterator
-from functools import lru_cache
+from functools import lru_cache, partial
 from ipaddress import IPv6Address
 from typing import NamedTuple
 
@@ -249,24 +249,7 @@ def decode_entries(data: bytes) -> list[tuple[bytes, Entry]]:
     return entries
 
 
-def split_push(data: bytes) -> tuple[bytes, bytes]:
-    """Splits an encoded push, without decoding it, into the content of its entries section and the remaining bytes.
-
-    The remaining bytes are the sender's metadata and the range of peers to relay the push to. If the message's first
-    section is not an entries section, returns `(b"", data)`.
-    """
-    return _split_first_section(data, _TAG_ENTRIES)
-
-
-def split_atomic(data: bytes) -> tuple[bytes, bytes]:
-    """Splits an encoded push, without decoding it, into the request of an atomic command and the push without it.
-
-    If the message's first section is no such request, returns `(b"", data)`.
-    """
-    return _split_first_section(data, _TAG_ATOMIC)
-
-
-def _split_first_section(data: bytes, wanted_tag: int) -> tuple[bytes, bytes]:
+def _split_first_section(wanted_tag: int, data: bytes) -> tuple[bytes, bytes]:
     try:
         start = _HEADER.size + data[_CLUSTER_LENGTH_OFFSET]
         tag, length = _SECTION.unpack_from(data, start)
@@ -277,6 +260,15 @@ def _split_first_section(data: bytes, wanted_tag: int) -> tuple[bytes, bytes]:
     content = start + _SECTION.size
     end = content + length
     return data[content:end], data[:start] + data[end:]
+
+
+split_push = partial(_split_first_section, _TAG_ENTRIES)
+"""Splits an encoded push, without decoding it, into the content of its entries section and the remaining bytes: the
+sender's metadata and the relay range. If the first section is not an entries section, returns `(b"", data)`."""
+
+split_atomic = partial(_split_first_section, _TAG_ATOMIC)
+"""Splits an encoded push, without decoding it, into the request of an atomic command and the push without it. If the
+first section is no such request, returns `(b"", data)`."""
 
 
 def is_cheap_to_answer(data: bytes) -> bool:
