@@ -26,8 +26,8 @@ COPY --from=build /app /app
 # Remove pip and everything that could install it again. The imports compile the modules of the standard library that a
 # node needs, because the base image has no compiled ones, and each start would compile them again.
 RUN rm -rf /usr/local/bin/pip* /usr/local/lib/python3*/*-packages/* /usr/local/lib/python3*/ensurepip \
- && python -c 'import ctypes, dns.resolver, gossip.cli, gossip.memcached.connection, gossip.redis.connection' \
- && python -c 'import gossip.redis.scripts.interpreter' \
+ && python -c 'import ctypes, dns.resolver, gossip.cli.run_node, gossip.frontends.memcached.connection' \
+ && python -c 'import gossip.frontends.redis.connection, gossip.frontends.redis.scripts.interpreter' \
  && python gossipcar.py --version
 
 # PYTHONUNBUFFERED writes log lines at once. PYTHONDONTWRITEBYTECODE: the file system may be read-only.

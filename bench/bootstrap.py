@@ -22,7 +22,7 @@ from bench.load import Run, Workload, run_closed_loop
 from bench.measurement import cpu_seconds
 from bench.workloads import http_reply
 from gossip import settings
-from gossip.cli import GIL_SWITCH_SECONDS
+from gossip.cli.run_node import GIL_SWITCH_SECONDS
 from gossip.client.ports import free_ports
 from gossip.node import Node
 from gossip.store.entry import Entry

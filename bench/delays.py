@@ -17,8 +17,9 @@ from typing import Any, NamedTuple
 
 from bench.common import argument_parser
 from bench.measurement import cpu_seconds
-from gossip.api.routes import CLIENT_ROUTES, PEER_ROUTES
-from gossip.memcached.commands import COMMANDS
+from gossip.frontends.http.routes import CLIENT_ROUTES
+from gossip.frontends.memcached.commands import COMMANDS
+from gossip.frontends.peer.port import PEER_ROUTES
 from gossip.store.attributes import encode_attributes
 from gossip.store.entry import Entry
 from gossip.sync.wire import codec

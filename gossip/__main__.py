@@ -13,7 +13,7 @@ def main() -> int:
     if sys.argv[1:2] and not sys.argv[1].startswith("-"):
         # Restore the default action of SIGINT, so that Ctrl-C ends a command without a traceback.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
-        from gossip.commands.main import main as run_command
+        from gossip.cli.main import main as run_command
 
         return run_command()
     # Install signal handlers before the slow imports, because PID 1 of a container ignores signals that have no
@@ -21,7 +21,7 @@ def main() -> int:
     # would swallow the SystemExit from `sys.exit`.
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: os._exit(0))
-    from gossip.cli import main as run_node
+    from gossip.cli.run_node import main as run_node
 
     return run_node()
 

@@ -27,7 +27,7 @@ from typing import NamedTuple
 from .client import Client
 from .ports import free_ports
 
-_PROGRAM = Path(__file__).parents[1] / "commands" / "leash.py"
+_PROGRAM = Path(__file__).parents[1] / "cli" / "leash.py"
 _FLAGS = (
     "--client-host=127.0.0.1",
     "--client-port=0",

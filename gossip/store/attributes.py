@@ -1,7 +1,7 @@
 """The codec for an entry's attributes, such as its expiry and its content type.
 
 Each attribute is a tag (1 byte), a length (2 bytes, big-endian) and the content. Front ends never see these bytes: they
-read the named properties of `Entry`, and write with `gossip.service.attributes`.
+read the named properties of `Entry`, and write with `gossip.keyspace.attributes`.
 
 - *Client flags*: the 32 bits that a memcached client stores with a value. Exactly the cache entries have them.
 - *Lease flags*: the bits by which memcached clients agree which of them recomputes a stale or missing value.

@@ -10,7 +10,7 @@ from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from typing import NamedTuple
 from unittest.mock import patch
 
-from gossip.commands import main
+from gossip.cli import main
 from tests.support.nodes import ROOT
 
 COMMAND = [sys.executable, str(ROOT / "gossipcar.py")]

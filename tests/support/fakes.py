@@ -10,10 +10,10 @@ from types import TracebackType
 
 from gossip.address import Address
 from gossip.clock import HybridClock
-from gossip.http.parser import parse_head
-from gossip.http.reader import Reader
-from gossip.http.request import Request
-from gossip.http.response import HttpError, Response
+from gossip.net.http.parser import parse_head
+from gossip.net.http.reader import Reader
+from gossip.net.http.request import Request
+from gossip.net.http.response import HttpError, Response
 from gossip.net.limits import Limits
 from gossip.store.entry import Entry
 from gossip.store.store import Store

@@ -5,8 +5,8 @@ import threading
 from collections.abc import Callable, Collection, Sequence
 
 from gossip.address import Address
-from gossip.command_port.memory import MAX_REPLY_BYTES, ClientMemory
-from gossip.command_port.port import Port
+from gossip.frontends.connection.memory import MAX_REPLY_BYTES, ClientMemory
+from gossip.frontends.connection.port import Port
 from gossip.metrics import RequestMetrics
 from gossip.net.limits import Limits
 from gossip.net.server import ConnectionClass, Server

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from gossip import __version__, cli, logs
-from gossip.cli import main
+from gossip import __version__, logs
+from gossip.cli import run_node
+from gossip.cli.run_node import main
 from gossip.settings import SETTINGS
 
 USE_A_TOKEN = "put the password into a file, and set CLIENT_TOKEN_FILE to its path"
@@ -87,7 +88,7 @@ def test_repeats_in_the_log_are_summarized_until_a_signal_comes(monkeypatch: pyt
                 written.send(bytes([signal.SIGTERM]))
 
     with signals, written:
-        cli._wait_for_signal(signals, Handler("logfmt", io.StringIO()))
+        run_node._wait_for_signal(signals, Handler("logfmt", io.StringIO()))
     assert len(summaries) == 3
 
 

@@ -19,10 +19,12 @@ LAYERS = [
     ["net", "security"],
     ["sync"],
     ["atomic"],
-    ["http", "service"],
-    ["command_port"],
-    ["api", "memcached", "redis"],
-    ["commands", "node"],
+    ["keyspace"],
+    ["frontends", "frontends.limits", "frontends.services"],
+    ["frontends.connection"],
+    ["frontends.http", "frontends.memcached", "frontends.redis"],
+    ["frontends.peer"],
+    ["node"],
     ["cli"],
     ["__main__"],
 ]
@@ -53,14 +55,20 @@ def imports_of(path: Path) -> set[str]:
 MODULES = {module_of(path): imports_of(path) for path in SOURCES}
 
 
+def part_of(module: str) -> str:
+    """Returns the name under which `LAYERS` lists a module."""
+    names = module.split(".")[1:]
+    return ".".join(names[: 2 if names[0] == "frontends" else 1])
+
+
 def test_every_module_belongs_to_a_layer() -> None:
-    assert {name.split(".")[1] for name in MODULES if "." in name} == set(LAYER)
+    assert {part_of(name) for name in MODULES if "." in name} == set(LAYER)
 
 
 @pytest.mark.parametrize("module", [name for name in MODULES if "." in name])
 def test_module_imports_lower_layers_only(module: str) -> None:
-    own = module.split(".")[1]
-    others = {name.split(".")[1] for name in MODULES[module] & set(MODULES) if "." in name} - {own}
+    own = part_of(module)
+    others = {part_of(name) for name in MODULES[module] & set(MODULES) if "." in name} - {own}
     assert {name for name in others if LAYER[name] >= LAYER[own]} == set()
 
 
@@ -70,10 +78,9 @@ def test_modules_do_not_import_each_other_in_a_circle() -> None:
 
 
 FRONT_ENDS = {
-    module_of(path): ast.parse(path.read_text())
-    for path in SOURCES
-    if path.parent.relative_to(ROOT).parts[1:2] in (("api",), ("redis",), ("memcached",), ("command_port",))
+    module_of(path): ast.parse(path.read_text()) for path in (ROOT / "gossip" / "frontends").glob("*/**/*.py")
 }
+"""The modules of each front end. `frontends/services.py` only holds the node's parts for them."""
 
 
 def front_ends_using(*names: str) -> set[str]:
@@ -92,10 +99,10 @@ def test_front_ends_leave_it_to_the_executor_how_a_command_runs() -> None:
     assert front_ends_using("AtomicCommands", "Bootstrap", "KeyLocks") == set()
     assert front_ends_using("atomic", "_bootstrap", "_locks", "long_transactions") == set()
     assert front_ends_using("bootstrap") <= {
-        "gossip.api.exchange",  # answers peers, not clients
-        "gossip.api.metrics",  # this and the next two only report the node's state
-        "gossip.api.status",
-        "gossip.redis.info",
+        "gossip.frontends.peer.exchange",  # answers peers, not clients
+        "gossip.frontends.http.metrics",  # this and the next two only report the node's state
+        "gossip.frontends.http.status",
+        "gossip.frontends.redis.info",
     }
 
 
@@ -111,7 +118,7 @@ def test_front_ends_name_attributes_and_never_see_their_bytes() -> None:
 
 def test_only_discovery_imports_dnspython() -> None:
     importers = {name for name, imports in MODULES.items() if any(used.split(".")[0] == "dns" for used in imports)}
-    assert importers == {"gossip.sync.discovery", "gossip.commands.doctor.peers"}, "the doctor names only a type"
+    assert importers == {"gossip.sync.discovery", "gossip.cli.doctor.peers"}, "the doctor names only a type"
 
 
 def test_client_needs_nothing_but_the_standard_library() -> None:
@@ -123,12 +130,12 @@ def test_client_needs_nothing_but_the_standard_library() -> None:
 
 
 def test_only_the_doctor_command_loads_modules_of_the_node() -> None:
-    commands = ROOT / "gossip" / "commands"
-    paths = [path for path in commands.rglob("*.py") if commands / "doctor" not in path.parents]
+    cli = ROOT / "gossip" / "cli"
+    paths = [path for path in cli.rglob("*.py") if cli / "doctor" not in path.parents and path.name != "run_node.py"]
     trees = [ast.parse(path.read_text()) for path in paths]
     names = {node.module or "" for tree in trees for node in tree.body if isinstance(node, ast.ImportFrom)}
     ours = {".".join(name.split(".")[:2]) for name in names if name.split(".")[0] == "gossip"}
-    assert ours == {"gossip.client", "gossip.commands", "gossip.units"}
+    assert ours == {"gossip.client", "gossip.cli", "gossip.units"}
 
 
 def test_only_the_clock_reads_the_wall_clock() -> None:

@@ -19,7 +19,7 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from gossip.redis.key_commands import KEY_COMMANDS
+from gossip.frontends.redis.key_commands import KEY_COMMANDS
 from tests.compat.redis import forms
 from tests.compat.redis.comparison import describe, find_difference, shrink
 from tests.compat.redis.races import Race, Round

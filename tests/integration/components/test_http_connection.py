@@ -5,9 +5,9 @@ from contextlib import suppress
 
 import pytest
 
-from gossip.http.connection import LoggedConnection
-from gossip.http.request import Request
-from gossip.http.response import Response
+from gossip.net.http.connection import LoggedConnection
+from gossip.net.http.request import Request
+from gossip.net.http.response import Response
 from gossip.net.limits import Limits
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until

@@ -6,9 +6,9 @@ import time
 
 import pytest
 
-from gossip.http.request import Endpoint, Request
-from gossip.http.response import Response
-from gossip.http.server import HttpServer
+from gossip.net.http.request import Endpoint, Request
+from gossip.net.http.response import Response
+from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until

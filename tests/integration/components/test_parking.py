@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import pytest
 
 from gossip.address import Address
-from gossip.http.server import HttpServer
+from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from tests.support.nodes import wait_until
 from tests.support.sockets import receive_all
@@ -46,7 +46,7 @@ def receive(client, size):
 
 @pytest.fixture
 def patient(monkeypatch):
-    monkeypatch.setattr("gossip.command_port.replies.WAIT_SECONDS", 60)
+    monkeypatch.setattr("gossip.frontends.connection.replies.WAIT_SECONDS", 60)
 
 
 @PROTOCOLS
@@ -109,8 +109,8 @@ def test_pipeline_with_megabytes_of_replies_waits_once_for_a_hung_peer(monkeypat
         write.acked_by = [2]
         write.finish(write.wanted != "all")
 
-    monkeypatch.setattr("gossip.command_port.replies.WAIT_SECONDS", 60)
-    monkeypatch.setattr("gossip.command_port.connection.TURN_SECONDS", 60)
+    monkeypatch.setattr("gossip.frontends.connection.replies.WAIT_SECONDS", 60)
+    monkeypatch.setattr("gossip.frontends.connection.command_connection.TURN_SECONDS", 60)
     node, wanted = with_stuck_replicator(serving_redis)
     node.api.services.replicate = ack_unless_all_are_wanted
     node.store.put(b"big", bytes(600_000))

@@ -9,13 +9,13 @@ from contextlib import ExitStack, contextmanager, suppress
 import pytest
 
 from gossip.address import Address
-from gossip.api.routes import PEER_ROUTES
 from gossip.atomic.coordinator import Ask
 from gossip.atomic.messages import Request, Step
 from gossip.atomic.runner import messages_for, reply_from
-from gossip.http.server import HttpServer
+from gossip.frontends.peer.port import PEER_ROUTES
 from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
+from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from gossip.pubsub.broker import Broker
 from gossip.security.signing import Signer

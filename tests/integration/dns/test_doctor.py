@@ -7,7 +7,7 @@ import dns.rcode
 import dns.resolver
 
 from gossip import settings
-from gossip.commands.doctor.peers import NameLookup
+from gossip.cli.doctor.peers import NameLookup
 from tests.support.dns_server import Dnsmasq, ErrorServer, resolver_at
 
 PORT_53 = "check that the DNS servers run, and that network policies allow port 53"

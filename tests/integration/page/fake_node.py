@@ -6,16 +6,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from gossip.api.access import AccessControl
-from gossip.api.keys import list_keys
-from gossip.api.routes import Route, Router
-from gossip.api.status import status_page
-from gossip.api.watch import watch
-from gossip.http.request import Request
-from gossip.http.response import TEXT, Response
-from gossip.http.server import HttpServer
+from gossip.frontends.http.access import AccessControl
+from gossip.frontends.http.keys import list_keys
+from gossip.frontends.http.routes import Route, Router
+from gossip.frontends.http.status import status_page
+from gossip.frontends.http.watch import watch
+from gossip.frontends.services import Services
+from gossip.net.http.request import Request
+from gossip.net.http.response import TEXT, Response
+from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
-from gossip.service.services import Services
 from tests.unit.api.api import Api
 
 

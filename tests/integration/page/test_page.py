@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from gossip.service.attributes import volatile_attributes
+from gossip.keyspace.attributes import volatile_attributes
 from gossip.store.collection import Fields
 from gossip.store.value_types import HASH
 from tests.integration.page.browser import Browser

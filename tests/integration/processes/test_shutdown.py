@@ -68,7 +68,7 @@ def test_signal_during_the_start_ends_the_process() -> None:
             Callback()
             return 1  # the start goes on
 
-        sys.modules["gossip.cli"] = types.SimpleNamespace(main=run_node)
+        sys.modules["gossip.cli.run_node"] = types.SimpleNamespace(main=run_node)
         sys.exit(main())
     """
     assert subprocess.run([sys.executable, "-c", start], cwd=ROOT, timeout=20, check=False).returncode == 0

@@ -6,12 +6,12 @@ import re
 import requests
 
 import gossip.client
-from gossip.api.openapi import document
-from gossip.api.routes import CLIENT_ROUTES
 from gossip.client import Client, GossipcarError
-from gossip.memcached.commands import COMMANDS as MEMCACHED_COMMANDS
-from gossip.redis.commands import COMMANDS as REDIS_COMMANDS
-from gossip.service.effect import ATOMIC, CONDITIONAL, IN_PLACE, NONE, OVERWRITE, READ
+from gossip.frontends.http.openapi import document
+from gossip.frontends.http.routes import CLIENT_ROUTES
+from gossip.frontends.memcached.commands import COMMANDS as MEMCACHED_COMMANDS
+from gossip.frontends.redis.command_table import COMMANDS as REDIS_COMMANDS
+from gossip.keyspace.effect import ATOMIC, CONDITIONAL, IN_PLACE, NONE, OVERWRITE, READ
 from tests.packaging.docs.markdown import API, DOCS
 from tests.support.cluster import cluster
 

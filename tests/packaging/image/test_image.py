@@ -127,7 +127,7 @@ def test_image_runs_scripts_and_has_only_lua_5_1(engine: Engine, image: str) -> 
     program = """
 import time
 from pathlib import Path
-from gossip.redis.scripts.engine import ScriptEngine
+from gossip.frontends.redis.scripts.engine import ScriptEngine
 scripts = ScriptEngine()
 script = scripts.load(b"return cjson.encode({_VERSION})")
 with scripts.interpreter(0) as lua:
@@ -139,7 +139,8 @@ print([file.name.split(".")[0] for file in Path("/app/lupa").glob("*.so")])
 
 def test_start_compiles_no_module(engine: Engine, image: str) -> None:
     program = """
-import dns.resolver, gossip.cli, gossip.memcached.connection, gossip.redis.connection, os, sys
+import dns.resolver, gossip.cli.run_node, os, sys
+import gossip.frontends.memcached.connection, gossip.frontends.redis.connection
 files = [module.__cached__ for module in sys.modules.values() if getattr(module, "__cached__", None)]
 print(len(files) > 100, [file for file in files if not os.path.exists(file)])
 """

@@ -20,9 +20,9 @@ from gossip.atomic.participant import Participant
 from gossip.atomic.reservations import Reservations
 from gossip.atomic.runner import messages_for, reply_from
 from gossip.clock import MICROS, HybridClock
+from gossip.keyspace.atomic import RESERVE_SECONDS
 from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
-from gossip.service.atomic import RESERVE_SECONDS
 from gossip.store.errors import StoreDraining
 from gossip.store.store import Store
 from gossip.sync.group_commit import ACK_SECONDS

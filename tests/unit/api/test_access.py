@@ -1,9 +1,9 @@
 import pytest
 
-from gossip.api.access import AccessControl
-from gossip.http.parser import parse_head
-from gossip.http.request import Endpoint, Request
-from gossip.http.response import HttpError, Response, StreamResponse, text_response
+from gossip.frontends.http.access import AccessControl
+from gossip.net.http.parser import parse_head
+from gossip.net.http.request import Endpoint, Request
+from gossip.net.http.response import HttpError, Response, StreamResponse, text_response
 from gossip.net.limits import Limits
 from tests.support.fakes import request_of
 from tests.unit.api.api import outcome

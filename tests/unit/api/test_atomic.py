@@ -4,11 +4,11 @@ import pytest
 
 from gossip.atomic.messages import Step
 from gossip.clock import MICROS
-from gossip.service import atomic
-from gossip.service.attributes import volatile_attributes
+from gossip.keyspace import atomic
+from gossip.keyspace.attributes import volatile_attributes
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON
-from tests.unit.service.cluster import Cluster
+from tests.unit.keyspace.cluster import Cluster
 
 ANY = {"If_Match": "*"}
 

@@ -5,8 +5,8 @@ import json
 
 import pytest
 
-from gossip.api.events import KeyFilter
-from gossip.service.attributes import volatile_attributes
+from gossip.frontends.http.events import KeyFilter
+from gossip.keyspace.attributes import volatile_attributes
 from gossip.store.collection import Fields
 from gossip.store.value_types import HASH, SET
 from tests.support.fakes import text_of

@@ -3,10 +3,10 @@ from urllib.parse import quote
 
 import pytest
 
-from gossip.api.negotiation import wants_json
-from gossip.api.routes import CLIENT_ROUTES, Router
-from gossip.http.reader import Reader
-from gossip.http.request import Request
+from gossip.frontends.http.negotiation import wants_json
+from gossip.frontends.http.routes import CLIENT_ROUTES, Router
+from gossip.net.http.reader import Reader
+from gossip.net.http.request import Request
 from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.attributes import encode_attributes
 from tests.support.fakes import request_of

@@ -2,9 +2,9 @@ import json
 
 import pytest
 
-from gossip.api.access import AccessControl
-from gossip.api.negotiation import with_json_errors
-from gossip.http.response import HttpError, Response
+from gossip.frontends.http.access import AccessControl
+from gossip.frontends.http.negotiation import with_json_errors
+from gossip.net.http.response import HttpError, Response
 from tests.support.fakes import request_of, text_of
 from tests.unit.api.api import Api, outcome
 from tests.unit.http.serving import connect, serving

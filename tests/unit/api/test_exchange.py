@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from gossip.api.routes import PEER_ROUTES
-from gossip.http.request import Endpoint
-from gossip.http.response import Response
+from gossip.frontends.peer.port import PEER_ROUTES
+from gossip.net.http.request import Endpoint
+from gossip.net.http.response import Response
 from gossip.security.signing import Signer
 from gossip.store.attributes import encode_attributes
 from gossip.store.entry import Entry

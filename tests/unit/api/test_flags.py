@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from gossip.api import flags
-from gossip.api.watch import Watcher
-from gossip.http.response import Response
+from gossip.frontends.http import flags
+from gossip.frontends.http.watch import Watcher
+from gossip.net.http.response import Response
 from tests.support.fakes import FakeMonotonicClock, make_store, text_of
 from tests.support.nodes import wait_until
 from tests.unit.api.api import Api, outcome

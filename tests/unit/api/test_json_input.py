@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from gossip.api.seeds import read_seeds
 from gossip.clock import MICROS, wall_micros
+from gossip.frontends.http.seeds import read_seeds
 from gossip.settings import SettingError, load_settings
 from gossip.store.attributes import encode_attributes
 from tests.support.fakes import NOON, text_of

@@ -3,8 +3,8 @@ from typing import Any
 
 import pytest
 
-from gossip.api.keys import PAGE_BYTES
 from gossip.clock import MICROS
+from gossip.frontends.http.keys import PAGE_BYTES
 from gossip.store.entry import Entry
 from tests.support.fakes import NOON, text_of
 from tests.unit.api.api import Api

@@ -2,14 +2,14 @@ import json
 
 import pytest
 
-from gossip.api.openapi import document
 from gossip.clock import MICROS
-from gossip.http.parser import parse_head
-from gossip.http.reader import Reader
-from gossip.http.request import Request
-from gossip.http.response import Response, text_response
+from gossip.frontends.http.openapi import document
+from gossip.keyspace.attributes import volatile_attributes
+from gossip.net.http.parser import parse_head
+from gossip.net.http.reader import Reader
+from gossip.net.http.request import Request
+from gossip.net.http.response import Response, text_response
 from gossip.net.limits import Limits, MemoryBudget
-from gossip.service.attributes import volatile_attributes
 from gossip.store.attributes import encode_attributes
 from gossip.store.collection import Fields
 from gossip.store.entry import Entry
@@ -17,7 +17,7 @@ from gossip.store.table import StoreLimits
 from gossip.store.value_types import SET
 from tests.support.fakes import NOON, request_of, socket_with, text_of
 from tests.unit.api.api import Api, outcome
-from tests.unit.service.cluster import Cluster
+from tests.unit.keyspace.cluster import Cluster
 
 ABSENT = text_response(404, "none of the keys asked for is in the map")
 ETAG = '"1700000000000000-0000000000000001"'

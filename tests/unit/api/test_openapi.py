@@ -1,7 +1,7 @@
 """`tests/integration/http/test_openapi.py` checks the content of the document against a running node."""
 
-from gossip.api.openapi import document
-from gossip.api.routes import CLIENT_ROUTES
+from gossip.frontends.http.openapi import document
+from gossip.frontends.http.routes import CLIENT_ROUTES
 
 
 def test_every_endpoint_for_clients_has_an_entry_in_the_document() -> None:

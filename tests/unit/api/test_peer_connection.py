@@ -8,9 +8,9 @@ from functools import partial
 import pytest
 
 from gossip.address import Address
-from gossip.api.peer_connection import PeerPortConnection
-from gossip.api.routes import PEER_ROUTES
-from gossip.http.server import HttpServer
+from gossip.frontends.peer.connection import PeerPortConnection
+from gossip.frontends.peer.port import PEER_ROUTES
+from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from gossip.security.signing import Signer
 from gossip.sync.admission import Admission

@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from gossip.address import Address
-from gossip.api.pubsub import Subscription
-from gossip.api.watch import STREAM_MESSAGES
-from gossip.http.request import Request
-from gossip.http.response import StreamResponse
-from gossip.http.streaming import Streamer
+from gossip.frontends.http.pubsub import Subscription
+from gossip.frontends.http.watch import STREAM_MESSAGES
+from gossip.net.http.request import Request
+from gossip.net.http.response import StreamResponse
+from gossip.net.http.streaming import Streamer
 from gossip.pubsub.broker import Broker
 from gossip.store.table import StoreLimits
 from tests.support.fakes import request_of, write_publications

@@ -1,9 +1,9 @@
 import pytest
 
-from gossip.api.routes import Route
-from gossip.http.request import Request
-from gossip.http.response import Response, text_response
-from gossip.service.services import Services
+from gossip.frontends.http.routes import Route
+from gossip.frontends.services import Services
+from gossip.net.http.request import Request
+from gossip.net.http.response import Response, text_response
 from tests.support.fakes import request_of
 from tests.unit.api.api import Api, outcome
 

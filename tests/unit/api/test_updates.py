@@ -6,7 +6,7 @@ from gossip.clock import MICROS
 from gossip.net.limits import Limits
 from tests.support.fakes import NOON, request_of, text_of
 from tests.unit.api.api import Api, outcome
-from tests.unit.service.cluster import Cluster
+from tests.unit.keyspace.cluster import Cluster
 
 ABSENT = (404, "none of the keys asked for is in the map")
 

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from gossip.api.events import PAGE_BYTES, EventEncoder, KeyFilter
-from gossip.api.watch import Watcher
 from gossip.clock import MICROS
-from gossip.http.response import StreamResponse
+from gossip.frontends.http.events import PAGE_BYTES, EventEncoder, KeyFilter
+from gossip.frontends.http.watch import Watcher
+from gossip.net.http.response import StreamResponse
 from gossip.store.attributes import encode_attributes
 from gossip.store.entry import Entry
 from gossip.store.pn_counter import COUNTER, shard_key_of

@@ -9,7 +9,7 @@ import pytest
 from gossip.address import Address
 from gossip.atomic.errors import EntriesRefused, KeysBusy
 from gossip.atomic.messages import Step, decode_request
-from gossip.service import atomic
+from gossip.keyspace import atomic
 from gossip.sync.wire import codec
 from tests.unit.api.api import Api
 from tests.unit.redis.serving import serving

@@ -5,12 +5,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from gossip.http.request import BodyLimit, Endpoint, Request
-from gossip.http.response import HttpError, Response
-from gossip.http.server import HttpServer
 from gossip.net.blocking import blocking_allowed, require_worker
 from gossip.net.connection import ClientConnection
 from gossip.net.errors import ClientGone, NeedsThread
+from gossip.net.http.request import BodyLimit, Endpoint, Request
+from gossip.net.http.response import HttpError, Response
+from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until

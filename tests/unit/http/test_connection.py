@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from gossip.http.connection import Connection, LoggedConnection
-from gossip.http.request import Request
-from gossip.http.response import HttpError, Response
-from gossip.http.server import HttpServer
+from gossip.net.http.connection import Connection, LoggedConnection
+from gossip.net.http.request import Request
+from gossip.net.http.response import HttpError, Response
+from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.http.parser import Framing, RequestHead, parse_head
+from gossip.net.http.parser import Framing, RequestHead, parse_head
 from gossip.net.limits import Limits
 from tests.support.fakes import error_of, refusal_of
 

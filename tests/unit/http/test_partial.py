@@ -8,9 +8,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from gossip.http.request import Request
-from gossip.http.response import Response
-from gossip.http.server import HttpServer
+from gossip.net.http.request import Request
+from gossip.net.http.response import Response
+from gossip.net.http.server import HttpServer
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.unit.http.serving import (

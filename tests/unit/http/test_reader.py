@@ -3,8 +3,8 @@ from collections.abc import Callable
 
 import pytest
 
-from gossip.http.reader import IncompleteRequest, Reader
 from gossip.net.errors import ClientGone, NeedsThread
+from gossip.net.http.reader import IncompleteRequest, Reader
 from gossip.net.limits import Limits
 from tests.support.fake_socket import FakeSocket
 from tests.support.fakes import error_of, refusal_of, socket_with

@@ -5,11 +5,11 @@ from contextlib import suppress
 
 import pytest
 
-from gossip.http.parser import parse_head
-from gossip.http.reader import Reader
-from gossip.http.request import BodyLimit, Request
-from gossip.http.response import HttpError
 from gossip.net.errors import ClientGone
+from gossip.net.http.parser import parse_head
+from gossip.net.http.reader import Reader
+from gossip.net.http.request import BodyLimit, Request
+from gossip.net.http.response import HttpError
 from gossip.net.limits import Limits, MemoryBudget
 from tests.support.fakes import error_of, refusal_of, request_of, socket_with
 

@@ -4,7 +4,7 @@ from email.utils import parsedate_to_datetime
 
 import pytest
 
-from gossip.http.response import Response, encode_head, http_date
+from gossip.net.http.response import Response, encode_head, http_date
 
 DATE = re.compile(rb"Date: ([^\r]+ GMT)\r\n")
 

@@ -9,9 +9,9 @@ from typing import cast
 
 import pytest
 
-from gossip.http.response import Response
-from gossip.http.server import HttpServer
 from gossip.net.errors import Overloaded
+from gossip.net.http.response import Response
+from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from gossip.net.listen import PortUnavailable, open_servers
 from tests.support.fakes import receive_all

@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from gossip.http.connection import LoggedConnection
-from gossip.http.request import Request
-from gossip.http.response import Response, StreamResponse
-from gossip.http.server import HttpServer
-from gossip.http.streaming import MAX_BACKLOG_BYTES, Stream, Streamer, StreamMessages
+from gossip.net.http.connection import LoggedConnection
+from gossip.net.http.request import Request
+from gossip.net.http.response import Response, StreamResponse
+from gossip.net.http.server import HttpServer
+from gossip.net.http.streaming import MAX_BACKLOG_BYTES, Stream, Streamer, StreamMessages
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.unit.http.serving import GET, HTTP_1_0_GET, LAST_GET, connect, counted, endpoint_of, serving, statuses

@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from functools import partial
 
-from gossip.memcached.connection import MemcachedConnection
-from gossip.memcached.items import Outcomes
+from gossip.frontends.memcached.connection import MemcachedConnection
+from gossip.frontends.memcached.items import Outcomes
 from tests.support.fake_socket import FakeSocket
 from tests.unit.command_port import CommandPort
 from tests.unit.http.serving import serve_on_this_thread

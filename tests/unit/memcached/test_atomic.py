@@ -5,9 +5,9 @@ import pytest
 from gossip.atomic.errors import Unconfirmed
 from gossip.atomic.messages import Step
 from tests.unit.api.api import Api
+from tests.unit.keyspace.cluster import Cluster
 from tests.unit.logged import logged
 from tests.unit.memcached.serving import replies_to
-from tests.unit.service.cluster import Cluster
 
 
 def reserves(command: str, wait: str = "all") -> bool:

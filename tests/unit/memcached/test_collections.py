@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.service.attributes import volatile_attributes
+from gossip.keyspace.attributes import volatile_attributes
 from gossip.store.collection import Fields
 from gossip.store.value_types import HASH
 from tests.unit.api.api import Api

@@ -7,9 +7,9 @@ from contextlib import contextmanager
 import pytest
 
 from gossip.address import Address
-from gossip.api.ports import open_client_port
-from gossip.command_port.memory import ClientMemory
-from gossip.memcached.connection import open_memcached_port
+from gossip.frontends.connection.memory import ClientMemory
+from gossip.frontends.http.ports import open_client_port
+from gossip.frontends.memcached.connection import open_memcached_port
 from gossip.metrics import Counter
 from gossip.net.server import Server
 from gossip.security.credentials import Credentials

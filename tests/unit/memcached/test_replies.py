@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from gossip.memcached.items import cas_id
+from gossip.frontends.memcached.items import cas_id
 from gossip.store.entry import Entry
 from tests.unit.memcached.serving import Memcached, serving
 

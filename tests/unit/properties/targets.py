@@ -6,15 +6,15 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, TypeVar, cast
 
-from gossip.api.access import AccessControl
-from gossip.api.json_input import parse_items
-from gossip.api.parameters import parse_path_key, parse_query
-from gossip.api.routes import failing_endpoint
-from gossip.http.parser import parse_head
-from gossip.http.reader import Reader
-from gossip.http.request import BodyLimit, Request
-from gossip.http.response import HttpError, encode_head
+from gossip.frontends.http.access import AccessControl
+from gossip.frontends.http.json_input import parse_items
+from gossip.frontends.http.parameters import parse_path_key, parse_query
+from gossip.frontends.http.routes import failing_endpoint
 from gossip.net.errors import ClientGone
+from gossip.net.http.parser import parse_head
+from gossip.net.http.reader import Reader
+from gossip.net.http.request import BodyLimit, Request
+from gossip.net.http.response import HttpError, encode_head
 from gossip.net.limits import Limits
 from gossip.sync.wire import codec
 from gossip.sync.wire.codec import DecompressionError, decompress

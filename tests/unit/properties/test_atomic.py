@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from gossip.atomic.messages import Request, Step, Vote, decode_request, decode_vote, encode_request, encode_vote
 from gossip.clock import MICROS
-from gossip.service.keyspace import is_absent, is_present
+from gossip.keyspace.keyspace import is_absent, is_present
 from gossip.store.attributes import NO_EVICT, encode_attributes, expiry_of, replace_expiry
 from gossip.store.errors import WriteRefused
 from gossip.sync.wire.codec import MalformedMessage

@@ -76,8 +76,12 @@ def test_replies_do_not_depend_on_the_packets(commands: list[bytes], sizes: list
     one_by_one = replies_to(commands, store_limits=limits)
     assert replies_to([raw], store_limits=limits) == one_by_one
     assert replies_to(filter(None, packets), store_limits=limits) == one_by_one
-    with patch("gossip.command_port.connection.TURN_SECONDS", -1):  # worker threads run all but the first command
+    with patch(
+        "gossip.frontends.connection.command_connection.TURN_SECONDS", -1
+    ):  # worker threads run all but the first command
         assert replies_to(filter(None, packets), store_limits=limits) == one_by_one
-    with patch("gossip.command_port.connection.time.monotonic", count(1, 0.0015).__next__):  # short turns
+    with patch(
+        "gossip.frontends.connection.command_connection.time.monotonic", count(1, 0.0015).__next__
+    ):  # short turns
         assert replies_to(filter(None, packets), store_limits=limits, limits=Limits(request_seconds=1e9)) == one_by_one
     assert b"the node failed" not in one_by_one

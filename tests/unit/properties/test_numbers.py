@@ -11,7 +11,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gossip.http.response import StreamResponse
+from gossip.net.http.response import StreamResponse
 from gossip.settings import SETTINGS, Setting, SettingError, load_settings
 from tests.unit.api.api import Api, outcome
 

@@ -6,9 +6,9 @@ from typing import TypeVar
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.api.parameters import parse_query
-from gossip.http.parser import parse_head
-from gossip.http.response import HttpError
+from gossip.frontends.http.parameters import parse_query
+from gossip.net.http.parser import parse_head
+from gossip.net.http.response import HttpError
 from gossip.net.limits import Limits
 from tests.unit.properties.targets import read_requests
 

@@ -7,8 +7,8 @@ from unittest.mock import patch
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.http.connection import Connection
-from gossip.http.server import HttpServer
+from gossip.net.http.connection import Connection
+from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from tests.unit.http.serving import GET, PUT, bodies, echo
 
@@ -39,7 +39,7 @@ class ScriptedSocket:
 
 
 # Turns are unlimited here, because a worker thread might otherwise serve the last requests.
-@patch("gossip.http.pipelining.TURN_SECONDS", math.inf)
+@patch("gossip.net.http.pipelining.TURN_SECONDS", math.inf)
 @given(st.lists(st.sampled_from([*RESPONSES]), max_size=6), st.lists(st.integers(1, 400), min_size=1))
 def test_responses_do_not_depend_on_the_chunks(requests: list[bytes], sizes: list[int]) -> None:
     server = HttpServer("127.0.0.1", 0, lambda _: echo, Limits())

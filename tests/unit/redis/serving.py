@@ -4,8 +4,8 @@ import itertools
 from contextlib import AbstractContextManager
 from functools import partial
 
-from gossip.redis.connection import RedisConnection
-from gossip.redis.scripts.engine import ScriptEngine
+from gossip.frontends.redis.connection import RedisConnection
+from gossip.frontends.redis.scripts.engine import ScriptEngine
 from tests.support.resp import Client, connected
 from tests.unit.command_port import CommandPort
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from gossip.atomic.errors import KeysBusy, NoMajority, TooManyKeys, Unconfirmed
-from gossip.service.atomic import AtomicCommands
+from gossip.keyspace.atomic import AtomicCommands
 from tests.support.resp import encode
 from tests.unit.logged import logged
 from tests.unit.redis.serving import Redis, serving

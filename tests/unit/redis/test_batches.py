@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from gossip.atomic.errors import KeysBusy, NoMajority, Unconfirmed
-from gossip.service.atomic import AtomicCommands
+from gossip.keyspace.atomic import AtomicCommands
 from gossip.store.table import StoreLimits
 from tests.unit.redis.serving import Redis, serving
 

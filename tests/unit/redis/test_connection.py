@@ -11,8 +11,8 @@ from contextlib import suppress
 import pytest
 
 from gossip.clock import MICROS
-from gossip.redis import subscriber
-from gossip.redis.connection import RedisConnection
+from gossip.frontends.redis import subscriber
+from gossip.frontends.redis.connection import RedisConnection
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON
 from tests.support.nodes import wait_until

@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from gossip.redis import sets
+from gossip.frontends.redis import sets
 from gossip.store.attributes import encode_attributes
 from gossip.store.collection import Fields
 from gossip.store.table import StoreLimits

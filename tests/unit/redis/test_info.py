@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.redis.info import render_info
+from gossip.frontends.redis.info import render_info
 from tests.unit.api.api import Api
 from tests.unit.redis.serving import serving
 
@@ -65,7 +65,7 @@ def test_keyspace_of_a_large_map_is_estimated_from_a_sample(monkeypatch):
     api = Api()
     for number in range(1000):
         api.store.put(b"db1:%d" % number if number % 4 else b"%d" % number, b"value")
-    monkeypatch.setattr("gossip.redis.info.SAMPLE_ENTRIES", 200)
+    monkeypatch.setattr("gossip.frontends.redis.info.SAMPLE_ENTRIES", 200)
     read, get = [], api.store.get
     monkeypatch.setattr(api.store, "get", lambda key: read.append(key) or get(key))
     keyspace = fields(render_info(api.services, [b"keyspace"]))

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from gossip.command_port.parser import NeedsMemory
-from gossip.redis.parser import OversizedCommand, RedisParser
+from gossip.frontends.connection.parser import NeedsMemory
+from gossip.frontends.redis.parser import OversizedCommand, RedisParser
 from tests.support.resp import encode
 
 

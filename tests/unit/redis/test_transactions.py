@@ -137,7 +137,7 @@ def test_rename_in_a_nearly_full_map_needs_no_room_for_a_second_copy() -> None:
 
 
 def test_conditional_transaction_that_finds_too_many_keys_is_decided_locally(monkeypatch) -> None:
-    monkeypatch.setattr("gossip.service.atomic.MAX_KEYS", 10)
+    monkeypatch.setattr("gossip.keyspace.atomic.MAX_KEYS", 10)
     with serving(wait="all") as redis, redis.client() as client:
         client.ask("MSET", *[arg for number in range(20) for arg in (number, "value")])
         assert redis.talk(transaction(("FLUSHDB",), ("SET", "a", "1", "NX"))).endswith(b"*2\r\n+OK\r\n+OK\r\n")

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from gossip.service.attributes import volatile_attributes
+from gossip.keyspace.attributes import volatile_attributes
 from gossip.store.attributes import NO_EVICT, flags_of, is_flushable
 from gossip.store.collection import (
     DamagedCollection,

@@ -1,0 +1,286 @@
+"""The doctor's peer checks: whether the configured names resolve, and whether a node of this cluster answers there.
+
+The doctor uses a node's own transport, so secrets and certificates are checked too. Its message contains only node
+metadata, with a random node ID and Merkle root hash. So peers neither exchange data with the doctor nor add it to their
+membership.
+"""
+
+import random
+import secrets
+import socket
+import ssl
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING
+
+from gossip.address import Address
+from gossip.cli.doctor import Finding, ok, warning, wrong
+from gossip.clock import MICROS, wall_micros
+from gossip.logs import FaultReporter
+from gossip.metrics import Metrics
+from gossip.security.credentials import load_credentials
+from gossip.settings import Settings
+from gossip.store.table import StoreLimits
+from gossip.sync.discovery import DnsDiscovery, DnsUnavailable, HostDiscovery, split_by_kind, system_resolver
+from gossip.sync.membership import Membership
+from gossip.sync.peer_client import PeerClient, Reply
+from gossip.sync.wire.codec import MalformedMessage
+from gossip.sync.wire.messages import (
+    OTHER_CLUSTER_ADVICE,
+    CertificateExpired,
+    Message,
+    NodeMeta,
+    NotAdmitted,
+    NotAuthenticated,
+    OtherCluster,
+    PeerFault,
+    PeerRefused,
+    SignatureRejected,
+    TlsFailed,
+    message_limit,
+)
+from gossip.sync.wire.transport import Transport
+
+if TYPE_CHECKING:
+    import dns.resolver
+
+_SHOWN_ADDRESSES = 5
+_DNS_FAILED = "check that the DNS servers run, and that network policies allow port 53"
+
+_TIMEOUT_SECONDS = 2.0
+"""Timeout, in seconds, for connecting to a peer and for its reply. A node uses the same timeout."""
+_THREADS = 20
+_MAX_PEERS = 200
+"""Maximum number of peers that the doctor contacts. In a larger cluster, it checks a random sample of this size."""
+
+_CLOCK_WARNING_SECONDS = 1.0
+"""Clock skew, in seconds, above which the doctor warns. Nodes tolerate more skew, but values then expire at noticeably
+different times on different nodes."""
+
+
+class NameLookup:
+    """Resolves the host names in PEERS and SERVICE_DNS_NAME as a node would, and collects the peer addresses."""
+
+    def __init__(self, settings: Settings, resolver: "Callable[[], dns.resolver.Resolver]" = system_resolver) -> None:
+        self._settings = settings
+        self._resolver = resolver
+        fixed, self._named = split_by_kind(settings.peers)
+        self._found = list(fixed)
+
+    @property
+    def addresses(self) -> list[Address]:
+        """The distinct peer addresses: the IP addresses in PEERS, and the addresses that `check` has resolved."""
+        return list(dict.fromkeys(self._found))
+
+    def check(self) -> Iterator[Finding]:
+        """Resolves each host name in PEERS and SERVICE_DNS_NAME, and yields the doctor's diagnoses of the lookups."""
+        for host in dict.fromkeys(peer.host for peer in self._named):
+            yield self._check_host(host)
+        if self._settings.service_dns_name:
+            yield from self._check_service(self._settings.service_dns_name)
+        elif not self._settings.peers:
+            yield warning(
+                "names", "the node has no peers, because neither PEERS nor SERVICE_DNS_NAME is set: set one of them"
+            )
+
+    def _check_host(self, host: str) -> Finding:
+        subject, start = f"name {host}", time.monotonic()
+        discovery = HostDiscovery([peer for peer in self._named if peer.host == host])
+        discovery.refresh()
+        duration = _duration_since(start)
+        self._found += discovery.addresses
+        if discovery.failure:
+            return wrong(subject, f"cannot be looked up, {duration} ({discovery.failure}): {_DNS_FAILED}")
+        if not discovery.addresses:
+            return wrong(subject, f"has no address, {duration}: check the spelling in PEERS")
+        hosts = list(dict.fromkeys(address.host for address in discovery.addresses))
+        return ok(subject, f"{_abbreviate_hosts(hosts)}, {duration}")
+
+    def _check_service(self, name: str) -> Iterator[Finding]:
+        subject = f"name {name}"
+        try:
+            resolver = self._resolver()
+            discovery = DnsDiscovery(name, self._settings.default_peer_port, interval=1.0, resolver=self._resolver)
+        except DnsUnavailable as error:
+            yield wrong(subject, f"cannot be looked up: {error}")
+            return
+        servers = ", ".join(map(str, resolver.nameservers))
+        search = " ".join(str(suffix).rstrip(".") for suffix in resolver.search)
+        yield ok("DNS servers", f"{servers}; {f'search list {search}' if search else 'no search list'}")
+        start = time.monotonic()
+        discovery.refresh()
+        self._found += discovery.addresses
+        yield _check_records(name, discovery, _duration_since(start))
+        own = self._settings.my_pod_ip
+        if own and discovery.addresses and all(address.host != own for address in discovery.addresses):
+            yield warning(
+                subject,
+                f"this node's address, {own} (MY_POD_IP), is not among them, so peers can't find this node: the "
+                "Service needs `clusterIP: None`, `publishNotReadyAddresses: true`, and a selector that matches this "
+                "pod",
+            )
+
+
+def _check_records(name: str, discovery: DnsDiscovery, duration: str) -> Finding:
+    subject, hosts = f"name {name}", [address.host for address in discovery.addresses]
+    if discovery.failure and not hosts:
+        return wrong(subject, f"cannot be looked up, {duration} ({discovery.failure}): {_DNS_FAILED}")
+    if not hosts:
+        return wrong(
+            subject,
+            f"has no addresses, {duration}: it must be the name of a headless Service (`clusterIP: None`) in this "
+            "pod's namespace, with `publishNotReadyAddresses: true` and a selector that matches the pods",
+        )
+    ipv6 = sum(":" in host for host in hosts)
+    records = f"{len(hosts)} by SRV" if name.startswith("_") else f"{len(hosts) - ipv6} A and {ipv6} AAAA"
+    found = f"{records} ({_abbreviate_hosts(hosts)}), {duration}"
+    if discovery.failure:
+        return warning(subject, f"{found}, but some lookups failed ({discovery.failure})")
+    return ok(subject, found)
+
+
+def _abbreviate_hosts(hosts: Sequence[str]) -> str:
+    more = f" and {len(hosts) - _SHOWN_ADDRESSES} more" if len(hosts) > _SHOWN_ADDRESSES else ""
+    return f"{', '.join(hosts[:_SHOWN_ADDRESSES])}{more}"
+
+
+def _duration_since(start: float) -> str:
+    return f"in {(time.monotonic() - start) * 1000:.0f} ms"
+
+
+class PeerCheck:
+    """Contacts peers with the node's credentials, and explains any failure."""
+
+    def __init__(self, settings: Settings) -> None:
+        """Loads the node's credentials. Raises SettingError if a secret or certificate is unusable."""
+        self._settings = settings
+        self.credentials = load_credentials(settings)
+        limit = message_limit(StoreLimits(value_bytes=settings.max_value_bytes))
+        transport = Transport(limit, signer=self.credentials.signer, tls=self.credentials.client_tls)
+        self._client = PeerClient(Membership(list, (), random.Random()), transport, FaultReporter(), Metrics())
+
+    def contact(self, address: Address) -> Reply:
+        """Sends a peer a message that has only node metadata and no entries, and returns the reply.
+
+        Raises PeerFault.
+        """
+        node_id, fingerprint = secrets.randbits(64), secrets.randbits(64)
+        sender = NodeMeta(
+            cluster=self._settings.cluster_name,
+            node_id=node_id,
+            time=wall_micros(),
+            latest_time=0,
+            fingerprint=fingerprint,
+            max_value_bytes=0,
+            leaving=False,
+        )
+        return self._client.send(address, Message(sender), _TIMEOUT_SECONDS)
+
+    def check_all(self, addresses: Sequence[Address], local_node_id: int | None) -> Iterator[Finding]:
+        """Checks the peers at `addresses` in parallel, and yields a line of the doctor's report for each.
+
+        `local_node_id` is the ID of the node that runs on this machine, or None if there is none.
+        """
+        if len(addresses) > _MAX_PEERS:
+            yield ok("peers", f"checking {_MAX_PEERS} of {len(addresses)}, chosen at random")
+            addresses = random.sample(addresses, _MAX_PEERS)
+        with ThreadPoolExecutor(_THREADS) as pool:
+            yield from pool.map(lambda address: self._check(address, local_node_id), addresses)
+
+    def _check(self, address: Address, local_node_id: int | None) -> Finding:
+        subject = f"peer {address}"
+        if problem := connection_problem(address):
+            return wrong(subject, problem)
+        try:
+            reply = self.contact(address)
+        except OtherCluster:
+            name = self._settings.cluster_name
+            return wrong(
+                subject, f"belongs to another cluster than {name!r} (its log names it): {OTHER_CLUSTER_ADVICE}"
+            )
+        except NotAdmitted:
+            return warning(
+                subject,
+                "admits only addresses that its discovery lists, and the doctor's is not among them: DNS may list this "
+                "pod up to a minute late; a proxy or source NAT hides the doctor's address, but nodes with MY_POD_IP "
+                "still sync",
+            )
+        except PeerFault as fault:
+            return wrong(subject, self.explain(address, fault))
+        if reply.message.sender.node_id == local_node_id:
+            return ok(subject, "the node that runs here")
+        return check_reply(subject, reply, self._settings)
+
+    def explain(self, address: Address, fault: PeerFault) -> str:
+        """Returns a diagnosis, with advice, of the `fault` that occurred in contacting the program at `address`."""
+        if isinstance(fault, (SignatureRejected, NotAuthenticated)):
+            return (
+                f"one of the nodes refuses the other's signature: use the same PEER_SECRET_FILE on all nodes ({fault})"
+            )
+        if isinstance(fault, CertificateExpired):
+            return str(fault)
+        if isinstance(fault, TlsFailed):
+            return (
+                "TLS failed: use certificates of the same CA on all nodes (PEER_TLS_CERT, PEER_TLS_KEY, "
+                f"PEER_TLS_CA) ({fault})"
+            )
+        if isinstance(fault, (PeerRefused, MalformedMessage)):
+            return (
+                f"the program that listens there is not a node, has an incompatible version, or is too busy ({fault})"
+            )
+        if not self._settings.peer_tls_cert and _speaks_tls(address):
+            return (
+                "it requires TLS, which is not set up here: set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA on all "
+                f"nodes ({fault})"
+            )
+        return f"a program listens there, but {fault}"
+
+
+def check_reply(subject: str, reply: Reply, settings: Settings) -> Finding:
+    """Checks a peer's cluster name, clock skew and maximum value size. Returns a diagnosis labelled `subject`."""
+    peer, offset = reply.message.sender, reply.offset / MICROS
+    if peer.cluster != settings.cluster_name:
+        return wrong(subject, f"belongs to the cluster {peer.cluster!r}: {OTHER_CLUSTER_ADVICE}")
+    clock = f"its clock is {abs(offset):,.1f} s {'ahead of' if offset > 0 else 'behind'} this machine's"
+    if abs(offset) > settings.max_clock_skew:
+        refused = "this node refuses its writes" if offset > 0 else "it refuses this node's writes"
+        return wrong(subject, f"{clock}, more than MAX_CLOCK_SKEW: {refused}; sync both clocks, for example with NTP")
+    if abs(offset) > _CLOCK_WARNING_SECONDS:
+        return warning(subject, f"{clock}, so values expire at different times: sync both clocks, for example with NTP")
+    if peer.max_value_bytes != settings.max_value_bytes:
+        limits = f"up to {peer.max_value_bytes:,} bytes, and this node of up to {settings.max_value_bytes:,}"
+        return warning(subject, f"accepts values of {limits}: set the same MAX_VALUE_BYTES on all nodes")
+    state = "a node that is stopping" if peer.leaving else "a node of this cluster"
+    timing = f"it answers in {reply.round_trip * 1000:.1f} ms, and its clock differs by {abs(offset) * 1000:.1f} ms"
+    return ok(subject, f"{state}; {timing}")
+
+
+def connection_problem(address: Address) -> str | None:
+    """Tries a TCP connection to `address`.
+
+    Returns an explanation of the failure, or None if the connection succeeds.
+    """
+    try:
+        socket.create_connection(address, _TIMEOUT_SECONDS).close()
+    except ConnectionRefusedError:
+        return "nothing listens there: check that the node runs, and that this is its PEER_PORT"
+    except TimeoutError:
+        return "nothing answers there: the machine or pod is gone, or a firewall or network policy blocks the port"
+    except OSError as error:
+        return f"this address can't be reached ({error.strerror or error})"
+    return None
+
+
+def _speaks_tls(address: Address) -> bool:
+    """Returns whether a TLS handshake with `address` succeeds.
+
+    The certificate is not verified, because no data is sent.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    try:
+        with socket.create_connection(address, _TIMEOUT_SECONDS) as plain, context.wrap_socket(plain):
+            return True
+    except OSError:
+        return False

@@ -1,0 +1,133 @@
+"""The doctor's checks of a running node's `/stats` and `/peers` reports: memory, failed commands, acks and peers."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from gossip.cli.doctor import Finding, ok, warning, wrong
+from gossip.store.table import StoreLimits
+
+_DIFFERS_SECONDS = 10.0
+"""Seconds for which a peer's data may differ from the node's before the doctor warns. Brief differences are normal
+during writes."""
+_NEARLY_FULL = 0.9
+"""Fraction of the store's capacity from which the doctor warns that the store is nearly full."""
+_NAMED_PEERS = 5
+"""The most peers that one line of the doctor's report names."""
+
+_ATOMIC_FAILURES = {
+    "busy": "other commands held their keys for too long: look for a hot key, a slow script or a paused pod",
+    "no_majority": "the node could not reach a majority of the pods: check the peers and the network",
+    "unconfirmed": "too few peers acked the write in time: check the peers, their CPU limits and the network",
+    "entry_refused": "the node could not store a peer's newer value: compare the pods' clocks and size limits",
+}
+"""The cause and the advice for each outcome in the statistic `failedAtomicCommands`."""
+
+
+def check_memory(stats: Mapping[str, str], max_store_bytes: int) -> Iterator[Finding]:
+    """Yields a warning if values that can't be evicted nearly fill the running node's store, in bytes or in entries.
+
+    A full cache is healthy, because LRU eviction frees its space. Nodes before 0.6.0 don't report the cache's size.
+    """
+    size = int(stats["bytes"]) - int(stats.get("cacheBytes", 0)) - int(stats.get("tombstoneBytes", 0))
+    entries = int(stats["entries"]) - int(stats.get("cacheEntries", 0))
+    for name, used in {
+        "bytes": size / max_store_bytes,
+        "entries": entries / StoreLimits(max_store_bytes).entries,
+    }.items():
+        if used >= _NEARLY_FULL:
+            advice = f"delete keys, or raise MAX_STORE_BYTES ({max_store_bytes}) on all nodes"
+            yield warning("store", f"values that can't be evicted take {used:.0%} of the limit for {name}: {advice}")
+
+
+def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:
+    """Yields an error or a warning for the doctor's report if the running node's `stats` say that it is not ready,
+    or that it has started without the map.
+
+    It is an error if BOOTSTRAP_POLICY=strict keeps the node from starting without its peers' data.
+    """
+    if reason := stats.get("notReadyBecause"):
+        finding = wrong if "BOOTSTRAP_POLICY" in reason else warning
+        yield finding("readiness", f"the node here is not ready: {reason}")
+    if reason := stats.get("incompleteBecause"):
+        advice = "see docs/runbook.md#gossipcarstartedwithoutmap"
+        yield warning("readiness", f"the node here may have started without the whole map: {reason}; {advice}")
+
+
+def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
+    """Yields warnings if a node's statistics show rejected commands, writes with too few acks, or unknown senders.
+
+    Applications may not notice these failures. Nodes before 0.6.0 don't report these statistics.
+    """
+    if refused := stats.get("refusedCommands"):
+        counts = (item.rpartition(":") for item in refused.split(","))
+        commands = ", ".join(f"{command} ({count})" for command, _, count in counts)
+        yield warning(
+            "commands",
+            f"the node here has refused commands since it started: {commands}. Client libraries may swallow the "
+            "error, so a lock or a rate limit may not work: see docs/runbook.md#gossipcarcommandsrefused",
+        )
+    if (unacked := stats.get("nUnackedWrites", "0")) != "0":
+        writes = "1 write" if unacked == "1" else f"{unacked} writes"
+        yield warning(
+            "acks",
+            f"the node here has answered {writes} with too few acks since it started, so other pods may have returned "
+            "old values: if the number grows while no pod starts or stops, check the peers and the network",
+        )
+    if (strangers := stats.get("nStrangerReqs", "0")) != "0":
+        yield warning(
+            "strangers",
+            f"the node here has refused requests from addresses that discovery didn't list ({strangers}): that is "
+            "normal while a pod starts; otherwise, look for `stranger refused` in the log",
+        )
+
+
+def check_atomic_commands(stats: Mapping[str, str]) -> Iterator[Finding]:
+    """Yields a warning for each way in which the running node's atomic commands have failed."""
+    for failure in filter(None, stats.get("failedAtomicCommands", "").split(",")):
+        outcome, _, count = failure.partition(":")
+        yield warning(
+            "atomic",
+            f"{count} of {stats['nAtomicCommands']} atomic commands have failed since the node here started, because "
+            f"{_ATOMIC_FAILURES.get(outcome, outcome)}",
+        )
+
+
+def check_releases(report: dict[str, Any]) -> Iterator[Finding]:
+    """Yields a warning if a node's `/peers` report has running peers of an older release than the node's."""
+    if older := [peer for peer in report["peers"] if peer.get("older") and not peer["leaving"]]:
+        names = ", ".join(f"{_peer_name(peer)} has {peer['version']}" for peer in older[:_NAMED_PEERS])
+        yield warning(
+            "releases",
+            f"older releases run at {len(older)} of {len(report['peers'])} peers ({names}). Nodes before 0.6 take "
+            "no part in reserving keys, so a conditional write such as SET NX may have two winners: update all pods",
+        )
+
+
+def _peer_name(peer: Mapping[str, str]) -> str:
+    return peer.get("name") or peer["address"] or peer["origin"]
+
+
+def check_agreement(report: dict[str, Any]) -> Finding:
+    """Checks whether a node's peers have the same data as the node, given its `/peers` report.
+
+    Ignores leaving peers.
+    """
+    subject, node = "sync", "the node here"
+    peers = [peer for peer in report["peers"] if not peer["leaving"]]
+    differing = [peer for peer in peers if not peer["agrees"] and peer["agreesSinceSecs"] > _DIFFERS_SECONDS]
+    if not peers and report["notHeard"]:
+        unheard = f"reaches none of the {len(report['notHeard'])} peers that it knows"
+        return warning(subject, f"{node} {unheard}: see the lines about them below")
+    if not peers:
+        return ok(subject, f"{node} has no peers to sync with")
+    if not differing:
+        agreeing = sum(peer["agrees"] for peer in peers)
+        others = "; the others differ for a moment, which is normal during writes" if agreeing < len(peers) else ""
+        return ok(subject, f"{node} is in sync with {agreeing} of {len(peers)} peers{others}")
+    seconds = max(peer["agreesSinceSecs"] for peer in differing)
+    names = ", ".join(_peer_name(peer) for peer in differing[:_NAMED_PEERS])
+    return warning(
+        subject,
+        f"{node} differs from {len(differing)} of {len(peers)} peers, for up to {seconds:,.0f} s ({names}): "
+        "there are writes all the time, or the logs of these nodes say why",
+    )

@@ -1,0 +1,183 @@
+"""Runs all of the doctor's checks in order, and defines the checks of the settings, of Python and of resource limits.
+
+Each finding is printed immediately, because some checks take seconds.
+"""
+
+import importlib.util
+import ipaddress
+import logging
+import os
+import platform
+import socket
+import threading
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+
+from gossip.address import Address
+from gossip.cli import DONE, NEGATIVE, write_line
+from gossip.cli.doctor import WARNING, WRONG, Finding, ok, warning, wrong
+from gossip.cli.doctor.peers import NameLookup, PeerCheck
+from gossip.cli.doctor.ports import PortCheck
+from gossip.frontends.http.seeds import read_seeds
+from gossip.frontends.limits import files_needed, max_client_connections
+from gossip.net.limits import raise_open_files_limit
+from gossip.security.credentials import open_peer_port_warning
+from gossip.settings import (
+    SETTINGS,
+    USE_TOKEN_FILE,
+    SettingError,
+    Settings,
+    find_ignored_passwords,
+    find_misspelled,
+    load_settings,
+)
+from gossip.sync.links import MAX_LINKS
+
+
+def run_doctor(flags: Mapping[str, str | None]) -> int:
+    """Runs `gossipcar doctor`: prints each check's result and a summary. Returns exit status 1 on errors, else 0."""
+    # Silence the log output of the node's modules, because the doctor's report shows the same problems.
+    logging.basicConfig(handlers=[logging.NullHandler()])
+    counts: Counter[str] = Counter()
+    for finding in _findings(flags):
+        write_line(str(finding))
+        counts[finding.level] += 1
+    problems, warnings = counts[WRONG], counts[WARNING]
+    if problems:
+        write_line("See docs/runbook.md#what-the-doctor-finds for details")
+    summary = {0: "nothing is wrong", 1: "1 thing is wrong"}.get(problems, f"{problems} things are wrong")
+    write_line(f"{summary}; {warnings} warning{'' if warnings == 1 else 's'}" if warnings else summary)
+    return NEGATIVE if problems else DONE
+
+
+def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
+    try:
+        settings = load_settings(flags, os.environ)
+    except SettingError as error:
+        yield wrong("settings", str(error))
+        return
+    yield check_settings(settings)
+    for variable, setting in find_misspelled(os.environ).items():
+        yield warning("settings", f"the environment variable {variable} is ignored; did you mean {setting}?")
+    if passwords := ", ".join(find_ignored_passwords(settings, os.environ)):
+        yield warning("settings", f"the password in {passwords} is ignored, so clients need none: {USE_TOKEN_FILE}")
+    yield check_python(settings)
+    yield check_open_files(settings)
+    yield check_threads(settings)
+    yield check_own_address(settings)
+    try:
+        read_seeds(settings)
+        peers = PeerCheck(settings)
+    except SettingError as error:
+        yield wrong("settings", str(error))
+        return
+    ports = PortCheck(settings, peers)
+    yield from ports.check()
+    if ports.has_other_settings:
+        return  # further findings about the doctor's own settings would contradict the running node
+    yield from check_scripts(settings)
+    if open_port := open_peer_port_warning(settings):
+        yield warning("security", f"{open_port}: see docs/security.md#lock-it-down")
+    names = NameLookup(settings)
+    yield from names.check()
+    yield from check_waits(settings, names.addresses)
+    others = [address for address in names.addresses if not _is_own(address, settings)]
+    yield from peers.check_all(others, ports.node_id)
+    if names.addresses and not others:
+        yield ok("peers", "no other nodes found yet")
+
+
+def _is_own(address: Address, settings: Settings) -> bool:
+    """Returns whether `address` is the peer address of the local node, rather than of another node."""
+    is_local = address.host == settings.my_pod_ip or ipaddress.ip_address(address.host).is_loopback
+    return is_local and address.port == settings.default_peer_port
+
+
+def check_settings(settings: Settings) -> Finding:
+    """Returns a line of the doctor's report that lists the names of the settings that the user has set.
+
+    Values are left out: they may be secret.
+    """
+    names = [setting.name for setting in SETTINGS if setting.field in settings.explicit]
+    given = f"{', '.join(names)} set, the others have defaults" if names else "all have defaults"
+    return ok("settings", f"{given}; the cluster is {settings.cluster_name!r}")
+
+
+def check_waits(settings: Settings, addresses: Sequence[Address]) -> Iterator[Finding]:
+    """Yields a warning for each open port whose writes wait for all peers, in a cluster of more than `MAX_LINKS` pods.
+
+    A node keeps only `MAX_LINKS` replication connections open, so such writes would have to reconnect. `addresses` are
+    those that discovery lists. A pod may have one in each IP family.
+    """
+    pods = max(Counter(":" in address.host for address in addresses).values(), default=0)
+    for protocol, wait in (("REDIS", settings.redis_wait), ("MEMCACHED", settings.memcached_wait)):
+        if pods > MAX_LINKS and wait == "all" and f"{protocol}_PORT" in settings.ports:
+            yield warning(
+                f"{protocol}_WAIT",
+                f"each write waits for all {pods} pods, which is slow with more than {MAX_LINKS}: set a number such as "
+                "2, if other pods may return an old value for a moment",
+            )
+
+
+def check_scripts(settings: Settings) -> Iterator[Finding]:
+    """Yields whether the Redis port runs Lua scripts, if that port is open. REDIS_SCRIPTS=off gets no warning."""
+    if "REDIS_PORT" not in settings.ports:
+        return
+    if refusal := settings.scripts_refusal:
+        finding = warning if settings.redis_scripts else ok
+        yield finding("scripts", f"{refusal}. Many Redis libraries need scripts for locks and rate limits")
+    else:
+        yield ok("scripts", "the Redis port runs Lua scripts")
+
+
+def check_python(settings: Settings) -> Finding:
+    """Reports the Python version, and checks that dnspython is installed if SERVICE_DNS_NAME needs it."""
+    version = f"{platform.python_implementation()} {platform.python_version()}"
+    if importlib.util.find_spec("dns"):
+        return ok("Python", f"{version}, with dnspython")
+    if settings.service_dns_name:
+        return wrong("Python", f"{version}, without dnspython, which SERVICE_DNS_NAME needs: pip install dnspython")
+    return ok("Python", f"{version}, without dnspython, which is needed only for SERVICE_DNS_NAME")
+
+
+def check_own_address(settings: Settings) -> Finding:
+    """Checks that MY_POD_IP, if it is set, is an address of this machine."""
+    subject, address = "own address", settings.my_pod_ip
+    if not address:
+        return ok(subject, "MY_POD_IP is not set; the node learns its address when it first calls itself")
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
+            probe.bind((address, 0))
+    except OSError as error:
+        return wrong(
+            subject,
+            f"MY_POD_IP={address} is not an address of this machine ({error.strerror}): set it from status.podIP, or "
+            "leave it out",
+        )
+    return ok(subject, f"{address} is an address of this machine (MY_POD_IP)")
+
+
+def check_open_files(settings: Settings) -> Finding:
+    """Checks that the limit on file descriptors can be raised high enough for MAX_CONNECTIONS."""
+    needed = files_needed(settings)
+    # A node raises its soft limit on file descriptors at startup, so check the limit after raising it.
+    limit = raise_open_files_limit(needed)
+    purpose = f"for {max_client_connections(settings)} clients, peers and other files"
+    if limit >= needed:
+        return ok("open files", f"enough {purpose}")
+    advice = f"raise it to {needed} or more, or lower MAX_CONNECTIONS"
+    return warning("open files", f"limit {limit} (ulimit -n), {purpose}: {advice}")
+
+
+def check_threads(settings: Settings) -> Finding:
+    """Checks that the system accepts THREAD_STACK_BYTES, and reports the worst-case memory for thread stacks."""
+    before = threading.stack_size()
+    try:
+        threading.stack_size(settings.thread_stack_bytes)
+    except ValueError as error:
+        problem = f"THREAD_STACK_BYTES={settings.thread_stack_bytes} is not allowed on this system ({error})"
+        return wrong("threads", f"{problem}: use a multiple of 65536")
+    threading.stack_size(before)
+    clients = max_client_connections(settings)
+    mebibytes = settings.thread_stack_bytes * clients / 2**20
+    return ok("threads", f"their stacks can take up to {mebibytes:,.0f} MiB, if {clients} clients are slow")

@@ -1,0 +1,317 @@
+"""The command line of `gossipcar COMMAND`: parses the arguments, runs the command, and returns its exit status.
+
+To add a command that calls a node, write its function in `client_commands.py`, and declare its arguments in `_parser`.
+"""
+
+import argparse
+import math
+import os
+import re
+import shutil
+import sys
+import textwrap
+from argparse import ArgumentTypeError, Namespace
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import NoReturn
+
+from gossip.cli import (
+    DONE,
+    FAILED,
+    WRONG_USAGE,
+    WrongUsage,
+    client_commands,
+    fail,
+    transfer,
+)
+from gossip.client import Client
+from gossip.units import to_seconds
+
+_TOO_FEW_PEERS = "too few peers acked the write in time"
+_DEMO = (
+    "Start a cluster on this machine, write to it every few seconds, and show how the writes replicate. Each node has "
+    "a Redis port, a memcached port, and an HTTP port with a status page. Type help and Enter for the demo's commands."
+)
+_DOCTOR = (
+    "Check the settings, DNS, ports, peers and clocks of a node, and say how to fix problems. Run it with the "
+    "flags and environment of the node, before the node starts or beside it. It changes nothing."
+)
+_MAX_DEMO_NODES = 50
+"""Maximum for `demo --nodes`: each node takes about 25 MiB, and the table of nodes should fit on a screen."""
+
+
+def main() -> int:
+    """Runs the command in `sys.argv` and returns its exit status. On failure, a line on standard error says why."""
+    try:
+        try:
+            return _run(sys.argv[1:])
+        finally:
+            if sys.stdout is not None:
+                sys.stdout.flush()
+    except OSError as error:
+        # Point standard output at /dev/null, because Python flushes it again at exit, which would fail again.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+        # A broken pipe is not an error: the reader, such as `head`, has read all that it wants.
+        if isinstance(error, BrokenPipeError):
+            return DONE
+        return fail(f"standard output: {error.strerror}", FAILED)
+
+
+def _run(argv: Sequence[str]) -> int:
+    try:
+        args = _parser(with_node_settings=argv[:1] == ["doctor"]).parse_args(argv)
+        if args.command == "demo":
+            from gossip.cli.demo.run import run_demo
+
+            return run_demo(args.nodes, args.seconds)
+        if args.command == "doctor":
+            from gossip.cli.doctor.run import run_doctor
+
+            return run_doctor(vars(args))
+        return client_commands.execute(args)
+    except WrongUsage as error:
+        return fail(str(error), WRONG_USAGE)
+
+
+def describe_commands() -> str:
+    """Returns the "commands" section of `gossipcar --help`: each command's name and a one-line summary."""
+    commands = _parser(with_node_settings=False).descriptions
+    width = shutil.get_terminal_size().columns - 2  # as argparse does
+    lines = [
+        textwrap.fill(
+            text.partition(". ")[0].rstrip("."), width, initial_indent=f"  {name:<11}", subsequent_indent=" " * 13
+        )
+        for name, text in commands.items()
+    ]
+    return "\n".join(["commands (each has its own --help):", *lines])
+
+
+class _Parser(argparse.ArgumentParser):
+    """An argument parser that raises WrongUsage instead of printing the usage and exiting."""
+
+    descriptions: dict[str, str]
+    """The description of each subcommand, by command name."""
+
+    def error(self, message: str) -> NoReturn:
+        raise WrongUsage(f"{message}; see {self.prog} --help")
+
+
+def _parser(with_node_settings: bool) -> _Parser:
+    """Returns the argument parser for all commands.
+
+    `with_node_settings` adds the node's flags to `doctor`. It is optional, because it imports the node's modules.
+    """
+    parser = _Parser(description="Read and write the map through a running node, try a cluster, or find problems.")
+    parser.descriptions = {}
+    commands = parser.add_subparsers(dest="command", metavar="COMMAND", required=True)
+
+    def add(name: str, text: str, statuses: str) -> _Parser:
+        parser.descriptions[name] = text
+        epilog = f"Exit status: {statuses}."
+        return commands.add_parser(name, help=text, description=text, epilog=epilog, allow_abbrev=False)
+
+    def add_client(name: str, run: Callable[[Client, Namespace], int], text: str, negative: str = "") -> _Parser:
+        """Adds a command that calls a node, with --url and --token-file.
+
+        `run` executes the command, and `text` is its help. `negative` is the help for its exit status 1, if it has one.
+        """
+        negative_status = f"1 {negative}; " if negative else ""
+        statuses = f"0 done; {negative_status}2 wrong usage; 3 no node answers; 4 the node refused the "
+        command = add(name, text, f"{statuses}request, or standard output cannot be written")
+        command.set_defaults(run=run)
+        command.add_argument(
+            "--url",
+            help="URL of the node; by default CLIENT_PORT, or else port 80 or 8080, of localhost [GOSSIPCAR_URL]",
+        )
+        command.add_argument(
+            "--token-file", metavar="FILE", help="file whose first line is the access token [GOSSIPCAR_TOKEN_FILE]"
+        )
+        return command
+
+    get = add_client(
+        "get",
+        client_commands.run_get,
+        "Print the value of a key, unchanged. For several keys, print a line key=value for each that has a value.",
+        "no key has a value",
+    )
+    get.add_argument("keys", metavar="KEY", nargs="+", type=_key)
+    get.add_argument("--json", action="store_true", help="print a line of JSON for each key, with its ETag and expiry")
+
+    put = add_client(
+        "put", client_commands.run_put, "Write a value.", f"the condition does not hold, or {_TOO_FEW_PEERS}"
+    )
+    put.add_argument("key", metavar="KEY", type=_key)
+    put.add_argument("value", metavar="VALUE", help="the value; - reads it from standard input")
+    _add_ttl(put)
+    conditions = put.add_mutually_exclusive_group()
+    conditions.add_argument("--if-absent", action="store_true", help="write only if the key has no value")
+    conditions.add_argument(
+        "--if-match", metavar="ETAG", type=_etag, help="write only if the value has this ETag; * matches any value"
+    )
+    _add_wait(put)
+
+    delete = add_client(
+        "delete", client_commands.run_delete, "Delete keys.", f"no key had a value, or {_TOO_FEW_PEERS}"
+    )
+    delete.add_argument("keys", metavar="KEY", nargs="*", type=_key)
+    delete.add_argument("--prefix", type=_key, help="delete all keys that begin with this text, and print their number")
+    _add_wait(delete)
+
+    take = add_client(
+        "take",
+        client_commands.run_take,
+        "Print the value of a key, and delete the key. With --wait all or majority, only one pod gets the value.",
+        f"the key has no value, or {_TOO_FEW_PEERS}",
+    )
+    take.add_argument("key", metavar="KEY", type=_key)
+    _add_wait(take)
+
+    keys = add_client("keys", client_commands.run_keys, "Print the keys in order, one on a line.")
+    keys.add_argument("--prefix", type=_key, default="", help="only keys that begin with this text")
+    keys.add_argument("--values", action="store_true", help="also print the values, as key=value")
+
+    watch = add_client("watch", client_commands.run_watch, "Print a line of JSON for each change, until Ctrl-C.")
+    watch.add_argument("keys", metavar="KEY", nargs="*", type=_key, help="watch only these keys; all by default")
+    watch.add_argument(
+        "--prefix", type=_key, action="append", default=[], help="watch keys that begin with this text; can be repeated"
+    )
+
+    publish = add_client("publish", client_commands.run_publish, "Publish a message to a pub/sub channel, in all pods.")
+    publish.add_argument("channel", metavar="CHANNEL", type=_key)
+    publish.add_argument("message", metavar="MESSAGE", help="the message; - reads it from standard input")
+
+    subscribe = add_client(
+        "subscribe",
+        client_commands.run_subscribe,
+        "Subscribe to pub/sub channels, and print a line of JSON for each message, until Ctrl-C.",
+    )
+    subscribe.add_argument("channels", metavar="CHANNEL", nargs="*", type=_key)
+    subscribe.add_argument(
+        "--pattern",
+        type=_key,
+        action="append",
+        default=[],
+        help="also the channels that match this pattern, such as 'orders.*'; can be repeated",
+    )
+
+    counter = add_client("add", client_commands.run_add, "Add to a counter and print the total.", _TOO_FEW_PEERS)
+    counter.add_argument("key", metavar="KEY", type=_key)
+    counter.add_argument(
+        "n", metavar="N", type=int, nargs="?", default=1, help="whole number to add, possibly negative; 1 by default"
+    )
+    _add_ttl(counter)
+    _add_wait(counter)
+
+    renew = add_client(
+        "renew", client_commands.run_renew, "Set the TTL of a value, in seconds from now.", "the key has no value"
+    )
+    renew.add_argument("key", metavar="KEY", type=_key)
+    renew.add_argument("ttl", metavar="SECONDS", type=_seconds)
+
+    limit = add_client(
+        "limit",
+        client_commands.run_limit,
+        "Count a request under a rate limit, and print how many more are allowed now.",
+        "the limit is reached",
+    )
+    limit.add_argument("key", metavar="KEY", type=_key, help="what to limit, such as a user")
+    limit.add_argument("max", metavar="MAX", type=int, help="number of requests allowed in each window")
+    limit.add_argument("per", metavar="SECONDS", type=int, help="length of the window")
+    limit.add_argument(
+        "--cost",
+        metavar="N",
+        type=int,
+        default=1,
+        help="count the request as N; with 0, only ask whether another is allowed",
+    )
+
+    export = add_client(
+        "export",
+        transfer.run_export,
+        "Write the whole map to a file, as JSON Lines. Each value keeps its expiry, flags and content type.",
+    )
+    _add_file(export, "standard output")
+
+    importing = add_client(
+        "import",
+        transfer.run_import,
+        "Write the keys of an export to the map. They replace values with the same keys; other keys stay. A damaged "
+        "export ends the import with status 4.",
+        f"the map was full and evicted values, or {_TOO_FEW_PEERS}",
+    )
+    _add_file(importing, "standard input")
+    importing.add_argument(
+        "--wait", metavar="N|majority|all", type=_peer_count, default="all", help="peers to wait for, all by default"
+    )
+    importing.add_argument(
+        "--timeout",
+        metavar="SECONDS",
+        type=_seconds,
+        default=transfer.ACK_SECONDS,
+        help=f"time limit for the acks of each 1,000 keys, {transfer.ACK_SECONDS:g} by default",
+    )
+
+    add_client("peers", client_commands.run_peers, "Print the state of the node's peers, as JSON.")
+    add_client("stats", client_commands.run_stats, "Print statistics of the node.")
+
+    demo = add("demo", _DEMO, "0 done; 2 wrong usage; 4 a node did not start")
+    demo.add_argument("--nodes", metavar="N", type=_node_count, default=5, help="number of nodes, 5 by default")
+    demo.add_argument("--seconds", metavar="SECONDS", type=_seconds, help="quit after this time")
+
+    doctor = add("doctor", _DOCTOR, "0 nothing is wrong; 1 a check found a problem; 2 wrong usage")
+    if with_node_settings:
+        from gossip.settings import add_flags
+
+        add_flags(doctor)
+    return parser
+
+
+def _add_file(command: _Parser, stream: str) -> None:
+    command.add_argument(
+        "file", metavar="FILE", nargs="?", default=transfer.STANDARD_STREAM, help=f"the export; {stream} by default"
+    )
+
+
+def _add_ttl(command: _Parser) -> None:
+    command.add_argument("--ttl", metavar="SECONDS", type=_seconds, help="TTL: time after which the value expires")
+
+
+def _add_wait(command: _Parser) -> None:
+    command.add_argument(
+        "--wait", metavar="N|majority|all", type=_peer_count, help="return when this many peers have acked the write"
+    )
+    command.add_argument("--timeout", metavar="SECONDS", type=_seconds, help="time limit for --wait, 1 by default")
+
+
+def _key(argument: str) -> str:
+    try:
+        return os.fsencode(argument).decode()
+    except UnicodeDecodeError:
+        raise ArgumentTypeError("a key must be valid UTF-8") from None
+
+
+def _etag(argument: str) -> str:
+    """Returns an ETag argument in the double quotes that HTTP requires, which the shell may have removed."""
+    return f'"{argument}"' if re.fullmatch(r"[\w-]+", argument) else argument
+
+
+def _seconds(argument: str) -> float:
+    # Try `float` first, because it also parses exponents such as 1e-05, which scripts may pass.
+    for convert in (float, to_seconds):
+        with suppress(OverflowError, ValueError):
+            seconds = convert(argument)
+            if 0 < seconds < math.inf:
+                return seconds
+    raise ArgumentTypeError(f"{argument!r} is not a positive number of seconds, or a time such as 500ms, 30s or 1h30m")
+
+
+def _peer_count(argument: str) -> str:
+    if not re.fullmatch("[0-9]+|majority|all", argument):
+        raise ArgumentTypeError(f"{argument!r} must be a number of peers, majority or all")
+    return argument
+
+
+def _node_count(argument: str) -> int:
+    if not (argument.isascii() and argument.isdecimal() and 2 <= int(argument) <= _MAX_DEMO_NODES):
+        raise ArgumentTypeError(f"{argument!r} must be a whole number from 2 to {_MAX_DEMO_NODES}")
+    return int(argument)

@@ -1,0 +1,189 @@
+"""The commands `export` and `import`, which stream a node's map to and from a file (see `export_file.py`)."""
+
+import os
+import sys
+import tempfile
+from argparse import Namespace
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+
+from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, write, write_line
+from gossip.cli.export_file import HEADER, Batch, DamagedFile, end_line, read_batches
+from gossip.client import Client, NotReachable, RequestRefused
+
+STANDARD_STREAM = "-"
+"""The file name that stands for standard input or standard output."""
+
+ACK_SECONDS = 10.0
+"""Default seconds that `import` waits for the peers to ack each batch of imported keys."""
+
+_TOO_OLD = "this node is older than 0.6, and can neither export nor import; upgrade the nodes first"
+
+
+def run_export(client: Client, args: Namespace) -> int:
+    """Runs `gossipcar export`: writes all keys of the map to a file or to standard output."""
+    if args.file == STANDARD_STREAM:
+        # If the exported lines go to the terminal, a progress line would garble them.
+        _export(client, write, show_progress=not os.isatty(1))
+        return DONE
+    try:
+        with _replacing(args.file) as write_to_file:
+            _export(client, write_to_file, show_progress=True)
+    except OSError as error:
+        return fail(f"{args.file}: {error.strerror}; name another file, or none for standard output", FAILED)
+    return DONE
+
+
+def _export(client: Client, output: Callable[[bytes], object], show_progress: bool) -> None:
+    keys = 0
+    with _explaining_old_nodes(), _progress("exported", show_progress) as report:
+        pages = client.export_records()
+        # Write the export file's header only after the node's first response, so that a refused export writes nothing.
+        page = next(pages, b"")
+        output(HEADER)
+        while page:
+            output(page)
+            keys += page.count(b"\n")
+            report(keys)
+            page = next(pages, b"")
+    output(end_line(keys))
+
+
+@contextmanager
+def _replacing(path: str) -> Iterator[Callable[[bytes], object]]:
+    """Yields a function that writes to a new file, which replaces `path` only if the `with` block succeeds.
+
+    Only its owner can read the file, because a map may hold sessions. A device or a pipe is written to directly.
+    """
+    if os.path.exists(path) and not os.path.isfile(path):
+        with open(path, "wb") as device:
+            yield device.write
+        return
+    folder, name = os.path.split(os.path.realpath(path))
+    descriptor, partial = tempfile.mkstemp(prefix=f"{name}.", suffix=".partial", dir=folder)
+    try:
+        with open(descriptor, "wb") as file:
+            yield file.write
+        os.replace(partial, os.path.join(folder, name))
+    finally:
+        with suppress(FileNotFoundError):
+            os.remove(partial)
+
+
+def run_import(client: Client, args: Namespace) -> int:
+    """Runs `gossipcar import`: writes the keys of an export to the map, and waits for the peers' acks."""
+    is_piped = args.file == STANDARD_STREAM
+    if is_piped and os.isatty(0):
+        raise WrongUsage("name the file to import, or send it to standard input")
+    name = "standard input" if is_piped else args.file
+    job = _Import(client, args.wait, args.timeout)
+    evictions_before = _evictions(client)
+    try:
+        with open(0 if is_piped else args.file, "rb", closefd=not is_piped) as file, _progress("imported") as report:
+            for batch in read_batches(file):
+                job.send(batch)
+                report(job.imported)
+    except OSError as error:
+        raise WrongUsage(f"{name}: {error.strerror}") from None
+    except DamagedFile as error:
+        return fail(f"{name}: {error}{job.so_far}", FAILED)
+    except NotReachable as error:
+        return fail(f"{error}{job.so_far}", NOT_REACHABLE)
+    except RequestRefused as error:
+        if error.status == 401:
+            raise
+        return fail(f"{name}: {job.locate(error)}{job.so_far}", FAILED)
+    write_line(f"imported {_count(job.imported)}" + (f"; {job.expired:,} had expired" if job.expired else ""))
+    if not job.is_acked:
+        return fail("too few peers acked the keys in time; keep this node running until `peers` agree", NEGATIVE)
+    if evicted := _evictions(client) - evictions_before:
+        advice = "if they are sessions, raise MAX_STORE_BYTES on all nodes and import again"
+        return fail(f"the map is full, and has evicted {_count(evicted)}; {advice}", NEGATIVE)
+    return DONE
+
+
+def _evictions(client: Client) -> int:
+    """Returns how many values the node has evicted since it started."""
+    return int(client.stats().get("nEvictions", 0))
+
+
+class _Import:
+    """Sends the lines of an export file to a node in batches, and counts the imported and the expired keys."""
+
+    def __init__(self, client: Client, wait: str, ack_seconds: float) -> None:
+        self._client, self._wait, self._ack_seconds = client, wait, ack_seconds
+        self._first_line = 0
+        self.imported = self.expired = 0
+        self.is_acked = True
+        """Whether enough peers have acked each batch of imported keys so far."""
+
+    def send(self, batch: Batch) -> None:
+        """Writes a batch of keys to the node, and waits for the node's peers to ack it.
+
+        Once a batch has got too few acks, later batches don't wait for acks, so a hung peer costs only one timeout.
+        """
+        self._first_line = batch.first_line
+        wait = self._wait if self.is_acked else None
+        with _explaining_old_nodes():
+            result = self._client.import_records(
+                batch.lines, first_line=batch.first_line, wait=wait, wait_timeout=self._ack_seconds
+            )
+        self.imported += result.imported
+        self.expired += result.expired
+        self.is_acked &= result.is_acked
+
+    def locate(self, error: RequestRefused) -> str:
+        """Returns the node's error for a refused import, with the line number of the failed batch if it has none."""
+        is_located = error.status == 404 or str(error).startswith("line ")
+        return str(error) if is_located else f"line {self._first_line}: {error}"
+
+    @property
+    def so_far(self) -> str:
+        """The end of an error message, which says how much of the import was written."""
+        if not self.imported:
+            return " (nothing was imported)"
+        return f" ({_count(self.imported)} imported so far; you can repeat the import)"
+
+
+@contextmanager
+def _explaining_old_nodes() -> Iterator[None]:
+    """Replaces the 404 of a node that lacks the routes for export and import by an error that says what to do."""
+    try:
+        yield
+    except RequestRefused as error:
+        # A node too old for export and import lists its paths in the 404. Other 404s mean a wrong port or program.
+        if error.status == 404 and "/map" in str(error):
+            raise RequestRefused(404, _TOO_OLD) from None
+        raise
+
+
+@contextmanager
+def _progress(verb: str, is_wanted: bool = True) -> Iterator[Callable[[int], None]]:
+    """Yields a function that shows a progress line, with `verb` and a number of keys, on standard error.
+
+    Shows nothing unless `is_wanted` is true and standard error is a terminal. Erases the line at the end.
+    """
+    is_shown = is_wanted and sys.stderr is not None and sys.stderr.isatty()
+    text = ""
+
+    def report(keys: int) -> None:
+        nonlocal text
+        if is_shown:
+            text = f"{_count(keys)} {verb}"
+            _redraw(text)
+
+    try:
+        yield report
+    finally:
+        if text:
+            _redraw(" " * len(text))
+
+
+def _redraw(text: str) -> None:
+    """Writes over the terminal's current line, and leaves the cursor at its start."""
+    sys.stderr.write(f"{text}\r")
+    sys.stderr.flush()
+
+
+def _count(keys: int) -> str:
+    return "1 key" if keys == 1 else f"{keys:,} keys"

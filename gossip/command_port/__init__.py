@@ -1,1 +1,0 @@
-"""Connection handling that the Redis and memcached ports share: parsing, backpressure, memory limits and acks."""

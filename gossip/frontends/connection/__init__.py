@@ -1,0 +1,1 @@
+"""The connection that the Redis and memcached ports share: parsing, backpressure, memory limits and acks."""

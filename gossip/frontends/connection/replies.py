@@ -1,0 +1,272 @@
+"""Holds replies until peers have acked their writes, then sends, counts and logs them.
+
+Invariants:
+
+- Order: replies are sent in the order of their commands, so the replies behind a write's reply are held, too.
+- One wait per pipeline: later writes are sent to the peers while earlier ones still wait. Each write waits at most
+  `WAIT_SECONDS`, counted from when it ran.
+- Counted once: each command is counted and logged once, with the reply that the client actually gets.
+"""
+
+import logging
+import math
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from gossip.frontends.connection.memory import Account
+from gossip.frontends.connection.output import SHARED_BYTES, Output, with_sizes
+from gossip.frontends.connection.port import Port
+from gossip.keyspace.executor import Executor
+from gossip.keyspace.write_record import WAIT_SECONDS, WriteRecord
+from gossip.metrics import OTHER_METHOD, Tally
+from gossip.sync.acks import Acks, PendingWrite
+
+MAX_HELD_BYTES = 1024 * 1024
+"""A pipeline pauses once the replies that wait for acks, plus the commands received meanwhile, take this many bytes.
+That is about 4,000 small writes. Without the pause, a client could write faster than the peers ack."""
+_REPLY_OVERHEAD_BYTES = 200
+
+_MAX_LOGGED_BYTES = 200
+"""A command's keys are truncated to this many bytes in the access log."""
+
+access_log = logging.getLogger("gossipcar.access")
+
+
+class Call:
+    """The details of one command that the metrics and the access log need. The dispatcher fills them in."""
+
+    __slots__ = ("bytes_sent", "keys", "label", "started", "wants_acks")
+
+    def __init__(self, started: float, label: str = OTHER_METHOD, keys: Sequence[bytes] = ()) -> None:
+        self.started = started
+        """Monotonic time at which the node began to process the command."""
+        self.label = label
+        self.keys = keys
+        self.bytes_sent = 0
+        """Bytes of a long, streamed reply that were sent while the command still ran, for the access log."""
+        self.wants_acks = True
+        """Whether a write waits for acks; False if the client reads no reply, as with memcached's `noreply`."""
+
+
+class _Held(NamedTuple):
+    """A reply that is held back until peers ack its own write or an earlier one."""
+
+    chunks: Sequence[bytes]
+    call: Call | None
+    """The command that this reply completes; None for other output, such as a pub/sub message."""
+    status: int
+    is_write: bool
+    size: int
+    shared: Sequence[tuple[bytes, int]]
+    """For a large reply, each chunk with its length in bytes, as `Account.hold` takes them; otherwise empty. A chunk
+    counts once toward the memory limit for all clients, however many clients it is queued for."""
+
+
+class Replies:
+    """The replies of one connection, held in order while they wait for acks. Not thread-safe."""
+
+    def __init__(
+        self,
+        port: Port,
+        executor: Executor,
+        record: WriteRecord,
+        output: Output,
+        account: Account,
+        tally: Tally,
+        client: str,
+    ) -> None:
+        """`record` has the writes that `executor` makes. `client` is the client's address, for the access log."""
+        self._port = port
+        self._executor = executor
+        self._output = output
+        self._account = account
+        self._client = client
+        self.tally = tally
+        """The request metrics of the thread that is serving the connection now."""
+        self.record = record
+        self._writes_seen = 0
+        self.held: deque[_Held] = deque()
+        """The reply of the oldest write that waits for acks, and all replies after it."""
+        self._waits: deque[tuple[PendingWrite, int]] = deque()
+        """The writes that were sent to peers, oldest first, each with the number of replies that wait for its acks."""
+        self._unsent = 0
+        """Number of replies added to `held` since `send_writes` last sent this client's writes to the peers."""
+        self._unsent_deadline = math.inf
+        """Monotonic time at which the wait for acks will time out for the writes that are yet to be sent to the peers.
+        It counts from when the oldest of them ran; infinite if there is none."""
+        self._reachable_peers = 0
+        """Number of peers that had acked at the last timeout that paused this client's pipelined commands. Until
+        `impatient_until`, its writes wait for only this many acks."""
+        self.impatient_until = 0.0
+        """Monotonic time, in seconds, until which this client's writes wait for acks from only `_reachable_peers`
+        peers, so that a hung peer delays pipelined commands only once. Reset to 0 when all input is processed."""
+        self.input_bytes = 0
+        """Bytes that the client has sent since its replies began to wait for peers to ack its writes."""
+        self.held_bytes = 0
+        self.private_bytes = 0
+        """Bytes that the replies waiting for acks take for this client alone. The chunks of large replies are counted
+        separately, because several clients may reference the same stored value."""
+
+    def add(self, chunks: Sequence[bytes], call: Call | None = None, status: int = 200) -> None:
+        """Passes a command's reply to the send buffer, or holds the reply if it must wait for acks.
+
+        `status` is the equivalent HTTP status. Without a `call`, the chunks are other output, such as a pub/sub
+        message.
+        """
+        is_write = self.record.count != self._writes_seen and call is not None and self._needs_acks(call)
+        if is_write or self.held:
+            self._hold(chunks, call, status, is_write)
+            return
+        self._output.add(chunks)
+        if call:
+            self.count_and_log(call, status, chunks)
+
+    def _needs_acks(self, call: Call) -> bool:
+        """Whether the reply to `call`, a command that has just written, must wait for acks from peers."""
+        self._writes_seen = self.record.count
+        if self.held and call.wants_acks:
+            return True
+        if self._unsent_deadline < math.inf:
+            # This write gets no reply (`noreply`), so there is nothing to hold back. It goes to the peers together with
+            # the client's earlier writes that are not sent yet.
+            return False
+        return self._executor.needs_acks(call.wants_acks)
+
+    def _hold(self, chunks: Sequence[bytes], call: Call | None, status: int, is_write: bool) -> None:
+        size = sum(map(len, chunks))
+        shared = with_sizes(chunks) if size >= SHARED_BYTES else ()
+        if shared:
+            self._account.hold(shared)
+        self.held.append(_Held(chunks, call, status, is_write, size, shared))
+        self.held_bytes += size + _REPLY_OVERHEAD_BYTES
+        self.private_bytes += _REPLY_OVERHEAD_BYTES + (0 if shared else size)
+        self._unsent += 1
+        if is_write:
+            self.record.claim()
+            if self._unsent_deadline == math.inf:
+                self._unsent_deadline = time.monotonic() + WAIT_SECONDS
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the replies that wait for acks, plus the commands received meanwhile, take so much memory that the
+        client's further commands must wait."""
+        return self.held_bytes + self.input_bytes > MAX_HELD_BYTES
+
+    @property
+    def deadline(self) -> float:
+        """When the oldest wait for acks times out, on the monotonic clock; infinite if there is none."""
+        return self._waits[0][0].deadline if self._waits else math.inf
+
+    @property
+    def can_release(self) -> bool:
+        """Whether the oldest wait for acks has ended, so that `release_acked` has replies to pass on."""
+        return bool(self._waits) and self._waits[0][0].is_done
+
+    def send_writes(self, on_done: Callable[[], object] | None = None) -> None:
+        """Sends the writes whose replies wait for acks to the peers, unless they were sent before. Returns at once.
+
+        `on_done` is called on another thread if the wait for their acks ends before its timeout.
+        """
+        if self._unsent_deadline < math.inf:
+            is_impatient = self.impatient_until > time.monotonic()
+            wanted = str(self._reachable_peers) if is_impatient else self._port.wait
+            self._waits.append((self.record.start(wanted, self._unsent_deadline, on_done), self._unsent))
+        # No new writes, only replies to reads: they go to the client once its preceding write is acked.
+        elif self._unsent:
+            write, count = self._waits.pop()
+            self._waits.append((write, count + self._unsent))
+        self._unsent, self._unsent_deadline = 0, math.inf
+
+    def release_acked(self, no_majority: Sequence[bytes]) -> None:
+        """Passes the replies that no longer wait for acks to the send buffer. Does not block.
+
+        `no_majority` is the encoded error that replaces the reply of each write that needed a majority of acks and
+        missed it.
+        """
+        while self.can_release:
+            self._finish_oldest(no_majority)
+
+    def await_acks(self, no_majority: Sequence[bytes]) -> None:
+        """Blocks until the peers ack the client's writes or time out, then passes all replies to the send buffer.
+
+        If the port is set to wait for a majority of pods and too few ack, each write gets the error `no_majority`
+        instead of its reply. With `all` or a number of peers, a write keeps its reply, so that the application keeps
+        working while a pod is down.
+        """
+        is_full = self.is_full
+        if not self.record.is_large:
+            self.send_writes()
+        while self._waits:
+            acks = self._finish_oldest(no_majority)
+            if is_full and not acks.is_enough and self.impatient_until < time.monotonic():
+                # The client's further commands sat unread in the socket during this timeout. So that a hung peer does
+                # not delay them again, wait only for as many acks as just arrived, for the next WAIT_SECONDS.
+                self._reachable_peers, self.impatient_until = acks.peers, time.monotonic() + WAIT_SECONDS
+        if self.held:
+            self._unsent, self._unsent_deadline = 0, math.inf
+            self._release(len(self.held), self.record.replicate(self._port.wait, WAIT_SECONDS), no_majority)
+
+    def _finish_oldest(self, no_majority: Sequence[bytes]) -> Acks:
+        write, count = self._waits.popleft()
+        acks = self.record.finish(write)
+        if write.wanted != self._port.wait:
+            acks = Acks(acks.peers, is_enough=False)
+        if not self._waits and self._unsent_deadline == math.inf:
+            # No other write waits for acks, so also send the replies to the reads that followed this write.
+            count, self._unsent = count + self._unsent, 0
+        self._release(count, acks, no_majority)
+        return acks
+
+    def close(self) -> None:
+        """For a client that has gone, frees the replies that wait for acks, and counts their commands in the metrics.
+
+        The client's writes still replicate.
+        """
+        self.record.mark_unacked()
+        self._waits.clear()
+        self._release(len(self.held), Acks(0, is_enough=True), ())
+
+    def _release(self, count: int, acks: Acks, no_majority: Sequence[bytes]) -> None:
+        """Passes the `count` oldest replies that waited for acks to the send buffer. `acks` is the wait's outcome.
+
+        If a required majority is missing, each write gets the encoded error `no_majority` instead of its reply.
+        """
+        unacked_writes = 0
+        for _ in range(count):
+            chunks, call, status, is_write, size, shared = self.held.popleft()
+            self.held_bytes -= size + _REPLY_OVERHEAD_BYTES
+            self.private_bytes -= _REPLY_OVERHEAD_BYTES + (0 if shared else size)
+            if shared:
+                self._account.release(shared)
+            if is_write and not acks.is_enough:
+                unacked_writes += 1
+                if self._executor.fails_without_acks:
+                    chunks, status = no_majority, 503
+            self._output.add(chunks)
+            if call:
+                self.count_and_log(call, status, chunks)
+        if not self.held:
+            self.input_bytes = 0
+        if unacked_writes:
+            self._executor.report_acks(acks, unacked_writes)
+
+    def count_and_log(self, call: Call, status: int, chunks: Sequence[bytes]) -> None:
+        """Counts a command in the metrics, and writes it to the access log if that is on. `chunks` is its reply."""
+        self.tally.count(call.label, status)
+        if self._port.logs_commands:
+            self._log(call, status, chunks)
+        call.keys = ()  # the keys may take megabytes, and an idle connection keeps its last `Call`
+
+    def _log(self, call: Call, status: int, chunks: Sequence[bytes]) -> None:
+        fields: dict[str, object] = {} if call.label == OTHER_METHOD else {"command": call.label}
+        if call.keys:
+            fields["keys"] = b" ".join(call.keys[:_MAX_LOGGED_BYTES])[:_MAX_LOGGED_BYTES].decode(errors="replace")
+        fields |= {
+            "status": status,
+            "bytes": call.bytes_sent + sum(map(len, chunks)),
+            "ms": round((time.monotonic() - call.started) * 1000, 3),
+            "client": self._client,
+        }
+        access_log.info("command", extra=fields)

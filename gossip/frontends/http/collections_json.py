@@ -1,0 +1,36 @@
+"""Shows the hashes and sets of Redis clients as JSON. HTTP clients never see their stored encoding, except in exports.
+
+- No edits: HTTP can overwrite, renew or delete a hash or set. Only an import can create one.
+- Off the event loop: decoding takes time and memory for each field, so a worker thread converts large collections.
+"""
+
+import json
+from collections.abc import Iterable
+
+from gossip.net.http.response import HttpError
+from gossip.store.entry import Entry
+from gossip.store.value_types import MAX_JSON_GROWTH, STRING, TYPES_BY_CONTENT_TYPE
+
+
+def refuse_marker(content_type: bytes) -> None:
+    """Raises HttpError 422 if a client's content type would mark its value as a hash or a set."""
+    if content_type in TYPES_BY_CONTENT_TYPE:
+        raise HttpError(
+            422, f"the content type {content_type.decode()} is reserved; write hashes and sets on the Redis port"
+        )
+
+
+def collection_json(entry: Entry) -> bytes | None:
+    """Returns a hash as a JSON object and a set as a JSON array, in one line; None for any other value."""
+    content = entry.value_type.to_json(entry.value)
+    return None if content is None else json.dumps(content, ensure_ascii=False).encode()
+
+
+def shown_value(entry: Entry) -> bytes:
+    """Returns the bytes that an HTTP client reads for an entry: its value, or the JSON of a hash or set."""
+    return collection_json(entry) or entry.value or b""
+
+
+def max_collection_bytes(entries: Iterable[Entry]) -> int:
+    """Returns an upper bound in bytes for the JSON of the hashes and sets among the entries."""
+    return MAX_JSON_GROWTH * sum(len(entry.value or b"") for entry in entries if entry.value_type is not STRING)

@@ -1,0 +1,152 @@
+"""Encodes entries for HTTP clients: as JSON, or as a raw value with response headers such as the ETag."""
+
+import base64
+import json
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from gossip.clock import MICROS
+from gossip.frontends.http.collections_json import collection_json
+from gossip.net.http.response import OCTET_STREAM, Headers, HttpError, Response, http_date
+from gossip.store.entry import MAX_TYPE_BYTES, Entry, entry_size, write_of
+from gossip.store.value_types import MAX_JSON_GROWTH, STRING
+
+JSON = "application/json"
+
+SAME_ORIGIN_HEADER: Headers = (("Cross-Origin-Resource-Policy", "same-origin"),)
+"""The response header that keeps pages of other web origins from loading values as scripts or images.
+
+Loaded as a script, the line `key=value` would set a variable in such a page. Access control alone is not enough,
+because browsers do not always say which page a request comes from, for example over plain HTTP.
+"""
+
+_SANDBOXED: Headers = (
+    *SAME_ORIGIN_HEADER,
+    ("Content-Security-Policy", "sandbox"),
+    ("X-Content-Type-Options", "nosniff"),
+)
+"""Response headers that keep a stored HTML value from running scripts, which could act as the node's status page."""
+
+MAX_JSON_BYTES = 32 * 2**20
+"""Maximum size in bytes of the JSON in one response."""
+
+_MAX_ESCAPED = 6
+"""The most bytes that JSON escaping makes of one byte: a control character becomes `\\u001f`, for example."""
+_MAX_QUOTED_COLLECTION = 2 * MAX_JSON_GROWTH
+"""The most bytes for one stored byte of a hash or set, when its JSON is quoted as a string within other JSON."""
+_KEY_OVERHEAD, _ENTRY_OVERHEAD = 4, 160
+"""Upper bounds in bytes for the JSON syntax around a key in a list, and for an entry's field names and metadata."""
+
+_CONTENT_TYPE = re.compile(rb"[\x21-\x7e][\x20-\x7e]*")
+"""Matches content types of printable ASCII, which are safe in a response header even if they came from a peer."""
+
+
+def json_response(content: object) -> Response:
+    """Returns a 200 response with `content` encoded as JSON."""
+    return Response(200, (json.dumps(content).encode() + b"\n",), JSON)
+
+
+def entries_response(entries: Mapping[bytes, Entry]) -> Response:
+    """Returns a response with the entries as a JSON object by key. Raises HttpError 422 if the JSON is too large.
+
+    The entries are encoded one by one, because encoding them all at once would take twice the memory.
+    """
+    chunks: list[bytes] = []
+    length = 0
+    for key, entry in entries.items():
+        item = json.dumps(entry_to_json(entry)).encode()
+        length += len(item)
+        if chunks and length > MAX_JSON_BYTES:
+            raise HttpError(
+                422, f"the response would take over {MAX_JSON_BYTES} bytes as JSON; read fewer keys at once"
+            )
+        chunks += (b", " if chunks else b"{", json.dumps(key.decode()).encode(), b": ", item)
+    return Response(200, (*chunks, b"}\n"), JSON)
+
+
+def max_json_bytes(keys: Iterable[bytes] = (), entries: Iterable[tuple[bytes, Entry]] = ()) -> int:
+    """Returns an upper bound in bytes for the JSON of a list of `keys` plus an object of `entries`."""
+    return sum(_MAX_ESCAPED * len(key) + _KEY_OVERHEAD for key in keys) + sum(
+        (_MAX_QUOTED_COLLECTION if entry.value_type is not STRING else _MAX_ESCAPED) * entry_size(key, entry)
+        + _ENTRY_OVERHEAD
+        for key, entry in entries
+    )
+
+
+def entry_to_json(entry: Entry) -> dict[str, Any]:
+    """Returns the JSON object with an entry's value and metadata. The entry must not be a tombstone."""
+    if collection := collection_json(entry):
+        # The JSON is quoted, because clients expect each `value` to be a string.
+        content, content_type = {"value": collection.decode(), "type": entry.value_type.name}, JSON.encode()
+    else:
+        content, content_type = _value_to_json(entry.value or b""), entry.content_type
+    stamp, origin = write_of(entry)
+    return {
+        **content,
+        "stamp": stamp,
+        "origin": _format_origin(origin),
+        "expiry": entry.expires_at or None,
+        **({"contentType": content_type.decode("latin-1")} if content_type else {}),
+    }
+
+
+def _value_to_json(value: bytes) -> dict[str, str]:
+    try:
+        return {"value": value.decode()}
+    except UnicodeDecodeError:
+        return {"base64": base64.b64encode(value).decode()}
+
+
+def etag(entry: Entry) -> str:
+    """Returns the quoted ETag of an entry, which consists of the timestamp and the node ID of the entry's write."""
+    stamp, origin = write_of(entry)
+    return _format_etag(stamp, _format_origin(origin))
+
+
+def _format_etag(stamp: int, origin: str) -> str:
+    return f'"{stamp}-{origin}"'
+
+
+def _format_origin(node_id: int) -> str:
+    """Returns a node ID as 16 hexadecimal digits."""
+    return node_id.to_bytes(8, "big").hex()
+
+
+def entry_headers(entry: Entry) -> Headers:
+    """Returns the response headers that describe an entry: its ETag, write time, writing node and expiry."""
+    stamp, node_id = write_of(entry)
+    origin = _format_origin(node_id)
+    headers = (
+        ("ETag", _format_etag(stamp, origin)),
+        ("Last-Modified", http_date(stamp // MICROS)),
+        ("Gossip-Origin", origin),
+        # Without Cache-Control, browsers would guess from Last-Modified how long they may reuse a value.
+        ("Cache-Control", "no-cache"),
+    )
+    expiry = entry.expires_at
+    return (*headers, ("Gossip-Expiry", str(expiry))) if expiry else headers
+
+
+def value_response(entry: Entry) -> Response:
+    """Returns a 200 response whose body is the entry's value, with its content type and metadata headers."""
+    headers = entry_headers(entry) + _SANDBOXED
+    if entry.value_type is not STRING and (collection := collection_json(entry)):
+        return Response(200, (collection,), JSON, (*headers, ("Gossip-Type", entry.value_type.name)))
+    return Response(200, (entry.value or b"",), _content_type(entry), headers)
+
+
+def _content_type(entry: Entry) -> str:
+    """Returns the content type that a value was written with; `application/octet-stream` if it has no valid one."""
+    content_type = entry.content_type
+    return content_type.decode("latin-1") if content_type and _CONTENT_TYPE.fullmatch(content_type) else OCTET_STREAM
+
+
+def validate_content_type(content_type: bytes) -> bytes:
+    """Returns a client's content type unchanged. Raises HttpError 422 if it is too long or not printable ASCII."""
+    if content_type and not (_CONTENT_TYPE.fullmatch(content_type) and len(content_type) <= MAX_TYPE_BYTES):
+        raise HttpError(
+            422,
+            f"a content type must be printable ASCII, with up to {MAX_TYPE_BYTES} characters, for example text/html",
+        )
+    return content_type

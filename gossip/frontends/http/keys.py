@@ -1,0 +1,138 @@
+"""The `/keys` endpoints, which list or delete the keys with a prefix, in sorted order and page by page."""
+
+import itertools
+import json
+import threading
+import time
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from gossip.frontends.http.encoding import entry_to_json, json_response, max_json_bytes
+from gossip.frontends.http.parameters import all_values, parse_query
+from gossip.frontends.http.services import ApiServices
+from gossip.frontends.http.writes import Write
+from gossip.keyspace.effect import READ
+from gossip.keyspace.keyspace import Keyspace
+from gossip.net.http.request import Request
+from gossip.net.http.response import HttpError, Response
+from gossip.store.entry import Entry, entry_size
+from gossip.store.table import LOCK_BATCH_SIZE
+
+DEFAULT_LIMIT, MAX_LIMIT = 1_000, 10_000
+"""The default and the maximum number of keys on one page of a listing."""
+
+PAGE_BYTES = 4 * 2**20
+"""A page of a key listing ends early when its keys, and its values if requested, reach this many bytes."""
+
+_BOOLEANS = {"": False, "0": False, "false": False, "1": True, "true": True}
+
+_build_lock = threading.Lock()
+"""Lets one thread at a time build a page of a key listing.
+
+Building a page takes several times its size in memory, and because of the GIL two threads would not be faster than one.
+"""
+
+
+class _Page(NamedTuple):
+    """One page of a key listing: the entries by key, and whether more keys follow the page."""
+
+    entries: dict[bytes, Entry]
+    has_more: bool
+
+
+def list_keys(services: ApiServices, request: Request) -> Response:
+    """Returns a page of keys, with their entries if requested, and the key after which the next page starts."""
+    parameters = parse_query(request.head.query).parameters
+    limit = _parse_limit(parameters)
+    with_values = _BOOLEANS.get(parameters.get("values", "").lower())
+    if with_values is None:
+        raise HttpError(422, "values must be 1 or 0: with 1, the response includes the values")
+    prefix, after = parameters.get("prefix", "").encode(), parameters.get("after", "").encode()
+    keyspace = services.executor.admit(READ)
+
+    def read() -> _Page:
+        with _build_lock:
+            return _read_page(keyspace, prefix, after, limit or DEFAULT_LIMIT, with_values)
+
+    def size(page: _Page) -> int:
+        return max_json_bytes(keys=page.entries, entries=page.entries.items() if with_values else ())
+
+    page = request.read_within_budget(read, size)
+    with _build_lock:
+        return _page_response(page.entries, page.has_more, with_values)
+
+
+def entries_with_prefix(keyspace: Keyspace, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, Entry]]:
+    """Yields (key, entry) in key order for each key that has a value, starts with `prefix` and sorts after `after`."""
+    for key in keyspace.sorted_keys(prefix, after, DEFAULT_LIMIT):
+        entry = keyspace.peek(key)
+        if entry:
+            yield key, entry
+
+
+def _read_page(keyspace: Keyspace, prefix: bytes, after: bytes, limit: int, with_values: bool) -> _Page:
+    page: dict[bytes, Entry] = {}
+    size = 0
+    for key, entry in entries_with_prefix(keyspace, prefix, after):
+        size += entry_size(key, entry) if with_values else len(key)
+        if page and (len(page) == limit or size > PAGE_BYTES):
+            return _Page(page, has_more=True)
+        page[key] = entry
+    return _Page(page, has_more=False)
+
+
+def _parse_limit(parameters: Mapping[str, str]) -> int | None:
+    """Returns the `limit` parameter, a maximum number of keys; None if it is absent. Raises HttpError 422 if
+    invalid.
+    """
+    limit = parameters.get("limit")
+    if limit is None:
+        return None
+    if not (limit.isascii() and limit.isdecimal() and len(limit) <= 5 and 1 <= int(limit) <= MAX_LIMIT):
+        raise HttpError(422, f"limit must be a whole number from 1 to {MAX_LIMIT}, for example limit={DEFAULT_LIMIT}")
+    return int(limit)
+
+
+def _page_response(page: Mapping[bytes, Entry], has_more: bool, with_values: bool) -> Response:
+    """Returns the JSON response for one page of a key listing.
+
+    The entries are encoded in batches, because one large `json.dumps` would hold the GIL for tens of milliseconds.
+    """
+    keys = [key.decode() for key in page]
+    response = json_response({"keys": keys, "next": keys[-1] if has_more else None})
+    if not with_values:
+        return response
+    chunks = [response.body[0].removesuffix(b"}\n") + b', "entries": {']
+    entries = zip(keys, page.values(), strict=True)
+    separator = b""
+    while batch := {key: entry_to_json(entry) for key, entry in itertools.islice(entries, LOCK_BATCH_SIZE)}:
+        members = json.dumps(batch).encode().removeprefix(b"{").removesuffix(b"}")
+        chunks += (separator, members)
+        separator = b", "
+    chunks.append(b"}}\n")
+    return response._replace(body=chunks)
+
+
+def delete_prefix(services: ApiServices, request: Request) -> Response:
+    """Deletes the keys that start with a prefix, and returns the number of deleted keys as JSON.
+
+    With `limit`, the request examines at most that many keys, and returns the cursor `next` for the following request.
+    """
+    parameters = parse_query(request.head.query).parameters
+    prefix, after, limit = parameters.get("prefix", "").encode(), parameters.get("after", ""), _parse_limit(parameters)
+    if not prefix:
+        raise HttpError(422, "say how the keys to delete begin: DELETE /keys?prefix=<text>")
+    if len(all_values(request.head.query, "prefix")) > 1:
+        raise HttpError(422, "give one prefix; send a request for each")
+    write = Write(services, parameters, READ)
+    keyspace = write.replica
+    keys = itertools.islice(keyspace.sorted_keys(prefix, after.encode(), LOCK_BATCH_SIZE), limit)
+    deleted = seen = 0
+    last = b""
+    while batch := list(itertools.islice(keys, LOCK_BATCH_SIZE)):
+        deleted += keyspace.delete(batch)
+        seen += len(batch)
+        last = batch[-1]
+        # Yield the GIL between batches, so that other requests are served during a long delete.
+        time.sleep(0)
+    return write.respond(json_response({"deleted": deleted, "next": last.decode() if seen == limit else None}))

@@ -1,0 +1,228 @@
+"""The endpoints that read and write the map: many keys at `/map?k=<key>`, and one value with headers at
+`/map/<key>`.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+
+from gossip.frontends.http.collections_json import max_collection_bytes, refuse_marker, shown_value
+from gossip.frontends.http.conditions import has_condition, is_not_modified, write_condition
+from gossip.frontends.http.encoding import (
+    MAX_JSON_BYTES,
+    SAME_ORIGIN_HEADER,
+    entries_response,
+    entry_headers,
+    etag,
+    json_response,
+    max_json_bytes,
+    validate_content_type,
+    value_response,
+)
+from gossip.frontends.http.json_input import MAX_ITEMS, parse_items, parse_lock
+from gossip.frontends.http.negotiation import asks_for_json
+from gossip.frontends.http.parameters import parse_path_key, parse_query, parse_seconds
+from gossip.frontends.http.services import ApiServices
+from gossip.frontends.http.updates import add, renew
+from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
+from gossip.keyspace.effect import OVERWRITE, READ
+from gossip.keyspace.keyspace import Keyspace
+from gossip.net.blocking import require_worker
+from gossip.net.connection import COALESCE_BYTES
+from gossip.net.http.request import Request
+from gossip.net.http.response import OCTET_STREAM, HttpError, Response
+from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.store.entry import REVISED_SEED_TIME, Entry, entry_size
+from gossip.store.errors import StoreDraining
+from gossip.store.value_types import STRING
+
+SMALL_VALUE_BYTES = 1024
+"""Values under this many bytes are copied into their `key=value` response line. Larger values are sent without a copy.
+"""
+_FEW_KEYS = COALESCE_BYTES // SMALL_VALUE_BYTES
+"""The maximum number of keys in a read for which small values are copied into the response's `key=value` lines.
+
+With more keys, the copies would have to be charged to the server's memory budget, and a slow reader could then keep
+other clients' large requests waiting for memory. So such a response only references the stored values.
+"""
+_MAX_SHORT_KEYS = 100
+"""A read of more keys is slow."""
+MAX_JSON_VALUES = 16 * 2**20
+"""Maximum total size in bytes of the values in one JSON response, which is built in memory before it is sent."""
+
+_CREATED = Response(201)
+_OVERWRITTEN = Response(204)
+
+
+def read_values(services: ApiServices, request: Request) -> Response:
+    """Returns a line `<key>=<value>` for each key that has a value, or a JSON object if the client accepts JSON."""
+    head = request.head
+    keys, parameters = parse_query(head.query)
+    if not keys:
+        raise HttpError(422, "no key given; name the keys to read: GET /map?k=<key>&k=<key>")
+    if (parameters or b"accept" in head.headers) and asks_for_json(head):
+        return _read_json(services.executor.admit(READ, is_slow=True), request, keys)
+    lines = _lines(request, services.executor.admit(READ, len(keys) > _MAX_SHORT_KEYS).get_many(keys))
+    return Response(200, lines, OCTET_STREAM, SAME_ORIGIN_HEADER) if lines else ABSENT
+
+
+def _lines(request: Request, found: Sequence[tuple[bytes, Entry]]) -> list[bytes]:
+    """Returns a `key=value` line for each (key, entry), as chunks of a response body."""
+    lines: list[bytes] = []
+    copied_bytes = SMALL_VALUE_BYTES if len(found) <= _FEW_KEYS else 0
+    has_collections = False
+    for key, entry in found:
+        value = entry.value or b""
+        if entry.value_type is not STRING:
+            if not has_collections:
+                has_collections = True
+                _prepare_for_collections(request, [entry for _, entry in found])
+            value = shown_value(entry)
+        if len(value) < copied_bytes:
+            lines.append(b"%b=%b\n" % (key, value))
+        else:
+            lines += (key, b"=", value, b"\n")
+    return lines
+
+
+def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None:
+    """Moves the request to a worker thread and acquires memory, if the entries have large hashes or sets to convert.
+
+    Raises HttpError 422 if they are too large for one response.
+    """
+    size = max_collection_bytes(entries)
+    if size > MAX_JSON_BYTES and len(entries) > 1:
+        raise HttpError(422, "the hashes and sets are too large for one response; read fewer keys at once")
+    if size > SMALL_BODY_BYTES:
+        require_worker()
+        request.acquire_memory(size)
+
+
+def _read_json(keyspace: Keyspace, request: Request, keys: tuple[bytes, ...]) -> Response:
+    entries = request.read_within_budget(lambda: dict(keyspace.get_many(keys)), _json_bytes)
+    return entries_response(entries) if entries else ABSENT
+
+
+def _json_bytes(entries: dict[bytes, Entry]) -> int:
+    """Returns an upper bound in bytes for the JSON of the entries. Raises HttpError 422 if their values are too
+    large.
+    """
+    if sum(entry_size(key, entry) for key, entry in entries.items()) > MAX_JSON_VALUES:
+        raise HttpError(422, f"the values take over {MAX_JSON_VALUES} bytes together; read fewer keys at once")
+    return max_json_bytes(entries=entries.items())
+
+
+def write_key(services: ApiServices, request: Request) -> Response:
+    """Stores the body under the key in `?k=`: 201 if the key had no value, 204 if a value was overwritten.
+
+    A write without parameters and conditions takes a fast path, whose response has no ETag.
+    """
+    keys, parameters = parse_query(request.head.query)
+    if len(keys) != 1:
+        raise HttpError(422, "name exactly one key to write: PUT /map?k=<key>")
+    if parameters or has_condition(request.head.headers):
+        return _write(services, request, keys[0], parameters)
+    if services.store.draining:
+        raise StoreDraining
+    created = services.executor.admit(OVERWRITE).put(keys[0], request.body)[1]
+    return _CREATED if created else _OVERWRITTEN
+
+
+def delete_keys(services: ApiServices, request: Request) -> Response:
+    """Deletes the keys named in the query: 204 if any of them had a value, 404 otherwise."""
+    keys, parameters = parse_query(request.head.query)
+    if not keys:
+        raise HttpError(422, "no key given; name the keys to delete: DELETE /map?k=<key>&k=<key>")
+    return _delete(services, request, keys, parameters)
+
+
+def write_many(services: ApiServices, request: Request) -> Response:
+    """Handles `POST /map`: adds to a counter, renews a value's TTL, or atomically stores the entries of a JSON
+    object.
+    """
+    keys, parameters = parse_query(request.head.query)
+    if "add" in parameters:
+        return add(services, request, "add")
+    if "renew" in parameters:
+        return renew(services, request, "renew")
+    condition = write_condition(request.head.headers)
+    write = Write(services, parameters, OVERWRITE, condition)
+    if keys:
+        raise HttpError(
+            422,
+            "say what to do with the key: add=5 or renew=30; to write many values, leave out k and send a JSON object",
+        )
+    store = services.store
+    expiry = expiry_after(store, parse_seconds(parameters["ttl"])) if "ttl" in parameters else 0
+    body = request.body
+    with parse_lock:
+        items = parse_items(body, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), expiry)
+    del body
+    if not 1 <= len(items) <= MAX_ITEMS:
+        raise HttpError(413 if items else 422, f"write 1 to {MAX_ITEMS} keys in one request, not {len(items)}")
+    created = write.run(lambda keyspace: keyspace.put_all(items, condition), items)
+    # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
+    request.acquire_memory(0)
+    return write.respond(json_response({"created": created, "overwritten": len(items) - created}))
+
+
+def read_value(services: ApiServices, request: Request) -> Response:
+    """Returns the raw value of the key in the path: 404 if it has none, or 304 if the client already has the value."""
+    key, keyspace = _path_key(request), services.executor.admit(READ)
+    entry = keyspace.get(key)
+    if entry is None:
+        return ABSENT
+    headers = request.head.headers
+    if has_condition(headers) or b"if-modified-since" in headers:
+        # If-Modified-Since is honoured only if Last-Modified changes with every change of the value (`has_date`). That
+        # is not so for a counter, parts of which can expire, or for initial values from SEED_FILE, whose fixed
+        # timestamps (at most REVISED_SEED_TIME) stay the same when the file is edited.
+        has_date = not keyspace.is_counter(key) and entry.stamp > REVISED_SEED_TIME
+        if is_not_modified(headers, entry, has_date):
+            return Response(304, headers=entry_headers(entry))
+    if entry.value_type is not STRING:
+        _prepare_for_collections(request, (entry,))
+    return value_response(entry)
+
+
+def write_value(services: ApiServices, request: Request) -> Response:
+    """Stores the body, with its content type, under the key in the path: 201 for a new key, 204 for an overwrite."""
+    content_type = validate_content_type(request.head.headers.get(b"content-type", b""))
+    refuse_marker(content_type)
+    return _write(services, request, _path_key(request), parse_query(request.head.query).parameters, content_type)
+
+
+def delete_value(services: ApiServices, request: Request) -> Response:
+    """Deletes one key: 204 if it had a value, 404 otherwise."""
+    return _delete(services, request, [_path_key(request)], parse_query(request.head.query).parameters)
+
+
+def _path_key(request: Request) -> bytes:
+    return parse_path_key(request.head.path[len("/map/") :])
+
+
+def _write(
+    services: ApiServices, request: Request, key: bytes, parameters: Mapping[str, str], content_type: bytes = b""
+) -> Response:
+    """Stores the request body under `key` if the request's `If-…` headers hold. The response has the new ETag.
+
+    `parameters` are the query parameters, such as `ttl` and `wait`.
+    """
+    store, condition = services.store, write_condition(request.head.headers)
+    write = Write(services, parameters, OVERWRITE, condition)
+    if store.draining:
+        raise StoreDraining
+    value = request.body
+    attributes = parse_attributes(store, parameters, content_type)
+    entry, created = write.run(lambda keyspace: keyspace.put(key, value, attributes, condition), (key,))
+    if write.wait:
+        # Release the memory acquired for the request body: the value is stored, and the wait for acks may be long.
+        request.acquire_memory(0)
+    return write.respond(Response(201 if created else 204, headers=(("ETag", etag(entry)),)))
+
+
+def _delete(
+    services: ApiServices, request: Request, keys: Collection[bytes], parameters: Mapping[str, str]
+) -> Response:
+    condition = write_condition(request.head.headers)
+    write = Write(services, parameters, OVERWRITE, condition)
+    deleted = write.run(lambda keyspace: keyspace.delete(keys, condition), keys)
+    return write.respond(Response(204)) if deleted else ABSENT

@@ -1,0 +1,522 @@
+"""The OpenAPI 3.1 document for the client port, which is the machine-readable form of `docs/api.md`.
+
+`_paths` has an entry for each endpoint in `routes.CLIENT_ROUTES`; a test compares the two. `_plain_get` is enough for
+an endpoint without parameters. Users generate clients from the document, so it keeps to features that code generators
+understand:
+
+- Stable names: generated code is named after operations, parameters and schemas, so these names never change.
+- No alternatives: an object has optional fields instead of `oneOf`, and a response has one content type.
+- JSON errors: generated clients ask for JSON with the `FORMAT` parameter. The document omits HEAD, and errors that only
+  broken clients get.
+"""
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from gossip import __version__
+from gossip.frontends.http.encoding import JSON
+from gossip.frontends.http.flags import EVENTS_PATH, FLAGS_PATH
+from gossip.frontends.http.json_input import MAX_EXPIRY, MIN_EXPIRY
+from gossip.frontends.http.keys import DEFAULT_LIMIT, MAX_LIMIT
+from gossip.frontends.http.status import HTML
+from gossip.net.http.response import OCTET_STREAM, TEXT
+from gossip.pubsub.batches import MAX_CHANNEL_BYTES
+from gossip.settings import FALLBACK_CLIENT_PORT
+from gossip.store.rate_limits import MAX_WINDOW_SECONDS
+
+Spec = dict[str, Any]
+"""A JSON object within the OpenAPI document, such as a schema, a parameter or an operation."""
+
+EVENTS = "text/event-stream"
+
+STRING: Spec = {"type": "string"}
+BYTES: Spec = {"type": "string", "format": "binary"}
+COUNT: Spec = {"type": "integer", "minimum": 0}
+KEY: Spec = {"type": "string", "minLength": 1, "maxLength": 65_535, "pattern": "^[^\\u0000]"}
+CHANNEL: Spec = {"type": "string", "minLength": 1, "maxLength": MAX_CHANNEL_BYTES // 4}
+"""The schema of a channel name. `maxLength` counts characters, and a character takes up to four bytes in UTF-8."""
+MICROS: Spec = {"type": "integer", "minimum": 0, "description": "microseconds since 1970"}
+ORIGIN: Spec = {
+    "type": "string",
+    "pattern": "^[0-9a-f]{16}$",
+    "description": "ID of the node that wrote it; a node gets a new ID when it starts",
+}
+FINGERPRINT: Spec = {"type": "string", "pattern": "^[0-9a-f]{16}$"}
+VALUE_TYPE: Spec = {"type": "string", "description": "`hash` or `set` if the value is the JSON of a Redis hash or set"}
+TTL: Spec = {
+    "type": "number",
+    "exclusiveMinimum": 0,
+    "maximum": 10**9,
+    "description": "time in seconds after which the value expires",
+}
+AMOUNT: Spec = {"type": "integer", "minimum": 1 - 10**18, "maximum": 10**18 - 1}
+PAGE_LIMIT: Spec = {"type": "integer", "minimum": 1, "maximum": MAX_LIMIT}
+BASE64: Spec = {
+    "type": "string",
+    "pattern": "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$",
+    "contentEncoding": "base64",
+    "description": "the value in base64, if it is not valid UTF-8",
+}
+
+
+def _parameter(name: str, schema: Spec, description: str, required: bool = False, place: str = "query") -> Spec:
+    return {"name": name, "in": place, "required": required, "schema": schema, "description": description}
+
+
+def _header(schema: Spec, required: bool = True) -> Spec:
+    return {"schema": schema, "required": required}
+
+
+FORMAT = _parameter(
+    "format",
+    {"type": "string", "enum": ["json"], "default": "json"},
+    "Asks for JSON, also for errors. Without it, send `Accept: application/json`.",
+)
+SINGLE_KEY = _parameter("k", KEY, "the key", required=True)
+PATH_KEY = _parameter("key", KEY, "the key; it can contain slashes", required=True, place="path")
+TTL_PARAMETER = _parameter("ttl", TTL, "time in seconds after which the value expires")
+WAIT = [
+    _parameter(
+        "wait",
+        {"type": "string", "pattern": "^([0-9]{1,5}|majority|all)$"},
+        "return when this many peers have the write; with `majority` or `all`, a condition has one winner among nodes",
+    ),
+    _parameter(
+        "timeout", {"type": "number", "minimum": 0, "maximum": 30, "default": 1}, "time limit for `wait`, in seconds"
+    ),
+]
+IF_MATCH, IF_NONE_MATCH = (
+    _parameter(header, STRING, "`*` or ETags; see `wait` for which nodes decide", place="header")
+    for header in ("If-Match", "If-None-Match")
+)
+IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE = (
+    _parameter(header, STRING, f"a date; ignored if there is `{stronger}`", place="header")
+    for header, stronger in (("If-Modified-Since", "If-None-Match"), ("If-Unmodified-Since", "If-Match"))
+)
+CONDITIONS = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE]
+VALUE = {OCTET_STREAM: BYTES}
+"""The OpenAPI content of a raw value. The actual response has the content type that the value was written with."""
+BODY = {"required": True, "content": {OCTET_STREAM: {"schema": BYTES}}}
+CONTEXT: Spec = {"type": "object", "description": "who asks; all get the same values"}
+EVALUATION = {"content": {JSON: {"schema": {"type": "object", "properties": {"context": CONTEXT}}}}}
+VALUE_HEADERS = {
+    "ETag": _header(STRING),
+    "Last-Modified": _header(STRING),
+    "Gossip-Origin": _header(ORIGIN),
+    "Gossip-Expiry": _header(MICROS, required=False),
+    "Gossip-Type": _header(VALUE_TYPE, required=False),
+}
+
+ERRORS = {
+    401: "The node requires a token (`CLIENT_TOKEN_FILE`).",
+    403: "The request comes from a web page of another origin (`CLIENT_ORIGINS`).",
+    404: "None of the keys has a value.",
+    409: "You can't add to a value that is not a whole number, or renew a counter.",
+    411: "The body has no length.",
+    412: "A condition (`If-…`) does not hold.",
+    413: "The value, the body or the number of keys is over its limit.",
+    415: "The body is compressed.",
+    421: "`Host` is not localhost, an IP address or one of `CLIENT_HOSTS`.",
+    422: "A key, a parameter, a header or the JSON is missing or wrong.",
+    429: "The rate limit is reached.",
+    503: "The node is starting, stopping or overloaded, or it can't reserve the keys of a conditional write.",
+    504: "Too few peers have acked a conditional write in time. It may or may not last.",
+    507: "The map is full. You can still overwrite values with shorter ones.",
+}
+_COMMON_ERRORS = (401, 403, 421, 503)
+"""The error statuses that every operation can return."""
+_BODY_ERRORS = (411, 413, 415, 507)
+
+
+def document() -> Spec:
+    """Builds the OpenAPI document of the client port."""
+    return {
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Gossipcar",
+            "version": __version__,
+            "summary": "An in-memory key-value map that the pods of a Deployment share.",
+            "description": "`docs/api.md` explains this API. Unknown parameters are ignored.",
+            "license": {"name": "MIT", "identifier": "MIT"},
+        },
+        "servers": [
+            {"url": "http://localhost", "description": "the sidecar"},
+            {"url": f"http://localhost:{FALLBACK_CLIENT_PORT}", "description": "without permission to open port 80"},
+        ],
+        "security": [{}, {"token": []}],
+        "paths": _paths(),
+        "components": {
+            "schemas": _schemas(),
+            "responses": {str(status): _error(status) for status in ERRORS},
+            "securitySchemes": {"token": {"type": "http", "scheme": "bearer", "description": ERRORS[401]}},
+        },
+    }
+
+
+def _paths() -> dict[str, Spec]:
+    return {
+        "/": {"get": _plain_get("page", "Status page for people", HTML, STRING)},
+        "/map": {
+            "get": _read_values(),
+            "put": _write_value(in_path=False),
+            "delete": _delete(in_path=False),
+            "post": _write_many(),
+        },
+        "/map/{key}": {"get": _read_value(), "put": _write_value(in_path=True), "delete": _delete(in_path=True)},
+        "/add": {"post": _add_to_counter()},
+        "/renew": {"post": _renew_value()},
+        "/take": {"post": _take_value()},
+        "/limit": {"post": _limit_rate()},
+        "/keys": {"get": _list_keys(), "delete": _delete_prefix()},
+        "/export": {"post": _export_records()},
+        "/import": {"post": _import_records()},
+        "/watch": {"get": _watch()},
+        "/publish": {"post": _publish()},
+        "/subscribe": {"get": _subscribe()},
+        FLAGS_PATH: {"post": _evaluate_flags()},
+        f"{FLAGS_PATH}/{{key}}": {"post": _evaluate_flag()},
+        EVENTS_PATH: {
+            "get": _plain_get("watchFlags", "Watch feature flags (OFREP), as server-sent events", EVENTS, STRING)
+        },
+        "/stats": {"get": _plain_get("stats", "Statistics of this node, as `name=value` lines", TEXT, STRING)},
+        "/peers": {"get": _plain_get("peers", "State of the peers, as this node sees them", JSON, _ref("Peers"))},
+        "/openapi.json": {"get": _plain_get("openapi", "This document", JSON, {"type": "object"})},
+    }
+
+
+def _plain_get(id: str, summary: str, content_type: str, schema: Spec) -> Spec:
+    """Returns the OpenAPI operation for a GET endpoint that has no parameters, and whose only success status is 200."""
+    return _operation(id, summary, [], {200: _response(summary, {content_type: schema})})
+
+
+def _read_values() -> Spec:
+    response = _response("the keys that have values", {JSON: _by_key(_ref("Entry"))})
+    return _operation("readValues", "Read values with their metadata", [_keys()], {200: response}, 404, 422)
+
+
+def _read_value() -> Spec:
+    responses = {
+        200: _response("the value, with the content type that it was written with", VALUE, VALUE_HEADERS),
+        304: _response("the client has this value already", {}, VALUE_HEADERS),
+    }
+    parameters = [PATH_KEY, *CONDITIONS, IF_MODIFIED_SINCE]
+    return _operation("readValue", "Read one value", parameters, responses, 404, 412, 422)
+
+
+def _write_value(in_path: bool) -> Spec:
+    id, key, typed = ("writeValue", PATH_KEY, " and its content type") if in_path else ("writeKey", SINGLE_KEY, "")
+    done = {201: "the key had no value", 204: "the key had a value"}
+    headers = {"ETag": _header(STRING, required=in_path)}
+    spec = _write(id, "Write the body as the value" + typed, [key, TTL_PARAMETER], done, *_BODY_ERRORS, headers=headers)
+    return {**spec, "requestBody": BODY}
+
+
+def _delete(in_path: bool) -> Spec:
+    id, key = ("deleteValue", PATH_KEY) if in_path else ("deleteKeys", _keys())
+    return _write(id, "Delete keys", [key], {204: "at least one of the keys had a value"}, 404)
+
+
+def _write_many() -> Spec:
+    old = [
+        _keys(max_items=1, required=False),
+        _parameter("add", AMOUNT, "use `/add`"),
+        _parameter("renew", TTL, "use `/renew`"),
+    ]
+    parameters = [*({**parameter, "deprecated": True} for parameter in old), TTL_PARAMETER]
+    done, errors = {200: "the number of keys written"}, (404, 409, *_BODY_ERRORS)
+    content = {JSON: _ref("Written")}
+    spec = _write("writeMany", "Write many values, all or none", parameters, done, *errors, content=content)
+    return {**spec, "requestBody": {"content": {JSON: {"schema": {**_by_key(_ref("Item")), "minProperties": 1}}}}}
+
+
+def _add_to_counter() -> Spec:
+    amount = _parameter("n", {**AMOUNT, "default": 1}, "whole number to add, possibly negative")
+    parameters, content = [SINGLE_KEY, amount, TTL_PARAMETER], {JSON: {"type": "integer"}}
+    return _write("addToCounter", "Add to a counter", parameters, {200: "the new total"}, 409, 507, content=content)
+
+
+def _renew_value() -> Spec:
+    parameters, headers = [SINGLE_KEY, {**TTL_PARAMETER, "required": True}], {"ETag": _header(STRING)}
+    done = {204: "the value was renewed"}
+    return _write("renewValue", "Change when a value expires", parameters, done, 404, 409, 507, headers=headers)
+
+
+def _take_value() -> Spec:
+    done, summary = {200: "the value, which is deleted"}, "Read and delete a value in one step"
+    return _write("takeValue", summary, [SINGLE_KEY], done, 404, content=VALUE, headers=VALUE_HEADERS)
+
+
+def _limit_rate() -> Spec:
+    headers = {
+        "RateLimit-Policy": _header({"type": "string", "pattern": '^"default";q=[0-9]+;w=[0-9]+$'}),
+        "RateLimit": _header({"type": "string", "pattern": '^"default";a=[0-9]+;w=[0-9]+$'}),
+    }
+    quota = {"type": "integer", "minimum": 1, "maximum": 10**15 - 1}
+    window = {"type": "integer", "minimum": 1, "maximum": MAX_WINDOW_SECONDS}
+    parameters = [
+        _parameter("k", KEY, "what is limited, such as a user or an address", required=True),
+        _parameter("max", quota, "requests allowed in each window", required=True),
+        _parameter("per", window, "length of the window in seconds", required=True),
+        _parameter("cost", {**COUNT, "default": 1}, "how many requests this one counts for; 0 only looks"),
+    ]
+    responses = {200: _response("the request is within the limit", {}, headers)}
+    summary = "Counts a request if it is within a rate limit of all nodes"
+    return _operation("limitRate", summary, parameters, responses, 422, 429, 507)
+
+
+def _list_keys() -> Spec:
+    parameters = [
+        _parameter("prefix", STRING, "only keys that begin with this text"),
+        _parameter("after", STRING, "only keys after this one"),
+        _parameter("limit", {**PAGE_LIMIT, "default": DEFAULT_LIMIT}, "maximum number of keys on a page"),
+        _parameter("values", {"type": "string", "pattern": "^(1|0|true|false)?$"}, "`1` to include the values"),
+    ]
+    responses = {200: _response("a page of keys", {JSON: _ref("Page")})}
+    return _operation("listKeys", "The keys that have values, sorted by their UTF-8 bytes", parameters, responses, 422)
+
+
+def _delete_prefix() -> Spec:
+    parameters = [
+        _parameter("prefix", KEY, "how the keys begin", required=True),
+        _parameter("after", STRING, "only keys after this one"),
+        _parameter("limit", PAGE_LIMIT, "how many keys to look at in this request; all by default"),
+    ]
+    content, acks = {JSON: _ref("Deleted")}, {"Gossip-Confirmed": _header(COUNT, False)}
+    responses = {
+        200: _response("how many keys had a value, and where to go on", content, acks),
+        202: _response("the keys are deleted at this node, but too few peers have confirmed it", content, acks),
+    }
+    return _operation("deletePrefix", "Delete the keys that begin with a text", [*parameters, *WAIT], responses, 422)
+
+
+def _export_records() -> Spec:
+    responses = {200: _response("a page of records, as JSON Lines; empty after the last key", {OCTET_STREAM: BYTES})}
+    body = {**BODY, "required": False, "description": "the last key of the previous page; empty for the first page"}
+    summary = "Read values with all their attributes, to copy the map"
+    return _operation("exportRecords", summary, [], responses, 411, 413, 415, 422, body=body)
+
+
+def _import_records() -> Spec:
+    line = _parameter("line", {**COUNT, "maximum": 10**15 - 1, "default": 1}, "number of the first line, for errors")
+    content, acks = {JSON: _ref("Imported")}, {"Gossip-Confirmed": _header(COUNT, False)}
+    responses = {
+        200: _response("how many records were written, and how many had expired", content, acks),
+        202: _response("the records are written at this node, but too few peers have confirmed it", content, acks),
+    }
+    body = {**BODY, "required": False, "description": "up to 1,000 records of `/export`, as JSON Lines"}
+    summary = "Write exported records, all or none"
+    return _operation("importRecords", summary, [line, *WAIT], responses, 422, *_BODY_ERRORS, body=body)
+
+
+def _watch() -> Spec:
+    parameters = [
+        _keys(required=False),
+        _parameter("prefix", {"type": "array", "items": STRING}, "watch keys that begin with this text"),
+        _parameter("since", STRING, "continue after the event with this ID"),
+        _parameter("Last-Event-ID", STRING, "same as `since`", place="header"),
+        _parameter(
+            "timeout",
+            {"type": "number", "minimum": 0, "maximum": 300},
+            "long poll: return after the first events, or after this time in seconds",
+        ),
+    ]
+    responses = {200: _response("a stream of the events `put`, `delete` and `reset`", {EVENTS: STRING})}
+    return _operation("watch", "Watch changes, as server-sent events", parameters, responses, 422)
+
+
+def _publish() -> Spec:
+    parameters = [_parameter("channel", CHANNEL, "the channel", required=True)]
+    responses = {204: _response("the message is on its way", {})}
+    summary = "Send the body to the subscribers in all pods"
+    return _operation("publish", summary, parameters, responses, 411, 413, 415, 422, body=BODY)
+
+
+def _subscribe() -> Spec:
+    parameters = [
+        _parameter("channel", _array(CHANNEL), "get the messages in these channels"),
+        _parameter("pattern", _array(CHANNEL), "get the messages in channels that match, such as `orders.*`"),
+    ]
+    responses = {200: _response("a stream of messages", {EVENTS: STRING})}
+    return _operation("subscribe", "Get messages, as server-sent events", parameters, responses, 422)
+
+
+def _evaluate_flag() -> Spec:
+    name = _parameter("key", STRING, "the flag; its value has the key `flags/<flag>`", required=True, place="path")
+    responses = {
+        200: _response("the value of the flag", {JSON: _ref("Flag")}),
+        400: _response("the request or the value is malformed", {JSON: _ref("Flag")}),
+        404: _response("there is no such flag", {JSON: _ref("Flag")}),
+    }
+    return _operation("evaluateFlag", "Read a feature flag (OFREP)", [name], responses, 413, 415, body=EVALUATION)
+
+
+def _evaluate_flags() -> Spec:
+    headers = {"ETag": _header(STRING)}
+    responses = {
+        200: _response("the values of all flags", {JSON: _ref("Flags")}, headers),
+        304: _response("the client has these values already", {}, headers),
+        400: _response("the request is malformed", {JSON: _ref("Flag")}),
+    }
+    parameters = [IF_NONE_MATCH]
+    return _operation(
+        "evaluateFlags", "Read all feature flags (OFREP)", parameters, responses, 413, 415, body=EVALUATION
+    )
+
+
+def _operation(
+    id: str, summary: str, parameters: list[Spec], responses: dict[int, Spec], *errors: int, body: Spec | None = None
+) -> Spec:
+    """Returns an OpenAPI operation with the operationId `id`, and with `body` as its request body.
+
+    `errors` are the HTTP error statuses that it can return, besides the ones that every operation can return.
+    """
+    refs = {status: {"$ref": f"#/components/responses/{status}"} for status in sorted((*_COMMON_ERRORS, *errors))}
+    return {
+        "operationId": id,
+        "summary": summary,
+        "parameters": [*parameters, FORMAT],
+        "responses": {str(status): spec for status, spec in (responses | refs).items()},
+        **({"requestBody": body} if body else {}),
+    }
+
+
+def _write(
+    id: str,
+    summary: str,
+    parameters: list[Spec],
+    done: dict[int, str],
+    *errors: int,
+    content: Spec | None = None,
+    headers: Spec | None = None,
+) -> Spec:
+    """Returns the OpenAPI operation for a write, with the parameters for conditions and for waiting for acks.
+
+    `done` maps each success status to its description, and `errors` are further error statuses. `content` and `headers`
+    describe the body and the headers of a successful response.
+    """
+
+    def response(meaning: str, has_waited: bool) -> Spec:
+        count = {**COUNT, "description": "number of peers that confirmed the write; sent if you used `wait`"}
+        return _response(meaning, content or {}, {**(headers or {}), "Gossip-Confirmed": _header(count, has_waited)})
+
+    responses = {status: response(meaning, has_waited=False) for status, meaning in done.items()}
+    responses[202] = response("done, but too few peers confirmed it in time", has_waited=True)
+    return _operation(id, summary, [*parameters, *WAIT, *CONDITIONS], responses, 412, 422, 504, *errors)
+
+
+def _response(description: str, content: Mapping[str, Spec], headers: Spec | None = None) -> Spec:
+    """Returns an OpenAPI response. `content` maps the body's content type to its schema, and is empty without a
+    body.
+    """
+    return {
+        "description": description,
+        **({"headers": headers} if headers else {}),
+        **({"content": {name: {"schema": schema} for name, schema in content.items()}} if content else {}),
+    }
+
+
+def _error(status: int) -> Spec:
+    retry_after = {"Retry-After": _header({"type": "integer"})}
+    headers = {401: {"WWW-Authenticate": _header(STRING)}, 429: retry_after, 503: retry_after}
+    return _response(ERRORS[status], {JSON: _ref("Problem")}, headers.get(status))
+
+
+def _keys(max_items: int | None = None, required: bool = True) -> Spec:
+    schema = {
+        **_array(KEY),
+        **({"minItems": 1} if required else {}),
+        **({"maxItems": max_items} if max_items else {}),
+    }
+    return _parameter("k", schema, "keys", required)
+
+
+def _schemas() -> Spec:
+    number = {"type": "number"}
+    value = {"value": {**STRING, "description": "the value, if it is valid UTF-8"}, "base64": BASE64}
+    entry = {
+        **value,
+        "stamp": MICROS,
+        "origin": ORIGIN,
+        "expiry": _or_null(MICROS),
+        "contentType": STRING,
+        "type": VALUE_TYPE,
+    }
+    content_type = {"type": "string", "maxLength": 255, "pattern": "^([!-~][ -~]*)?$"}
+    expiry = {
+        **MICROS,
+        "minimum": MIN_EXPIRY,
+        "maximum": MAX_EXPIRY,
+        "description": "when the value expires, in microseconds since 1970; `ttl` overrides it",
+    }
+    item = {**value, "ttl": TTL, "contentType": content_type, "expiry": _or_null(expiry)}
+    page = {"keys": _array(KEY), "next": _or_null(KEY), "entries": _by_key(_ref("Entry"))}
+    flag = {
+        "key": STRING,
+        "value": {"description": "a boolean, a number, text or an object"},
+        "reason": STRING,
+        "variant": STRING,
+        "errorCode": {**STRING, "description": "an error code of OpenFeature, instead of the value"},
+        "errorDetails": STRING,
+    }
+    peer = {
+        "origin": ORIGIN,
+        "name": {**STRING, "description": "host name of the pod"},
+        "version": STRING,
+        "older": {"type": "boolean"},
+        "address": _or_null(STRING),
+        "agrees": {"type": "boolean"},
+        "agreesSinceSecs": number,
+        "lastExchangeSecsAgo": number,
+        "roundTripMs": _or_null(number),
+        "clockOffsetMs": _or_null(number),
+        "fingerprint": FINGERPRINT,
+        "latestStamp": MICROS,
+        "leaving": {"type": "boolean"},
+    }
+    peers = {
+        "origin": ORIGIN,
+        "fingerprint": FINGERPRINT,
+        "latestStamp": MICROS,
+        "agreeing": COUNT,
+        "peers": _array(_ref("Peer")),
+        "notHeard": _array(STRING),
+    }
+    return {
+        "Problem": _object({"error": {**STRING, "description": "what to do"}, "status": COUNT}),
+        "Entry": _object(entry, optional=("value", "base64", "expiry", "contentType", "type")),
+        "Item": {**_object(item, optional=item), "description": "`value` or `base64` is needed"},
+        "Page": _object(page, optional=("entries",)),
+        "Deleted": _object({"deleted": COUNT, "next": _or_null(KEY)}),
+        "Written": _object({"created": COUNT, "overwritten": COUNT}),
+        "Imported": _object({"imported": COUNT, "expired": COUNT}),
+        "Flag": _object(flag, optional=flag),
+        "Flags": _object({"flags": _array(_ref("Flag"))}),
+        "Peers": _object(peers),
+        "Peer": _object(peer, optional=("name", "version", "older")),
+    }
+
+
+def _ref(schema: str) -> Spec:
+    return {"$ref": f"#/components/schemas/{schema}"}
+
+
+def _object(properties: Spec, optional: Collection[str] = ()) -> Spec:
+    """Returns the schema of a JSON object with `properties`, which are required unless named in `optional`.
+
+    The schema allows other properties, which later releases may add.
+    """
+    required = [name for name in properties if name not in optional]
+    return {"type": "object", "properties": properties, **({"required": required} if required else {})}
+
+
+def _by_key(schema: Spec) -> Spec:
+    """Returns the schema of a JSON object whose property names are keys of the map, and whose values match `schema`."""
+    return {"type": "object", "propertyNames": KEY, "additionalProperties": schema}
+
+
+def _array(items: Spec) -> Spec:
+    return {"type": "array", "items": items}
+
+
+def _or_null(schema: Spec) -> Spec:
+    return {**schema, "type": [schema["type"], "null"]}

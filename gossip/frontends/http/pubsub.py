@@ -1,0 +1,240 @@
+"""Pub/sub over HTTP: `POST /publish` sends a message to all pods, and `GET /subscribe` streams server-sent events.
+
+Server-sent events are text whose only line break is `\\n`. A message that would not survive this format unchanged is
+sent in base64, as an event of another type. With `format=json`, each event also names the channel.
+
+- Subscribed before connected: a client's subscriptions are active before the client reads the `connected` comment.
+- Encode once: an event is encoded and stored once, however many clients get it (see `gossip.net.http.backlog`).
+"""
+
+import base64
+import json
+import logging
+from collections.abc import Callable
+from functools import lru_cache
+
+from gossip.frontends.http.negotiation import asks_for_json
+from gossip.frontends.http.parameters import all_values
+from gossip.frontends.http.services import ApiServices
+from gossip.frontends.http.watch import KEEPALIVE_SECONDS, STREAM
+from gossip.net.blocking import require_worker
+from gossip.net.http.backlog import SendQueue
+from gossip.net.http.request import BodyLimit, Request
+from gossip.net.http.response import HttpError, Response
+from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Publication
+from gossip.pubsub.broker import MAX_UNREAD_BYTES, SUBSCRIPTION_BYTES, TooManySubscriptions, Wake
+from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
+
+_BOOTSTRAP_POLL_SECONDS = 0.1
+
+_BATCH_SECONDS = 0.005
+"""Minimum seconds between two socket writes to one pub/sub subscriber, so that a burst of messages is batched."""
+
+_NAME_BYTES = SUBSCRIPTION_BYTES + 100
+"""Estimated memory overhead in bytes of one subscribed channel or pattern, in the broker and the HTTP stream."""
+
+_TOO_LONG = "the message is too long (limit {} bytes); write it to the map, and publish its key"
+_TOO_MANY = (
+    "too many messages: those of the last two seconds may take a sixteenth of MAX_STORE_BYTES; publish fewer, or raise "
+    "it on all nodes"
+)
+_CONNECTED = b": connected\n\n"
+"""The server-sent events comment that tells a client that its subscriptions are active."""
+_KEEPALIVE = b":\n\n"
+"""An empty server-sent events comment, which keeps proxies from closing an idle stream."""
+_TOO_SLOW = b'event: disconnect\ndata: "too many messages were waiting for you; connect again, and read faster"\n\n'
+"""The last event for a subscriber that reads too slowly. Its data is a JSON string, for clients that expect JSON."""
+
+_SENT = Response(204)
+
+log = logging.getLogger("gossipcar.streams")
+
+
+def message_limit(services: ApiServices) -> BodyLimit:
+    """Returns the size limit for the body of `POST /publish`."""
+    return BodyLimit(services.broker.bridge.max_message_bytes, _TOO_LONG)
+
+
+def publish(services: ApiServices, request: Request) -> Response:
+    """Publishes the request body to a channel's subscribers in all pods. Waits if the broker applies backpressure."""
+    broker, channel = services.broker, _parse_channel(request.head.query)
+    try:
+        if broker.try_publish(channel, request.body) is None:
+            require_worker()
+            broker.publish(channel, request.body)
+    except PublicationTooLong:
+        raise HttpError(413, _TOO_LONG.format(services.broker.bridge.max_message_bytes - len(channel))) from None
+    except PublishBufferFull:
+        raise HttpError(503, _TOO_MANY, (("Retry-After", "1"),)) from None
+    return _SENT
+
+
+def subscribe(services: ApiServices, request: Request) -> Response:
+    """Subscribes the client to channels and patterns, and raises the StreamResponse that streams their messages."""
+    names = {(name, False): None for name in _parse_names(request.head.query, "channel")}
+    names |= {(pattern, True): None for pattern in _parse_names(request.head.query, "pattern")}
+    if not names:
+        raise HttpError(422, "name channels or patterns: GET /subscribe?channel=<name>&pattern=<pattern>")
+    encode = _encode_all_as_json if asks_for_json(request.head) else _encode_all_as_text
+    subscription = Subscription(services, [*names], encode)
+    feed_bytes = sum(_NAME_BYTES + len(name) for name, _ in names)
+    try:
+        if request.head.method != "HEAD":
+            # Subscribe on this worker thread, because an error needs an HTTP status, and glob patterns compile slowly.
+            subscription.subscribe()
+        stream = services.streamer.open(request.head, STREAM, subscription, feed_bytes, subscription.queue)
+    except TooManySubscriptions as error:
+        subscription.close()
+        raise HttpError(503, str(error), (("Retry-After", "1"),)) from None
+    except Exception:
+        subscription.close()
+        raise
+    raise stream
+
+
+@lru_cache(maxsize=128)
+def _parse_channel(query: bytes) -> bytes:
+    """Returns the one channel that the query of `POST /publish` names. Raises HttpError 422 otherwise."""
+    names = _parse_names(query, "channel")
+    if len(names) != 1:
+        raise HttpError(422, "name one channel: POST /publish?channel=<name>")
+    return names[0]
+
+
+def _parse_names(query: bytes, parameter: str) -> tuple[bytes, ...]:
+    """Returns the channel names or patterns in a repeatable query parameter. Raises HttpError 422 for an
+    invalid name.
+    """
+    names = all_values(query, parameter)
+    for name in names:
+        if not name or len(name.encode()) > MAX_CHANNEL_BYTES or "\ufffd" in name:
+            raise HttpError(422, f"a {parameter} must have 1 to {MAX_CHANNEL_BYTES} bytes of valid UTF-8")
+    return tuple(name.encode() for name in names)
+
+
+class Subscription:
+    """One HTTP pub/sub subscriber: queues the broker's messages, and yields them as server-sent events."""
+
+    def __init__(
+        self, services: ApiServices, names: list[tuple[bytes, bool]], encode: Callable[[tuple[Publication, ...]], bytes]
+    ) -> None:
+        """Prepares a stream for the channels and patterns in `names`, given as (name, is_pattern).
+
+        `encode` turns pub/sub messages into server-sent events.
+        """
+        self._broker = services.broker
+        self._executor = services.executor
+        self._backlog = services.streamer.backlog
+        self._wake = services.streamer.reschedule
+        self._names = names
+        self._encode = encode
+        self.queue = SendQueue()
+        self._is_connected = False
+        """Whether the subscriber was sent `: connected`, its stream's first line. Earlier messages are dropped."""
+        self._is_too_slow = False
+        self._is_awake = False
+        """Whether the streaming thread is already due to call `next_chunk`, so that a new message need not wake it."""
+        self._keepalive_at = 0.0
+        """When to send a keep-alive comment unless a message is sent earlier, in monotonic seconds."""
+        self._next_at = 0.0
+        """When the subscriber's next batch of pub/sub messages is due, in monotonic seconds."""
+        self.ended = False
+
+    @property
+    def deadline(self) -> float:
+        """When the next batch of messages, or else the next keep-alive comment, is due, in monotonic seconds."""
+        return self._next_at if self._is_awake else self._keepalive_at
+
+    def subscribe(self) -> None:
+        """Registers the subscriptions with the broker. Raises TooManySubscriptions; `close` must be called even
+        then.
+        """
+        # Each use of `self._receive` creates a new bound method object. Create it once, so that all subscriptions of
+        # this client store the same callback, which saves memory.
+        receive = self._receive
+        for name, is_pattern in self._names:
+            self._broker.subscribe(name, receive, is_pattern)
+
+    def next_chunk(self, now: float) -> bytes:
+        """Returns the next events for the subscriber, a keep-alive comment, or empty bytes.
+
+        `now` is in monotonic seconds. Nothing is sent until the node's bootstrap is complete, because the bootstrap
+        also copies old messages.
+        """
+        if not self._is_connected:
+            return self._connect(now)
+        if now >= self._next_at:
+            # Mark this subscriber as needing a wake-up before reading its queue. A message that arrives after the read
+            # then makes `_receive` wake the streaming thread, instead of going unnoticed.
+            self._is_awake = False
+        if self._is_too_slow:
+            log.warning("subscriber disconnected, because too many messages were waiting for it")
+            self._backlog.close(self.queue)
+            self.ended = True
+            return _TOO_SLOW
+        chunk = self._backlog.take(self.queue) or (_KEEPALIVE if now >= self._keepalive_at else b"")
+        if chunk:
+            # If this chunk closely follows the previous one, more messages are likely. `_is_awake` then makes the
+            # streaming thread call `next_chunk` again after _BATCH_SECONDS, so that publishers need not wake it.
+            self._is_awake = now < self._next_at + _BATCH_SECONDS
+            self._keepalive_at, self._next_at = now + KEEPALIVE_SECONDS, now + _BATCH_SECONDS
+        return chunk
+
+    def _connect(self, now: float) -> bytes:
+        if self._executor.read_delay_reason():
+            self._keepalive_at = now + _BOOTSTRAP_POLL_SECONDS
+            return b""
+        self._backlog.open(self.queue)
+        self._is_connected = True
+        self._keepalive_at = now + KEEPALIVE_SECONDS
+        return _CONNECTED
+
+    def close(self) -> None:
+        """Ends the subscriptions, and frees the unread messages."""
+        self._broker.unsubscribe_all(self._names, self._receive)
+        self._backlog.close(self.queue)
+
+    def _receive(self, messages: tuple[Publication, ...], _: bytes | None) -> Wake | None:
+        """Queues pub/sub messages for the subscriber. Returns a callback that wakes the streaming thread, if needed.
+
+        The broker calls this method on any thread, but never concurrently.
+        """
+        if not self._is_connected or self._is_too_slow:
+            return None
+        if self.queue.size > MAX_UNREAD_BYTES:
+            self._is_too_slow = True
+            self._backlog.discard_waiting(self.queue)
+        else:
+            self._backlog.add(self.queue, messages, self._encode)
+        if self._is_awake:
+            return None
+        self._is_awake = True
+        return self._wake
+
+
+def _encode_all_as_text(messages: tuple[Publication, ...]) -> bytes:
+    return b"".join(map(_encode_text, messages))
+
+
+def _encode_all_as_json(messages: tuple[Publication, ...]) -> bytes:
+    return b"".join(map(_encode_json, messages))
+
+
+def _encode_text(message: Publication) -> bytes:
+    data = message.data
+    if b"\r" not in data:
+        try:
+            data.decode()
+            return b"data: %b\n\n" % data.replace(b"\n", b"\ndata: ")
+        except UnicodeDecodeError:
+            pass
+    return b"event: base64\ndata: %b\n\n" % base64.b64encode(data)
+
+
+def _encode_json(message: Publication) -> bytes:
+    content = {"channel": message.channel.decode(errors="replace")}
+    try:
+        content["value"] = message.data.decode()
+    except UnicodeDecodeError:
+        content["base64"] = base64.b64encode(message.data).decode()
+    return b"data: %b\n\n" % json.dumps(content).encode()

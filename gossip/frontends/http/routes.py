@@ -1,0 +1,220 @@
+"""The endpoints for clients and health checks, and the router that finds the one for a request.
+
+To add an endpoint, write its function, add its line here, and describe it in `openapi.py` and `docs/api.md`.
+"""
+
+import re
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from gossip.frontends.http.encoding import json_response
+from gossip.frontends.http.flags import (
+    EVENTS_PATH,
+    FLAGS_PATH,
+    context_limit,
+    evaluate_flag,
+    evaluate_flags,
+    watch_flags,
+)
+from gossip.frontends.http.keys import delete_prefix, list_keys
+from gossip.frontends.http.map import (
+    delete_keys,
+    delete_value,
+    read_value,
+    read_values,
+    write_key,
+    write_many,
+    write_value,
+)
+from gossip.frontends.http.metrics import prometheus_metrics
+from gossip.frontends.http.parameters import has_parameter
+from gossip.frontends.http.pubsub import message_limit, publish, subscribe
+from gossip.frontends.http.rate_limit import limit_rate
+from gossip.frontends.http.services import ApiServices
+from gossip.frontends.http.status import alive, peers, ready, stats, status_page
+from gossip.frontends.http.transfer import cursor_limit, export_records, import_records, records_limit
+from gossip.frontends.http.updates import add_to_counter, is_bulk, renew_value, take_value
+from gossip.frontends.http.watch import watch
+from gossip.frontends.http.writes import json_limit, refusal_error, value_limit
+from gossip.keyspace.effect import NONE
+from gossip.net.http.parser import RequestHead
+from gossip.net.http.request import NO_BODY, BodyLimit, Endpoint, Request
+from gossip.net.http.response import Headers, HttpError, Response
+from gossip.settings import DEFAULT_PEER_PORT
+from gossip.store.errors import WriteRefused
+
+_NO_ETAG = "this request has no ETag that If-Match could match; leave it out, or use /map/<key>"
+
+_CODINGS = re.compile(
+    rb"\b(gzip|deflate|compress|br|brotli|zstd|zlib|zip|bzip2|xz|lzma|lz4|snappy|dcb|dcz|exi|aes128gcm|aws-chunked)\b",
+    re.IGNORECASE,
+)
+"""Matches the Content-Encoding names that transform the body, such as gzip.
+
+Other names are ignored, because some clients put a charset into that header.
+"""
+
+_RANGE_FROM_START = re.compile(rb"bytes[ =](?:0-([0-9]{1,18})|\*)/([0-9]{1,18})", re.IGNORECASE)
+
+
+def openapi_document(services: ApiServices, request: Request) -> Response:
+    """Returns the OpenAPI document of the client port. Few nodes are ever asked for it, so it is imported only now."""
+    from gossip.frontends.http.openapi import document
+
+    return json_response(document())
+
+
+class Route(NamedTuple):
+    """One row of a port's routing table: a method and a path, their handler, and the requests that it accepts."""
+
+    method: str
+    path: str
+    """The request path. A path that ends with `/` matches all paths below it, except that the root `/` matches only
+    itself.
+    """
+    endpoint: Callable[[ApiServices, Request], Response]
+    """The handler, which returns a response, or raises HttpError or WriteRefused. It gets the map from the executor."""
+    is_slow: bool | Callable[[RequestHead], bool] = False
+    """Whether the handler may take more than about a millisecond; a constant, or a function of the request head."""
+    streams: bool = False
+    """Whether the handler streams its response. Opening a stream is slow."""
+    body: Callable[[ApiServices], BodyLimit] | None = None
+    """Returns the size limit for the request body. If this field is None, the route accepts no body."""
+    has_etags: bool = False
+    """Whether the handler evaluates conditional headers. On other routes, a request with If-Match gets 412."""
+    decodes: bool = False
+    """Whether the handler decompresses request bodies. On other routes, a compressed body gets 415."""
+
+
+def _is_large_delete(head: RequestHead) -> bool:
+    return head.query.count(b"&") >= 20
+
+
+CLIENT_ROUTES = (
+    Route("GET", "/", status_page, is_slow=True),
+    Route("GET", "/map", read_values),
+    Route("PUT", "/map", write_key, body=value_limit, has_etags=True),
+    Route("DELETE", "/map", delete_keys, is_slow=_is_large_delete, has_etags=True),
+    Route("POST", "/map", write_many, is_slow=is_bulk, body=json_limit, has_etags=True),
+    Route("GET", "/map/", read_value, has_etags=True),
+    Route("PUT", "/map/", write_value, body=value_limit, has_etags=True),
+    Route("DELETE", "/map/", delete_value, has_etags=True),
+    Route("POST", "/add", add_to_counter, has_etags=True),
+    Route("POST", "/renew", renew_value, has_etags=True),
+    Route("POST", "/take", take_value, has_etags=True),
+    Route("POST", "/limit", limit_rate),
+    Route("GET", "/keys", list_keys, is_slow=True),
+    Route("DELETE", "/keys", delete_prefix, is_slow=True),
+    Route("POST", "/export", export_records, is_slow=True, body=cursor_limit),
+    Route("POST", "/import", import_records, is_slow=True, body=records_limit),
+    Route("GET", "/watch", watch, streams=True),
+    Route("POST", "/publish", publish, body=message_limit),
+    Route("GET", "/subscribe", subscribe, streams=True),
+    Route("POST", FLAGS_PATH, evaluate_flags, is_slow=True, body=context_limit),
+    Route("POST", f"{FLAGS_PATH}/", evaluate_flag, body=context_limit),
+    Route("GET", EVENTS_PATH, watch_flags, streams=True),
+    Route("GET", "/stats", stats, is_slow=True),
+    Route("GET", "/peers", peers, is_slow=True),
+    Route("GET", "/openapi.json", openapi_document, is_slow=True),
+)
+
+HEALTH_ROUTES = (
+    Route("GET", "/healthz", alive),
+    Route("GET", "/readyz", ready),
+    Route("GET", "/peers", peers, is_slow=True),
+    Route("GET", "/metrics", prometheus_metrics, is_slow=True),
+)
+
+_HEALTH_PORT = f"health checks and metrics: {DEFAULT_PEER_PORT} by default (PEER_PORT, or HEALTH_PORT with TLS)"
+_PORTS = {
+    **dict.fromkeys((route.path for route in CLIENT_ROUTES), "clients: CLIENT_PORT"),
+    **dict.fromkeys((route.path for route in HEALTH_ROUTES), _HEALTH_PORT),
+}
+"""For each path, a description of the port that serves it, for the 404 message to users who ask the wrong port."""
+
+
+class Router:
+    """Finds the endpoint for a request by its path and method. HEAD is answered like GET."""
+
+    def __init__(self, routes: Sequence[Route], services: ApiServices) -> None:
+        self._routes: dict[bytes, dict[str, tuple[Route, Endpoint]]] = {}
+        for route in routes:
+            limit = route.body(services) if route.body else NO_BODY
+            endpoint = Endpoint(_answer_of(route, services), limit, streams=route.streams)
+            methods = self._routes.setdefault(route.path.encode(), {})
+            methods[route.method] = route, endpoint
+            if route.method == "GET":
+                methods["HEAD"] = methods["GET"]
+        self._prefixes = [path for path in self._routes if path.endswith(b"/") and path != b"/"]
+        paths = ", ".join(dict.fromkeys(route.path for route in routes))
+        self._not_found = f"no such path on this port; use one of {paths}"
+
+    def __call__(self, head: RequestHead) -> Endpoint:
+        """Returns the endpoint, or one that raises HttpError: 404 for unknown paths, 405 for other methods."""
+        methods = self._find_methods(head.path)
+        if methods is None:
+            port = _PORTS.get(head.path.decode("latin-1"))
+            return failing_endpoint(404, f"this path is on the port for {port}" if port else self._not_found)
+        if head.method not in methods:
+            allowed = ", ".join(sorted(methods))
+            return failing_endpoint(405, f"this path supports {allowed} only", (("Allow", allowed),))
+        route, endpoint = methods[head.method]
+        if b"if-match" in head.headers and not route.has_etags:
+            return failing_endpoint(412, _NO_ETAG)
+        if route.body and not route.decodes and (refusal := _refuse_body(head)):
+            return refusal
+        return endpoint._replace(waits=True) if has_parameter(head.query, "wait") else endpoint
+
+    def _find_methods(self, path: bytes) -> dict[str, tuple[Route, Endpoint]] | None:
+        """Returns the route and the endpoint for each method that a path supports; None if the path is unknown."""
+        if path in self._routes:
+            return self._routes[path]
+        for prefix in self._prefixes:
+            if path.startswith(prefix):
+                return self._routes[prefix]
+        return None
+
+
+def _refuse_body(head: RequestHead) -> Endpoint | None:
+    """Returns a failing endpoint if the body is compressed or partial, and so must not be stored as a value;
+    else None.
+    """
+    if b"content-encoding" in head.headers and _CODINGS.search(head.headers[b"content-encoding"]):
+        message = "compressed bodies are not supported, because readers would get them as they are; send the plain data"
+        return failing_endpoint(415, message, (("Accept-Encoding", "identity"),))
+    if b"content-range" in head.headers and not _covers_whole_body(head.headers[b"content-range"], head.framing.length):
+        return failing_endpoint(400, "a part of a value can't be written; send all of it, without Content-Range")
+    return None
+
+
+def _covers_whole_body(content_range: bytes, body_length: int | None) -> bool:
+    """Returns whether a Content-Range header covers the whole value. `body_length` is None for a chunked body."""
+    match = _RANGE_FROM_START.fullmatch(content_range)
+    if not match:
+        return False
+    covered = int(match[1]) + 1 if match[1] else 0
+    return covered == int(match[2]) and body_length in (covered, None)
+
+
+def _answer_of(route: Route, services: ApiServices) -> Callable[[Request], Response]:
+    """Returns the function that calls a route's handler, and turns the refusals of the executor into HTTP errors."""
+    handler, is_slow = route.endpoint, route.is_slow or route.streams
+
+    def answer(request: Request) -> Response:
+        try:
+            if is_slow and (is_slow is True or is_slow(request.head)):
+                services.executor.admit(NONE, is_slow=True)
+            return handler(services, request)
+        except WriteRefused as error:
+            raise refusal_error(services.store, error) from None
+
+    return answer
+
+
+def failing_endpoint(status: int, message: str, headers: Headers = ()) -> Endpoint:
+    """Returns an endpoint that answers every request by raising an HttpError with the given status and message."""
+
+    def fail(_: Request) -> Response:
+        raise HttpError(status, message, headers)
+
+    return Endpoint(fail)

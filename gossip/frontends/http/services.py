@@ -1,0 +1,15 @@
+"""`ApiServices`, which gives HTTP endpoints access to the node's components, such as the store."""
+
+from dataclasses import dataclass
+
+from gossip.frontends.http.events import EventEncoder
+from gossip.frontends.services import Services
+from gossip.net.http.streaming import Streamer
+
+
+@dataclass(kw_only=True)
+class ApiServices(Services):
+    """The first argument of each HTTP endpoint: the node's components, such as the store, plus those for streaming."""
+
+    events: EventEncoder
+    streamer: Streamer

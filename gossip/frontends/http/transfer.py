@@ -1,0 +1,193 @@
+"""`POST /export` and `POST /import`, which copy a map as *records*: one line of JSON for each key.
+
+The commands `export` and `import` put the records between a header and an end line (`gossip.cli.export_file`).
+
+Invariants:
+
+- Same behaviour: a record has each attribute that decides how its value expires, is evicted, and is flushed.
+- New writes: a record has no timestamp. An imported value is a new write, so importing twice is harmless.
+- ASCII only: records survive shells that re-encode the output of a program, as PowerShell does.
+- Strict import: an unknown field is an error, because it may be the damaged name of a known field.
+"""
+
+import base64
+import json
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from gossip.frontends.http.encoding import json_response, max_json_bytes
+from gossip.frontends.http.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock
+from gossip.frontends.http.keys import entries_with_prefix
+from gossip.frontends.http.parameters import parse_query, validate_key
+from gossip.frontends.http.services import ApiServices
+from gossip.frontends.http.writes import Write, expiry_after
+from gossip.keyspace.attributes import (
+    Item,
+    make_attributes,
+)
+from gossip.keyspace.effect import READ
+from gossip.keyspace.keyspace import Keyspace
+from gossip.net.http.request import BodyLimit, Request
+from gossip.net.http.response import OCTET_STREAM, HttpError, Response
+from gossip.store.entry import MAX_KEY_BYTES, Entry, effective_expiry, entry_size
+from gossip.store.errors import WriteRefused
+from gossip.store.value_types import STRING
+
+PAGE_BYTES = 256 * 1024
+"""A response of `POST /export` ends with the entry at which its keys and values reach this many bytes."""
+
+_RECORD_OVERHEAD_BYTES = 512 * 1024
+"""Upper bound in bytes for one JSON line of an export without its value: the longest key, escaped, and metadata."""
+
+_SWITCHES = ("evictable", "flushable", "counter")
+_MAX_NUMBERS = {"flags": 2**32 - 1, "leaseFlags": 255}
+_FIELDS = {"key", "value", "base64", "expiry", "contentType", *_SWITCHES, *_MAX_NUMBERS}
+_LINE_NUMBER = re.compile("[0-9]{1,15}")
+
+
+class _Record(NamedTuple):
+    """One parsed JSON line of a `POST /import` body, which describes one key and its value."""
+
+    key: bytes
+    item: Item
+    is_counter: bool
+
+
+def cursor_limit(_: ApiServices) -> BodyLimit:
+    """Returns the size limit for the body of `POST /export`, the key after which the export continues."""
+    return BodyLimit(MAX_KEY_BYTES, "the body is too long (limit {} bytes); send the last key of the previous page")
+
+
+def records_limit(services: ApiServices) -> BodyLimit:
+    """Returns the size limit for the body of `POST /import`. The JSON line of the largest key and value fits."""
+    limit = 2 * services.store.limits.value_bytes + _RECORD_OVERHEAD_BYTES
+    return BodyLimit(limit, "the records are too long (limit {} bytes); raise MAX_VALUE_BYTES on all nodes")
+
+
+def export_records(services: ApiServices, request: Request) -> Response:
+    """Returns a page of JSON lines, one per key, for the keys that sort after the key in the request body.
+
+    An empty page ends the export. The cursor is in the body, because a key can be longer than a URL.
+    """
+    keyspace, after = services.executor.admit(READ), request.body
+
+    def read_page() -> list[tuple[bytes, Entry]]:
+        page, size = [], 0
+        for key, entry in entries_with_prefix(keyspace, prefix=b"", after=after):
+            page.append((key, entry))
+            size += entry_size(key, entry)
+            if len(page) == MAX_ITEMS or size >= PAGE_BYTES:
+                break
+        return page
+
+    page = request.read_within_budget(read_page, lambda entries: max_json_bytes(entries=entries))
+    return Response(200, (b"".join(_encode_record(keyspace, key, entry) for key, entry in page),), OCTET_STREAM)
+
+
+def _encode_record(keyspace: Keyspace, key: bytes, entry: Entry) -> bytes:
+    """Returns the JSON line that exports a key. Metadata fields that are 0, empty or false are left out."""
+    attributes = {
+        "expiry": effective_expiry(entry),
+        "contentType": entry.content_type.decode("latin-1"),
+        "flags": entry.client_flags,
+        "leaseFlags": entry.lease_flags,
+        "evictable": entry.is_evictable,
+        "flushable": entry.is_evictable or keyspace.is_flushable(key),
+        "counter": keyspace.is_counter(key),
+    }
+    record = {"key": key.decode(), **_encode_value(entry.value or b"")}
+    return json.dumps(record | {name: value for name, value in attributes.items() if value}).encode() + b"\n"
+
+
+def _encode_value(value: bytes) -> dict[str, str]:
+    """Returns a value as text, or in Base64 if it is not UTF-8 or if JSON's escapes would more than double its size."""
+    with suppress(UnicodeDecodeError):
+        text = value.decode()
+        if len(json.dumps(text)) <= 2 * len(value) + len('""'):
+            return {"value": text}
+    return {"base64": base64.b64encode(value).decode()}
+
+
+def import_records(services: ApiServices, request: Request) -> Response:
+    """Writes the keys in the body, one JSON line each: all or none. Skips keys that have expired.
+
+    Returns the numbers of written and skipped keys as JSON. An error names the wrong line; the query parameter `line`
+    is the number of the body's first line.
+    """
+    parameters = parse_query(request.head.query).parameters
+    write, first_line = Write(services, parameters, READ), parameters.get("line", "1")
+    if not _LINE_NUMBER.fullmatch(first_line):
+        raise HttpError(422, "line must be the number of the body's first line, for example line=1")
+    keyspace = write.replica
+    with parse_lock:
+        records = _parse_records(services, request.body, int(first_line))
+    now = keyspace.now()
+    live = [record for record in records if not 0 < record.item.expires_at <= now]
+    keyspace.put_all({record.key: record.item for record in live})
+    # A counter is imported as an ordinary number, to which all nodes can add, and which is smaller than a PN-counter.
+    # Only a negative total becomes a PN-counter, because memcached's `incr` refuses other negative numbers.
+    for record in live:
+        if record.is_counter and record.item.value.startswith(b"-"):
+            with suppress(WriteRefused):
+                keyspace.add(record.key, 0)
+    # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
+    request.acquire_memory(0)
+    return write.respond(json_response({"imported": len(live), "expired": len(records) - len(live)}))
+
+
+def _parse_records(services: ApiServices, body: bytes, first_line: int) -> list[_Record]:
+    """Parses the JSON lines of an import, one per key, and skips blank lines.
+
+    Raises HttpError with the number of the wrong line, counting the body's first line as `first_line`.
+    """
+    lines = body.removesuffix(b"\n").split(b"\n", MAX_ITEMS)
+    if len(lines) > MAX_ITEMS:
+        raise HttpError(413, f"send up to {MAX_ITEMS} lines in one request")
+    records = []
+    for number, line in enumerate(lines, first_line):
+        try:
+            if line.strip():
+                records.append(_parse_record(services, line))
+        except HttpError as error:
+            raise HttpError(error.response.status, f"line {number}: {error}") from None
+    return records
+
+
+def _parse_record(services: ApiServices, line: bytes) -> _Record:
+    try:
+        check_structure(line, max_items=1)
+        fields = parse_json(line)
+    except (HttpError, ValueError):
+        raise HttpError(422, "this is not a complete record in JSON; repair the line, or export again") from None
+    if not isinstance(fields, dict) or not isinstance(fields.get("key"), str):
+        raise HttpError(422, 'a record is needed, such as {"key": "colour", "value": "blue"}')
+    _check_fields(fields)
+    key, store = validate_key(fields["key"].encode(errors="surrogatepass")), services.store
+    item = parse_item(
+        fields["key"], fields, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), default_expiry=0
+    )
+    attributes = make_attributes(
+        item.expires_at,
+        evictable=fields.get("evictable", False) or "flags" in fields,
+        flushable=fields.get("flushable", False),
+        content_type=item.content_type,
+        client_flags=fields.get("flags", 0),
+        lease_flags=fields.get("leaseFlags", 0),
+    )
+    value_type = Entry(stamp=0, origin=0, value=item.value, attributes=attributes).value_type
+    if value_type is not STRING and value_type.to_json(item.value) is None:
+        raise HttpError(422, "this hash or set is damaged; remove the line, or export again")
+    return _Record(key, Item(item.value, attributes), is_counter=fields.get("counter", False))
+
+
+def _check_fields(fields: Mapping[str, Any]) -> None:
+    """Raises HttpError 422 if an imported JSON line has an unknown field, or an invalid boolean or memcached flags."""
+    for name, value in fields.items():
+        if name not in _FIELDS:
+            raise HttpError(422, f"the field {name[:100]!a} is unknown; use {', '.join(sorted(_FIELDS))}")
+        if name in _SWITCHES and not isinstance(value, bool):
+            raise HttpError(422, f"{name} must be true or false")
+        if name in _MAX_NUMBERS and not (type(value) is int and 0 <= value <= _MAX_NUMBERS[name]):
+            raise HttpError(422, f"{name} must be a whole number from 0 to {_MAX_NUMBERS[name]}")

@@ -1,0 +1,135 @@
+"""The read-modify-write endpoints: `/add` adds to a counter, `/renew` sets a new TTL, and `/take` gets and deletes.
+
+`POST /map` can also add and renew, with other names for the parameters.
+"""
+
+import re
+from functools import partial
+
+from gossip.frontends.http.collections_json import max_collection_bytes
+from gossip.frontends.http.conditions import write_condition
+from gossip.frontends.http.encoding import JSON, etag, value_response
+from gossip.frontends.http.parameters import has_parameter, parse_query, parse_seconds
+from gossip.frontends.http.services import ApiServices
+from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
+from gossip.keyspace.effect import CONDITIONAL, IN_PLACE
+from gossip.keyspace.keyspace import Keyspace
+from gossip.net.blocking import require_worker
+from gossip.net.http.parser import RequestHead
+from gossip.net.http.request import Request
+from gossip.net.http.response import HttpError, Response, text_response
+from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.store.entry import Entry
+from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
+from gossip.store.store import Condition
+
+_AMOUNT = re.compile(r"-?[0-9]{1,18}")
+
+
+def is_bulk(head: RequestHead) -> bool:
+    """Returns whether a `POST /map` request is a bulk write of JSON entries, and neither adds nor renews."""
+    return not (has_parameter(head.query, "add") or has_parameter(head.query, "renew"))
+
+
+def add_to_counter(services: ApiServices, request: Request) -> Response:
+    """Adds the query parameter `n`, 1 by default, to a counter. Returns the counter's total at this node as JSON."""
+    _refuse_body(request)
+    return add(services, request, "n")._replace(content_type=JSON)
+
+
+def add(services: ApiServices, request: Request, parameter: str) -> Response:
+    """Adds the amount in the query parameter named `parameter` to a counter. Returns the counter's total at
+    this node.
+    """
+    store = services.store
+    keys, parameters = parse_query(request.head.query)
+    condition = write_condition(request.head.headers)
+    write = Write(services, parameters, IN_PLACE, condition)
+    if len(keys) != 1 or len(keys[0]) > MAX_COUNTER_KEY_BYTES:
+        raise HttpError(
+            422,
+            f"name one counter, with up to {MAX_COUNTER_KEY_BYTES} bytes: POST {_path(request)}?k=<key>&{parameter}=5",
+        )
+    amount = parameters.get(parameter, "1")
+    if not _AMOUNT.fullmatch(amount):
+        raise HttpError(422, f"{parameter} must be a whole number of up to 18 digits, for example {parameter}=5")
+    attributes = parse_attributes(store, parameters)
+    total = write.run(lambda keyspace: keyspace.add(keys[0], int(amount), attributes, condition), keys)
+
+    def with_latest_total(response: Response) -> Response:
+        # Peers may have added to the counter during the wait for acks.
+        latest = write.replica.peek(keys[0])
+        return response._replace(body=(latest.value or b"", b"\n")) if latest else response
+
+    return write.respond(text_response(200, str(total)), after_wait=with_latest_total)
+
+
+def renew_value(services: ApiServices, request: Request) -> Response:
+    """Makes a value expire in `ttl` seconds from now: 204, or 404 if there is no value."""
+    _refuse_body(request)
+    return renew(services, request, "ttl")
+
+
+def renew(services: ApiServices, request: Request, parameter: str) -> Response:
+    """Sets a value's TTL to the seconds in the query parameter named `parameter`: 204, or 404 if there is no value."""
+    store = services.store
+    keys, parameters = parse_query(request.head.query)
+    condition = write_condition(request.head.headers)
+    write = Write(services, parameters, IN_PLACE, condition)
+    if len(keys) != 1:
+        raise HttpError(422, f"name one key to renew: POST {_path(request)}?k=<key>&{parameter}=30")
+    expiry = expiry_after(store, parse_seconds(parameters.get(parameter, "")), parameter)
+    entry = write.run(lambda keyspace: keyspace.set_expiry(keys[0], expiry, condition), keys)
+    return write.respond(Response(204, headers=(("ETag", etag(entry)),))) if entry else ABSENT
+
+
+def _response_bytes(entry: Entry | None) -> int:
+    """Returns an upper bound in bytes for the body of the response that has an entry's value."""
+    if entry is None:
+        return 0
+    return max_collection_bytes((entry,)) or len(entry.value or b"")
+
+
+def take_value(services: ApiServices, request: Request) -> Response:
+    """Deletes one key and returns its value, or 404 if it has none.
+
+    Of concurrent requests at this node, one gets the value; with `wait=all` or `wait=majority`, one among all nodes.
+    """
+    _refuse_body(request)
+    keys, parameters = parse_query(request.head.query)
+    condition = write_condition(request.head.headers)
+    write = Write(services, parameters, CONDITIONAL, condition)
+    if len(keys) != 1:
+        raise HttpError(422, "name one key to take: POST /take?k=<key>")
+    read = partial(write.replica.peek, keys[0])
+    # The deleted value leaves the store, so a large one must first get its share of the memory budget, which may block.
+    if _response_bytes(read()) > SMALL_BODY_BYTES:
+        require_worker()
+        request.read_within_budget(read, _response_bytes)
+    entry = write.run(lambda keyspace: _take(keyspace, keys[0], condition), keys)
+    return write.respond(value_response(entry)) if entry else ABSENT
+
+
+def _take(keyspace: Keyspace, key: bytes, condition: Condition | None) -> Entry | None:
+    """Deletes a key if `condition` holds, and returns the deleted entry; None if the key had no value."""
+    seen: list[Entry | None] = []
+
+    def note_and_check(entry: Entry | None) -> bool:
+        # The store checks the condition and deletes the key under one lock, so no other client gets this entry.
+        seen.append(entry)
+        return condition is None or condition(entry)
+
+    keyspace.delete((key,), note_and_check)
+    return seen[-1]
+
+
+def _refuse_body(request: Request) -> None:
+    """Raises HttpError 422 if the request has a body, which probably holds parameters that `curl -d` put there."""
+    if request.has_body:
+        raise HttpError(
+            422, f"leave the body empty, and put all parameters into the URL: POST {_path(request)}?k=<key>"
+        )
+
+
+def _path(request: Request) -> str:
+    return request.head.path.decode("latin-1")

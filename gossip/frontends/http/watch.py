@@ -1,0 +1,103 @@
+"""The `/watch` endpoint: sends changes of the map as server-sent events (HTML, section 9.2), or answers a long poll.
+
+`gossip.frontends.http.events` encodes the events, and `gossip.net.http.streaming` sends them.
+"""
+
+from gossip.frontends.http.events import EventEncoder, KeyFilter
+from gossip.frontends.http.parameters import all_values, parse_query, parse_seconds
+from gossip.frontends.http.services import ApiServices
+from gossip.keyspace.executor import Executor
+from gossip.net.http.request import Request
+from gossip.net.http.response import HttpError, Response
+from gossip.net.http.streaming import StreamMessages
+
+KEEPALIVE_SECONDS = 15.0
+"""Seconds without events after which a stream gets a comment, which keeps proxies from closing the connection."""
+
+MAX_POLL_SECONDS = 300.0
+
+_BOOTSTRAP_POLL_SECONDS = 0.1
+
+_FILTER_BYTES = 120
+"""Estimated memory overhead in bytes of one watched key or prefix, in addition to its length."""
+
+STREAM = Response(200, (), "text/event-stream", (("Cache-Control", "no-store"), ("X-Accel-Buffering", "no")))
+"""The head of a server-sent events response. X-Accel-Buffering tells proxies such as nginx not to buffer events."""
+
+
+STREAM_MESSAGES = StreamMessages(
+    too_many="too many watchers (limit {}); try again later",
+    read_nothing="watcher disconnected, because it read nothing for too long",
+    read_slowly="watcher disconnected, because too much data was waiting for slow watchers",
+    failed="a watcher's stream failed",
+    too_large="the keys and channels of all watchers and subscribers take too much memory (limit {} bytes); "
+    "name fewer, or raise MAX_WATCHERS",
+    evicted="subscriber disconnected, because too many messages were waiting for slow subscribers",
+)
+
+
+class Watcher:
+    """The event stream of one client that watches keys: yields matching changes as server-sent events."""
+
+    def __init__(
+        self, events: EventEncoder, filter: KeyFilter, last: int | None, poll_until: float | None, executor: Executor
+    ) -> None:
+        """Creates a stream of the map changes that match `filter`, starting after the sequence number `last`.
+
+        If `last` is None, the stream begins with a `reset` event, which tells the client to read its keys again.
+        `poll_until` is when a long poll ends without events, in monotonic seconds, or None for an endless stream. No
+        events are sent until `executor` admits reads.
+        """
+        self.events = events
+        self._filter = filter
+        self.last = last
+        """The sequence number of the last map change that was sent to this watcher or filtered out; None if unknown."""
+        self._polls = poll_until is not None
+        self._keepalive_at = poll_until or 0.0
+        """When to send a keep-alive comment unless an event is sent earlier, in monotonic seconds."""
+        self._executor = executor
+        self.deadline = self._keepalive_at
+        self.ended = False
+
+    def next_chunk(self, now: float) -> bytes:
+        """Returns the watcher's new events. A new or long idle watcher gets a comment with the event ID to resume from.
+
+        `now` is in monotonic seconds. No events are sent until the node's bootstrap is complete, because a `reset`
+        event makes clients read the whole map.
+        """
+        encoded, is_bootstrapping = b"", self._executor.read_delay_reason() is not None
+        if not is_bootstrapping:
+            encoded, self.last = self.events.since(self.last, self._filter)
+        if not encoded and now >= self._keepalive_at:
+            encoded = self.events.keepalive(self.last)
+        if encoded:
+            self._keepalive_at = now + KEEPALIVE_SECONDS
+            self.ended = self._polls
+        self.deadline = (
+            min(self._keepalive_at, now + _BOOTSTRAP_POLL_SECONDS) if is_bootstrapping else self._keepalive_at
+        )
+        return encoded
+
+    def close(self) -> None:
+        """Does nothing, because a watcher holds no resources that need releasing."""
+
+
+def watch(services: ApiServices, request: Request) -> Response:
+    """Starts a stream or a long poll of changes, by raising a StreamResponse for the streaming thread to send."""
+    head, events = request.head, services.events
+    keys, parameters = parse_query(head.query)
+    prefixes = tuple(prefix.encode() for prefix in all_values(head.query, "prefix"))
+    last_id = head.headers.get(b"last-event-id", b"").decode("latin-1") or parameters.get("since")
+    poll_until = services.monotonic() + _poll_seconds(parameters["timeout"]) if "timeout" in parameters else None
+    services.store.changes.start(services.streamer.wake)
+    last = events.parse_id(last_id) if last_id else services.store.changes.latest
+    watcher = Watcher(events, KeyFilter(frozenset(keys), prefixes), last, poll_until, services.executor)
+    filter_bytes = sum(_FILTER_BYTES + len(name) for name in (*keys, *prefixes))
+    raise services.streamer.open(head, STREAM, watcher, filter_bytes)
+
+
+def _poll_seconds(text: str) -> float:
+    seconds = parse_seconds(text)
+    if seconds is None or seconds > MAX_POLL_SECONDS:
+        raise HttpError(422, f"timeout must be a number of seconds, up to {MAX_POLL_SECONDS:g}, for example timeout=30")
+    return seconds

@@ -1,0 +1,217 @@
+"""The memcached port: the connection class, which dispatches each command, and the function that opens the port.
+
+Invariants:
+
+- `noreply`: a command with `noreply` gets no reply, not even an error. A plain write then does not wait for acks.
+- One winner: if MEMCACHED_WAIT is `all` or `majority`, a conditional write runs as an atomic command, also with
+  `noreply`. Otherwise it could overwrite the value of a client that was told STORED.
+- Streaming: a long reply is sent in portions, each of which ends between two values, as the client reads them.
+"""
+
+import math
+import socket
+import time
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Any, NoReturn, cast
+
+from gossip.atomic.errors import AtomicFailed
+from gossip.frontends.connection.command_connection import BACKLOG, NO_MAJORITY, CommandConnection, FastCommand
+from gossip.frontends.connection.login import Login
+from gossip.frontends.connection.memory import ClientMemory
+from gossip.frontends.connection.port import Port, open_command_port
+from gossip.frontends.connection.replies import Call
+from gossip.frontends.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, CommandError
+from gossip.frontends.memcached.commands import CHUNKS_PER_VALUE, STORED_REPLY, CommandSpec, values
+from gossip.frontends.memcached.items import MAX_UNSTREAMED_BYTES, TOO_LARGE, Items, Outcomes, Reply, error_reply
+from gossip.frontends.memcached.parser import Line, MemcachedParser, Request, match_get, match_set
+from gossip.frontends.services import Services
+from gossip.keyspace.effect import NONE, OVERWRITE, READ
+from gossip.keyspace.executor import NotBootstrapped
+from gossip.metrics import OTHER_METHOD
+from gossip.net.connection import COALESCE_BYTES, Host
+from gossip.net.server import Server
+from gossip.security.credentials import Credentials
+from gossip.settings import Settings
+from gossip.store.errors import StoreDraining, WriteRefused
+
+
+class MemcachedConnection(CommandConnection[Request, Reply]):
+    """One memcached client's connection: handles its login, dispatches its commands, and streams long replies."""
+
+    disconnected = "memcached client disconnected"
+    no_majority_error = f"SERVER_ERROR {NO_MAJORITY}\r\n".encode()
+    backlog_error = f"SERVER_ERROR {BACKLOG}\r\n".encode()
+
+    def __init__(self, port: Port, outcomes: Outcomes, client: socket.socket, address: Any, server: Host) -> None:
+        login = Login(port.tokens)
+        parser = MemcachedParser(port.services.store.limits.value_bytes, login.is_valid)
+        super().__init__(port, parser, login, client, address, server)
+        self._items = Items(port.services, self._keyspace, outcomes)
+        self._noreply_call: Call | None = None
+        """The latest command that had `noreply`. `_encode` drops the reply if this is the current command, `_call`."""
+
+    def _dispatch(self, request: Request) -> Reply:
+        line, command, value = request
+        call = self._call
+        if line.spec:
+            call.label = line.args[0].decode()
+        if line.is_noreply:
+            self._noreply_call = call
+        if (line.length or 0) > MAX_LENGTH:
+            # No client sends 2 GiB, so the value's declared length is wrong, and the start of the next command can't be
+            # found.
+            self._is_closing = True
+        if not self._login.is_valid():
+            return self._log_in(line, value)
+        if line.batches:
+            return self._read_many(line.batches)
+        if isinstance(command, CommandError):
+            raise CommandError(command.reply)
+        assert line.spec, "a line that was validated has a known command"
+        call.keys, call.wants_acks = command.keys, not (line.is_noreply or command.is_quiet)
+        if value is None:
+            self._refuse_oversized(line.spec, command)
+        reply = self._run(line.spec, command, value)
+        if line.spec.is_flush:
+            self._executor.await_acks_of_flush()
+        self._is_closing = self._is_closing or line.spec.closes_connection
+        if isinstance(reply, Iterator):
+            return self._stream_reply((line,) for line in reply)
+        return self._stream_reply(_split_values(reply)) if _is_large(reply) else reply
+
+    def _run(self, spec: CommandSpec, command: Command, value: bytes) -> Reply | Iterator[bytes]:
+        """Hands a command to the executor. If an atomic command runs again, `stats` counts its hit or miss again."""
+        items, effect = self._items, spec.effect
+        if spec.refine_effect:
+            self._executor.admit(effect)  # the effect may depend on the key's value
+            effect = spec.refine_effect(items, command)
+        return self._executor.run(
+            lambda keyspace: spec.run(items.on(keyspace), command, value), command.keys, effect, spec.is_slow(command)
+        )
+
+    def _refuse_oversized(self, spec: CommandSpec, command: Command) -> NoReturn:
+        """Raises CommandError for a command whose value the parser has skipped."""
+        if spec.overwrites(command):
+            self._executor.admit(OVERWRITE)
+            self._items.discard(command.key)
+        raise CommandError(TOO_LARGE)
+
+    def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
+        if (get := match_get(packet)) and get.end() == len(packet):
+            key = get[1]
+            return "get", self._get, (key,), key
+        if found := match_set(packet, 0, self._keyspace.max_value_bytes):
+            key, value, flags, exptime, end = found
+            if end == len(packet):
+                return "set", self._set, (key, value, flags, exptime), key
+        return None
+
+    def _get(self, key: bytes) -> Reply:
+        return values(self._items.read((key,)), with_cas=False)
+
+    def _set(self, key: bytes, value: bytes, flags: int, exptime: int) -> Reply:
+        self._items.write(key, value, flags, exptime)
+        return STORED_REPLY
+
+    def _read_many(self, batches: Callable[[], Iterator[Line]]) -> Reply:
+        """Runs a read of many keys, and streams the values to the client. Blocks.
+
+        `batches` yields the read as several command lines, each with some of the keys.
+        """
+        self._executor.admit(NONE, is_slow=True)
+        for part in batches():  # validates all keys first: an error can't follow values that were sent
+            keys = part.parse().keys
+            self._call.keys = self._call.keys or keys
+        self._executor.admit(READ)
+
+        def value_replies() -> Iterator[Reply]:
+            for part in batches():
+                assert part.spec, "a line that was validated has a known command"
+                yield from _split_values(cast(Reply, self._run(part.spec, part.parse(), b"")))
+
+        # Sending has a time limit, because the long list of keys occupies part of the server's memory budget for large
+        # requests until then, and other clients may be waiting for that memory.
+        return self._stream_reply(value_replies(), self.server.limits.request_seconds)
+
+    def _stream_reply(self, items: Iterator[Reply], seconds: float = math.inf) -> Reply:
+        """Sends a long reply as the client reads it, so that the reply is never in memory as a whole. Blocks.
+
+        `items` yields the reply's parts, each a value or a line. Returns the unsent tail, with END. Raises ClientGone
+        if sending takes more than `seconds` in total.
+        """
+        self._await_acks()
+        part: list[bytes] = []
+        size = 0
+        for item in items:
+            part += item
+            size += sum(map(len, item))
+            if size > COALESCE_BYTES:
+                started = time.monotonic()
+                self._replies.add(part)
+                self._wait_to_send(min(seconds, self.server.limits.request_seconds), until=self._may_run)
+                seconds -= time.monotonic() - started
+                self._call.bytes_sent += size
+                part, size = [], 0
+        return (*part, b"END\r\n")
+
+    def _log_in(self, line: Line, value: bytes | None) -> Reply:
+        """Handles an unauthenticated client's command. Only a login succeeds: a `set` of `<user> <token>`."""
+        if not line.is_login or value is None:
+            raise CommandError(b"CLIENT_ERROR unauthenticated")
+        args = value.split()
+        if len(args) != 2:
+            raise CommandError(b"CLIENT_ERROR bad authentication token format")
+        if not self._login.accept(args[1]):
+            raise CommandError(b"CLIENT_ERROR authentication failure")
+        return STORED_REPLY
+
+    def _refusal(self, error: WriteRefused) -> Reply:
+        reply = error_reply(error)
+        if reply == UNKNOWN and self._call.label == OTHER_METHOD:
+            self._port.report_refusal(OTHER_METHOD, "the command is unknown")
+        elif isinstance(error, AtomicFailed):
+            self._port.report_atomic_failure(self._call.label, reply.decode())
+        elif reply.startswith((b"SERVER_ERROR", NOT_UTF8)) and not isinstance(error, (StoreDraining, NotBootstrapped)):
+            self._port.report_refusal(self._call.label, reply.decode())
+        return (reply, b"\r\n")
+
+    def _shed(self, request: Request) -> bool:
+        return not request.line.is_noreply
+
+    def _error(self, status: int, message: str) -> Reply:
+        return (f"SERVER_ERROR {message}\r\n".encode(),)
+
+    def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
+        first = reply[0] if reply else b""
+        status = 200
+        if first.startswith((b"ERROR", b"CLIENT_ERROR", b"SERVER_ERROR")):
+            status = 500 if first.startswith(b"SERVER_ERROR") else 400
+        is_noreply = self._call is self._noreply_call
+        return (() if is_noreply else reply), status
+
+
+def _is_large(reply: Reply) -> bool:
+    """Whether a reply has several values that must be streamed. `Items.read` has then required a worker thread."""
+    return len(reply) > 2 * CHUNKS_PER_VALUE and sum(map(len, reply[1::CHUNKS_PER_VALUE])) > MAX_UNSTREAMED_BYTES
+
+
+def _split_values(reply: Reply) -> Iterator[Reply]:
+    """Splits the reply to a read into one reply for each value (VALUE line, value, CRLF), and drops the final END."""
+    return (reply[start : start + CHUNKS_PER_VALUE] for start in range(0, len(reply) - 1, CHUNKS_PER_VALUE))
+
+
+def open_memcached_port(
+    settings: Settings,
+    services: Services,
+    credentials: Credentials,
+    memory: ClientMemory,
+    client_servers: Sequence[Server],
+) -> list[Server]:
+    """Listens on MEMCACHED_PORT, and returns the servers, not yet started; none if MEMCACHED_PORT is not set."""
+    port = Port("memcached", services, memory, credentials.tokens, settings.memcached_wait, bool(settings.access_log))
+    connection_class = partial(MemcachedConnection, port, Outcomes())
+    requests = services.metrics.commands
+    return open_command_port(
+        settings, services, "MEMCACHED_PORT", settings.memcached_port, requests, connection_class, client_servers
+    )

@@ -1,0 +1,113 @@
+"""The parts that the Redis commands for hashes and for sets share: reading, changing, scanning and sampling.
+
+Invariants:
+
+- One value: a collection is one entry (`gossip.store.collection`), so it has one TTL, and at most MAX_VALUE_BYTES.
+- No idle writes: a command that changes nothing writes nothing, and so replicates nothing.
+- Large collections don't stall other clients: the command table calls a command on them slow (`is_large`).
+"""
+
+import random
+from collections.abc import Collection, Sequence
+
+from gossip.frontends.redis.arguments import parse_cursor, parse_scan_options
+from gossip.frontends.redis.database import Database
+from gossip.frontends.redis.expiry import stored_expiry
+from gossip.frontends.redis.replies import OverLimit, WrongType
+from gossip.keyspace.attributes import (
+    volatile_attributes,
+)
+from gossip.keyspace.keyspace import MAX_SHORT_READS
+from gossip.store.collection import MAX_SEARCHES, Fields
+from gossip.store.entry import Entry
+from gossip.store.value_types import STRING, ValueType
+
+MAX_SAMPLES = 100_000
+"""The most elements that HRANDFIELD and SRANDMEMBER return for a negative count, which allows repetitions."""
+
+
+def is_large(database: Database, names: Sequence[bytes], named_fields: int | None = None) -> bool:
+    """Whether a command on these keys handles too many fields for the event loop.
+
+    `named_fields` is the number of fields that the command names; None if it uses all fields.
+    """
+    if named_fields is not None and named_fields <= MAX_SEARCHES:
+        return False
+    if len(names) > MAX_SHORT_READS:
+        return True
+    entries = database.keyspace.peek_many([*map(database.key, names)])
+    stored = sum(len(Fields(entry.value)) for _, entry in entries if entry.value_type is not STRING)
+    return stored + (named_fields or 0) > MAX_SHORT_READS
+
+
+def fields_of(entry: Entry | None, value_type: ValueType) -> Fields:
+    """Returns an entry's collection, which is empty for a missing key. Raises WrongType."""
+    if entry is None:
+        return Fields()
+    if entry.value_type is not value_type:
+        raise WrongType
+    return Fields(entry.value)
+
+
+def read(database: Database, name: bytes, value_type: ValueType) -> Fields:
+    """Returns a key's collection, which is empty for a missing key, and counts a cache hit or miss."""
+    return fields_of(database.read_many([name])[0], value_type)
+
+
+class Edit:
+    """A change of one key's collection."""
+
+    def __init__(self, database: Database, name: bytes, value_type: ValueType) -> None:
+        """Reads the collection. Raises WrongType."""
+        self._database, self._name, self._value_type = database, name, value_type
+        self._entry = database.peek(name)
+        self.old = fields_of(self._entry, value_type)
+        """The collection before the change; empty for a missing key."""
+
+    def save(self, fields: Fields) -> int:
+        """Stores the changed collection with the key's TTL. Returns by how many fields it has grown or shrunk."""
+        if fields.encoded != self.old.encoded:
+            store(self._database, self._name, self._value_type, fields, stored_expiry(self._entry))
+        return abs(len(fields) - len(self.old))
+
+
+def store(database: Database, name: bytes, value_type: ValueType, fields: Fields, expires_at: int) -> None:
+    """Replaces a key's value by a collection, or deletes the key if the collection is empty. Raises OverLimit.
+
+    `expires_at` is in microseconds since the Unix epoch; 0 for no TTL.
+    """
+    keyspace, key = database.keyspace, database.key(name)
+    if not fields:
+        keyspace.delete([key])
+        return
+    # A collection that was written before MAX_VALUE_BYTES was lowered, or at a node with a higher one, may shrink.
+    if len(fields.encoded) > keyspace.max_value_bytes and len(fields.encoded) > database.stored_bytes(key):
+        raise OverLimit(
+            f"the {value_type.name} would be too large (limit {keyspace.max_value_bytes} bytes); split it over "
+            "several keys, or raise MAX_VALUE_BYTES on all nodes"
+        )
+    keyspace.put(key, fields.encoded, volatile_attributes(expires_at, value_type))
+
+
+def scan(
+    database: Database, name: bytes, value_type: ValueType, cursor: bytes, args: Sequence[bytes]
+) -> dict[bytes, bytes]:
+    """Returns all fields that match the options of HSCAN or SSCAN, as Redis does for a small collection.
+
+    One batch is enough, because a collection is no larger than a string, and COUNT is only a hint.
+    """
+    parse_cursor(cursor)
+    fields = read(database, name, value_type).decode()
+    if not fields:
+        return {}
+    matches = parse_scan_options(args).matches
+    return {field: value for field, value in fields.items() if matches(field)}
+
+
+def sample(fields: Collection[bytes], count: int) -> list[bytes]:
+    """Returns up to `count` different random fields; for a negative count, exactly that many with repetitions."""
+    if count < -MAX_SAMPLES:
+        raise OverLimit(f"value is out of range; ask for up to {MAX_SAMPLES} random elements at once")
+    if count >= 0 or not fields:
+        return random.sample([*fields], min(abs(count), len(fields)))
+    return random.choices([*fields], k=-count)

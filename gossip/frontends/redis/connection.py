@@ -1,0 +1,306 @@
+"""The Redis port: the connection class, which dispatches each command, and the function that opens the port.
+
+Invariant: a subscriber gets the confirmation of SUBSCRIBE before the channel's messages, and all messages before the
+confirmation of UNSUBSCRIBE.
+"""
+
+import itertools
+import socket
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Any
+
+from gossip.frontends.connection.command_connection import BACKLOG, NO_MAJORITY, CommandConnection, FastCommand
+from gossip.frontends.connection.login import Login
+from gossip.frontends.connection.memory import ClientMemory
+from gossip.frontends.connection.output import SHARED_BYTES
+from gossip.frontends.connection.port import Port, open_command_port
+from gossip.frontends.connection.replies import Call
+from gossip.frontends.redis import strings
+from gossip.frontends.redis.arguments import parse_integer
+from gossip.frontends.redis.batch import Batcher
+from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT, keys_of
+from gossip.frontends.redis.database import Database
+from gossip.frontends.redis.multi import TransactionRunner
+from gossip.frontends.redis.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
+from gossip.frontends.redis.replies import (
+    OK,
+    AtomicFailure,
+    CommandError,
+    OverLimit,
+    Reply,
+    Unsupported,
+    encode_messages,
+)
+from gossip.frontends.redis.runner import CommandRunner
+from gossip.frontends.redis.scripts.call import run_script
+from gossip.frontends.redis.scripts.engine import ScriptEngine
+from gossip.frontends.redis.session import Session
+from gossip.frontends.redis.spec import Args, CommandSpec, InTransaction
+from gossip.frontends.redis.subscriber import Subscriber
+from gossip.frontends.redis.unsupported import ENDING_THE_CONNECTION, PROBES, UNSUPPORTED
+from gossip.frontends.services import Services
+from gossip.keyspace.effect import CONDITIONAL
+from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
+from gossip.net.blocking import require_worker
+from gossip.net.connection import COALESCE_BYTES, Host
+from gossip.net.errors import ClientGone
+from gossip.net.server import Server
+from gossip.security.credentials import Credentials
+from gossip.settings import Settings
+from gossip.store.errors import WriteRefused
+
+_BEFORE_LOGIN = ("auth", "hello", "quit", "reset")
+_WHILE_SUBSCRIBED = ("subscribe", "psubscribe", "unsubscribe", "punsubscribe", "ping", "quit", "reset")
+
+_BATCHES_PER_TURN = 16
+"""The most batches of pub/sub messages that a subscriber is sent before the event loop serves other connections."""
+
+_ENCODED_OK = (b"+OK\r\n",)
+_TTL_OPTIONS = frozenset((b"EX", b"PX", b"ex", b"px"))
+"""The only options of a SET on the fast path. Others, such as NX, may need a reservation at all nodes."""
+_COMMANDS_BY_SPELLING = {spelling: spec for name, spec in COMMANDS.items() for spelling in (name, name.lower())}
+"""Command specs by upper-case and by lower-case name, so that common spellings need no call of `upper`."""
+
+
+class RedisConnection(CommandConnection[Request, Reply]):
+    """One Redis client's connection: dispatches its commands, and sends it pub/sub messages."""
+
+    _parser: RedisParser
+
+    disconnected = "Redis client disconnected"
+    no_majority_error = f"-NOREPLICAS {NO_MAJORITY}\r\n".encode()
+    backlog_error = f"-BACKLOG {BACKLOG}\r\n".encode()
+
+    def __init__(
+        self,
+        port: Port,
+        client_ids: Iterator[int],
+        scripts: ScriptEngine,
+        client: socket.socket,
+        address: Any,
+        server: Host,
+    ) -> None:
+        login = Login(port.tokens)
+        parser = RedisParser(port.services.store.limits.value_bytes, server.limits.large_bytes, login.is_valid)
+        super().__init__(port, parser, login, client, address, server)
+        self._subscriber = Subscriber(port.services.broker, self._account, self._wake)
+        database = Database(self._keyspace, port.services.metrics)
+        self._session = Session(port, next(client_ids), database, login, self._subscriber, scripts)
+        self._runner = CommandRunner(port, self._session, self._executor, self._account)
+        self._transactions = TransactionRunner(port, self._session, self._executor, self._runner)
+        self._batcher = Batcher(self._session, self._executor, self._runner, port.services.metrics)
+
+    # Dispatching
+
+    def _dispatch(self, request: Request) -> Reply:
+        command, args = self._admit(request)
+        if self._transactions.open and command.in_transaction is not InTransaction.RUNS:
+            return self._transactions.queue(command, args)
+        if command.run is not None:
+            if command.writes and self._parser.has_upcoming and command.effect(args) >= CONDITIONAL:
+                return self._batcher.run(command, args, self._parser.upcoming())
+            return self._runner.run(command, args)
+        if command.label in RUNS_SCRIPT:
+            return run_script(self._port, self._session, self._executor, self._runner, command, args)
+        if command.label in _TRANSACTION_COMMANDS:
+            return _TRANSACTION_COMMANDS[command.label](self._transactions, *args)
+        return _CONNECTION_COMMANDS[command.label](self, *args)
+
+    def _run_blocking(self, request: Request) -> None:
+        """Also answers the pipeline's next commands, if they have run in a batch with this one."""
+        super()._run_blocking(request)
+        if not self._batcher.replies:
+            return
+        for name, *args in itertools.islice(self._parser.upcoming(), len(self._batcher.replies)):
+            self._parser.next_request()
+            command = COMMANDS[name.upper()]
+            self._call = Call(self._call.started, command.label, args[command.keys])
+            self._run_and_reply(self._batcher.next_reply)
+
+    def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
+        if self._transactions.open or self._subscriber.subscriptions or len(packet) > self._keyspace.max_value_bytes:
+            return None
+        database = self._session.database
+        if key := parse_get(packet):
+            return "get", strings.get, (database, key), key
+        if args := parse_set(packet):
+            if len(args) == 3:
+                return "setex", strings.setex, (database, *args), args[0]
+            if len(args) == 2 or args[2] in _TTL_OPTIONS:
+                return "set", strings.set_, (database, *args), args[0]
+        return None
+
+    def _admit(self, request: Request) -> tuple[CommandSpec, Args]:
+        """Looks up a request's command, and checks authentication, size, argument count and subscriber mode.
+
+        Returns the command's spec and its arguments. Raises CommandError if a check fails.
+        """
+        name = request[0]
+        command = _COMMANDS_BY_SPELLING.get(name) or COMMANDS.get(name.upper())
+        if command:
+            self._call.label = command.label
+        if not self._login.is_valid() and (
+            isinstance(request, OversizedCommand) or self._call.label not in _BEFORE_LOGIN
+        ):
+            raise CommandError("NOAUTH Authentication required.")
+        if isinstance(request, OversizedCommand):
+            raise OverLimit(request.reason)
+        if command is None:
+            raise self._unknown(name.upper())
+        args = request[1:]
+        if not command.min_args <= len(args) <= command.max_args:
+            raise CommandError(f"ERR wrong number of arguments for '{command.label}' command")
+        if self._subscriber.subscriptions and not self._session.is_resp3 and command.label not in _WHILE_SUBSCRIBED:
+            raise CommandError(
+                f"ERR {command.label.upper()} is not allowed while you are subscribed; use HELLO 3 or a second "
+                "connection"
+            )
+        self._call.keys = args[command.keys]
+        if command.label in RUNS_SCRIPT:
+            self._call.keys = keys_of(command, args)
+            self._session.scripts.check_enabled()
+        return command, args
+
+    def _unknown(self, name: bytes) -> CommandError:
+        """Returns the error for a command that is not in the command table, given its name in upper case."""
+        if name not in UNSUPPORTED:
+            shown = name[:50].decode("ascii", "backslashreplace")
+            return CommandError(f"ERR unknown command '{shown}'", is_reported=name not in PROBES)
+        self._call.label = name.decode().lower()
+        self._is_closing = name in ENDING_THE_CONNECTION
+        return Unsupported(UNSUPPORTED[name])
+
+    def _refusal(self, error: WriteRefused) -> Reply:
+        refusal = self._runner.report(error, self._call.label)
+        if isinstance(refusal, AtomicFailure):
+            self._port.report_atomic_failure(self._call.label, str(refusal))
+        self._transactions.on_refusal(self._call.label, refusal)
+        return refusal
+
+    def _shed(self, request: Request) -> bool:
+        if command := COMMANDS.get(request[0].upper()):
+            self._call.label = command.label
+        self._transactions.on_shed(self._call.label)
+        return True
+
+    # WAIT, RESET and QUIT
+
+    def _wait(self, peers: bytes, milliseconds: bytes) -> Reply:
+        """WAIT: blocks until `peers` peers have acked all writes of this connection, or the timeout passes.
+
+        The reply is the number of peers that have acked.
+        """
+        wanted, timeout = max(0, parse_integer(peers)), parse_integer(milliseconds)
+        if timeout < 0:
+            raise CommandError("ERR timeout is negative")
+        seconds = min(timeout / 1000 or MAX_WAIT_SECONDS, MAX_WAIT_SECONDS if wanted else WAIT_SECONDS)
+        require_worker()
+        self._await_acks()
+        return self._replies.record.replicate_all(wanted, seconds)
+
+    def _reset(self) -> Reply:
+        self._transactions.close()
+        self._subscriber.unsubscribe_all()
+        return self._session.reset()
+
+    def _quit(self, *_: bytes) -> Reply:
+        self._is_closing = True
+        return OK
+
+    def _session_bytes(self) -> int:
+        return self._subscriber.size + self._transactions.size
+
+    # Replies
+
+    def _error(self, status: int, message: str) -> Reply:
+        return CommandError(f"ERR {message}", status)
+
+    def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
+        # The replies to GET, SET and INCR need no check for errors or size limits.
+        if type(reply) is bytes and len(reply) < SHARED_BYTES:
+            return (b"$%d\r\n%b\r\n" % (len(reply), reply),), 200
+        if reply is OK:
+            return _ENCODED_OK, 200
+        if type(reply) is int:
+            return (b":%d\r\n" % reply,), 200
+        status = reply.status if isinstance(reply, CommandError) else 200
+        return self._runner.encode(reply, self._call.label), status
+
+    # Pub/sub
+
+    @property
+    def is_busy(self) -> bool:
+        return super().is_busy or bool(self._subscriber.subscriptions)
+
+    @property
+    def has_work(self) -> bool:
+        return (bool(self._subscriber.waiting) and self._may_send_messages()) or super().has_work
+
+    def _wake(self) -> None:
+        self.server.notify(self)
+
+    def _may_send_messages(self) -> bool:
+        return not (self._is_backed_up or self._is_closing or self._replies.held)
+
+    def _send_messages(self) -> None:
+        turn = _BATCHES_PER_TURN
+        while self._subscriber.waiting and turn and self._may_send_messages():
+            self._send_batch()
+            turn -= 1
+
+    def _before_reply(self) -> None:
+        """Sends undelivered pub/sub messages before a command's reply, except before the reply to SUBSCRIBE.
+
+        A client would take a message that follows the confirmation of UNSUBSCRIBE for the reply to its next command.
+        """
+        while self._subscriber.waiting and self._call.label not in ("subscribe", "psubscribe"):
+            self._send_batch()
+
+    def _send_batch(self) -> None:
+        if not self._login.is_valid() and self._subscriber.subscriptions:  # the subscriber's token was revoked
+            raise ClientGone
+        self._replies.add(encode_messages(*self._subscriber.take_batch(), self._session.is_resp3))
+        if self._output.new_bytes > COALESCE_BYTES:
+            self._send()
+
+    def _disconnect(self) -> None:
+        super()._disconnect()
+        self._subscriber.discard_messages()
+
+    def on_close(self) -> None:
+        super().on_close()
+        self._subscriber.close()
+        self._transactions.close()
+
+
+_TRANSACTION_COMMANDS: dict[str, Callable[..., Reply]] = {
+    "multi": TransactionRunner.multi,
+    "exec": TransactionRunner.exec,
+    "discard": TransactionRunner.discard,
+    "watch": TransactionRunner.watch,
+}
+"""The handlers of the commands that control a transaction, by lower-case command name."""
+
+_CONNECTION_COMMANDS: dict[str, Callable[..., Reply]] = {
+    "reset": RedisConnection._reset,
+    "quit": RedisConnection._quit,
+    "wait": RedisConnection._wait,
+}
+"""The handlers of the commands that change the connection's own state, such as RESET, by lower-case command name."""
+
+
+def open_redis_port(
+    settings: Settings,
+    services: Services,
+    credentials: Credentials,
+    memory: ClientMemory,
+    client_servers: Sequence[Server],
+) -> list[Server]:
+    """Listens on REDIS_PORT, and returns the servers, not yet started; none if REDIS_PORT is not set."""
+    port = Port("redis", services, memory, credentials.tokens, settings.redis_wait, bool(settings.access_log))
+    requests = services.metrics.redis_commands
+    connection_class = partial(RedisConnection, port, itertools.count(1), ScriptEngine(settings.scripts_refusal))
+    return open_command_port(
+        settings, services, "REDIS_PORT", settings.redis_port, requests, connection_class, client_servers
+    )

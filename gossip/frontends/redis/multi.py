@@ -1,0 +1,217 @@
+"""MULTI, EXEC, DISCARD and WATCH: runs a client's transactions, on the local replica or on a draft.
+
+Invariants:
+
+- All or nothing: if a command is refused or shed between MULTI and EXEC, no command of the transaction runs.
+- Side effects happen once: in a transaction that is an atomic command, the commands on keys may run several times on
+  drafts. The other commands, such as PUBLISH and SELECT, take effect in their order after the commit.
+"""
+
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+
+from gossip.frontends.connection.output import coalesce
+from gossip.frontends.connection.port import Port
+from gossip.frontends.redis.command_table import RUNS_SCRIPT, SCRIPT, SELECT
+from gossip.frontends.redis.database import Database
+from gossip.frontends.redis.replies import (
+    OK,
+    CommandError,
+    EncodedReply,
+    Reply,
+    SimpleString,
+    Unsupported,
+    error_for,
+    size_of,
+)
+from gossip.frontends.redis.runner import CommandRunner
+from gossip.frontends.redis.scripts.call import ScriptCall
+from gossip.frontends.redis.scripts.limits import Budget, ScriptStopped
+from gossip.frontends.redis.session import Session
+from gossip.frontends.redis.spec import Args, CommandSpec, InTransaction
+from gossip.frontends.redis.transaction import Plan, Transaction
+from gossip.keyspace.effect import READ
+from gossip.keyspace.executor import Executor
+from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES, Keyspace
+from gossip.store.errors import WriteRefused
+
+_QUEUED = SimpleString(b"QUEUED")
+_NULL_ARRAY = EncodedReply((b"*-1\r\n",))
+
+_Step = Callable[[], Reply]
+"""Runs what is left to do of one command in a transaction, and returns the command's reply."""
+
+
+class TransactionRunner:
+    """The open transaction of one connection, and the handlers of MULTI, EXEC, DISCARD and WATCH."""
+
+    def __init__(self, port: Port, session: Session, executor: Executor, runner: CommandRunner) -> None:
+        self._port = port
+        self._session = session
+        self._watched = session.watched
+        self._executor = executor
+        self._runner = runner
+        self.open: Transaction | None = None
+        """The commands queued since MULTI; None outside a transaction."""
+
+    @property
+    def size(self) -> int:
+        """Memory that the queued commands and the watched keys take, in bytes."""
+        return self._watched.size + (self.open.size if self.open else 0)
+
+    def queue(self, command: CommandSpec, args: Args) -> Reply:
+        """Adds a command to the open transaction. Raises CommandError if the transaction can't have it."""
+        assert self.open
+        if command.in_transaction is InTransaction.REFUSED:
+            raise Unsupported(f"{command.label.upper()} is not allowed in transactions; send it after EXEC")
+        self.open.add(command, args)
+        return _QUEUED
+
+    def close(self) -> None:
+        """Drops the open transaction, if any, and stops watching keys."""
+        self.open = None
+        self._watched.clear()
+
+    def on_refusal(self, label: str, error: CommandError) -> None:
+        """Notes that the command named `label` has got an error reply, which aborts an open transaction."""
+        if self.open and label == "exec":
+            self.close()
+        elif self.open:
+            self.open.abort()
+        elif label == "watch" and (error.is_reported or error.status == 503):
+            self._watched.mark_incomplete()
+
+    def on_shed(self, label: str) -> None:
+        """Notes that the command named `label` is not run because of load shedding, which aborts its transaction."""
+        if label in ("exec", "discard"):
+            self.close()
+        elif label == "multi" or self.open:
+            self.open = Transaction()
+            self.open.abort()
+        elif label == "watch":
+            self._watched.mark_incomplete()
+
+    # Command handlers
+
+    def watch(self, *names: bytes) -> Reply:
+        """WATCH: makes the next EXEC run only if no client of any node changes one of the keys before it."""
+        if self.open:
+            return CommandError("ERR WATCH inside MULTI is not allowed")  # raising would abort the transaction
+        keyspace = self._executor.admit(READ, is_slow=len(names) > MAX_SHORT_READS)
+        self._watched.add(map(self._session.database.key, names), keyspace)
+        return OK
+
+    def multi(self) -> Reply:
+        """MULTI: opens a transaction."""
+        if self.open:
+            return CommandError("ERR MULTI calls can not be nested")  # raising would abort the transaction
+        self.open = Transaction()
+        return OK
+
+    def discard(self) -> Reply:
+        """DISCARD: drops the open transaction."""
+        if not self.open:
+            raise CommandError("ERR DISCARD without MULTI")
+        self.close()
+        return OK
+
+    def exec(self) -> Reply:
+        """EXEC: runs the queued commands, and returns the array of their replies; null if a watched key has changed.
+
+        Runs no command if the store lacks capacity or a key is invalid. Otherwise, as in Redis, a command that fails
+        gets an error as its reply, and the other commands still run.
+        """
+        transaction = self.open
+        if not transaction:
+            raise CommandError("ERR EXEC without MULTI")
+        if self._watched.is_incomplete:
+            raise CommandError("EXECABORT Transaction discarded, because Gossipcar has refused the WATCH before it.")
+        if transaction.is_aborted:
+            raise CommandError("EXECABORT Transaction discarded because of previous errors.")
+        plan = self._plan(transaction)
+        finish = self._executor.run(partial(self._run_on, transaction, plan), plan.keys, plan.effect, plan.is_slow)
+        return finish()
+
+    # Running a transaction
+
+    def _plan(self, transaction: Transaction) -> Plan:
+        self._executor.admit(transaction.effect, is_slow=transaction.is_large)  # planning reads the keys
+        try:
+            return transaction.plan(self._session.database, self._watched.versions)
+        except WriteRefused as error:
+            raise CommandError(
+                f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True
+            ) from None
+
+    def _run_on(self, transaction: Transaction, plan: Plan, keyspace: Keyspace) -> _Step:
+        """Runs a transaction on a draft or on the local replica. Returns the step that makes the reply of EXEC."""
+        if self._watched.have_changed(keyspace):
+            return self._conflict
+        if keyspace.is_draft:
+            return partial(self._finish, transaction, [*self._run_on_draft(transaction, keyspace)])
+        with keyspace.transaction(None if plan.uses_all_keys else plan.keys, plan.sizes, plan.is_slow):
+            steps = (partial(self._runner.call, command, args) for command, args in transaction.commands)
+            return partial(_reply_or_raise, self._finish(transaction, steps))
+
+    def _run_on_draft(self, transaction: Transaction, draft: Keyspace) -> Iterator[_Step]:
+        """Runs the commands that use keys on the draft. Yields one step for each command, to run after the commit."""
+        database, budget, reply_bytes = self._session.database.on(draft), Budget(), 0
+        for command, args in transaction.commands:
+            if command is SELECT:
+                with suppress(CommandError):  # an invalid SELECT keeps the database
+                    database = database.select(args[0])
+            if command.label in RUNS_SCRIPT:
+                yield self._run_script(command, args, database, budget)
+                continue
+            # SCRIPT LOAD can't wait for the commit, because an EVALSHA may follow it.
+            if not command.is_on_database and command is not SCRIPT:
+                yield partial(self._runner.call, command, args)
+                continue
+            assert command.run
+            try:
+                reply = command.run(database if command.is_on_database else self._session, *args)
+            except WriteRefused as error:
+                reply = error_for(error)
+            if reply_bytes + (size := size_of(reply)) > self._port.memory.max_reply_bytes:
+                reply, size = self._runner.reply_too_large(), 0
+            reply_bytes += size
+            yield partial(_reply_or_raise, reply)
+
+    def _run_script(self, command: CommandSpec, args: Args, database: Database, budget: Budget) -> _Step:
+        call = ScriptCall(self._port, self._session, self._runner, database, budget)
+        try:
+            call.run(command, args)
+        except ScriptStopped:
+            raise  # the draft has a part of the script's writes, so the whole transaction fails
+        except CommandError as error:
+            return partial(_reply_or_raise, error_for(error))
+        return call.finish
+
+    def _finish(self, transaction: Transaction, steps: Iterable[_Step]) -> Reply:
+        """Takes one step for each of the transaction's commands, and returns the array of their replies."""
+        chunks, size = [b"*%d\r\n" % len(transaction.commands)], 0
+        for number, ((command, _), step) in enumerate(zip(transaction.commands, steps, strict=True), 1):
+            try:
+                reply = step()
+            except WriteRefused as error:
+                reply = self._runner.report(error, command.label)
+            encoded = self._runner.encode(reply, command.label, size)
+            size += sum(map(len, encoded))
+            chunks += encoded
+            if not number % MAX_SHORT_WRITES and transaction.is_large:
+                time.sleep(0)  # releases the GIL, so that other clients are served
+        self.close()
+        return EncodedReply(coalesce(chunks))
+
+    def _conflict(self) -> Reply:
+        """Drops the transaction because a watched key has changed, and returns the reply of EXEC."""
+        self.close()
+        return None if self._session.is_resp3 else _NULL_ARRAY
+
+
+def _reply_or_raise(reply: Reply) -> Reply:
+    if isinstance(reply, CommandError):
+        raise reply
+    return reply

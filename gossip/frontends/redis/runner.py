@@ -1,0 +1,78 @@
+"""Hands one Redis client's commands to the executor, and encodes and reports their results."""
+
+from functools import partial
+
+from gossip.frontends.connection.memory import Account
+from gossip.frontends.connection.port import Port
+from gossip.frontends.redis.replies import CommandError, OverLimit, Reply, encode, error_for, size_of
+from gossip.frontends.redis.session import Session
+from gossip.frontends.redis.spec import Args, CommandSpec
+from gossip.keyspace.effect import READ
+from gossip.keyspace.executor import Executor
+from gossip.keyspace.keyspace import Keyspace
+from gossip.net.connection import COALESCE_BYTES
+from gossip.store.errors import WriteRefused
+
+
+class CommandRunner:
+    """Calls the handlers for one connection."""
+
+    def __init__(self, port: Port, session: Session, executor: Executor, account: Account) -> None:
+        self._port = port
+        self._session = session
+        self._executor = executor
+        self._account = account
+
+    def run(self, command: CommandSpec, args: Args) -> Reply:
+        """Runs a single command, and returns its reply. Raises NeedsThread or WriteRefused."""
+        executor, database, effect = self._executor, self._session.database, command.effect(args)
+        executor.admit(effect)  # `is_slow` may read the keys
+        is_slow = command.is_slow(database, args)
+        if effect <= READ:
+            executor.admit(effect, is_slow)
+            return self.call(command, args)
+        return executor.run(partial(self._call_on, command, args), database.keys(args[command.keys]), effect, is_slow)
+
+    def call(self, command: CommandSpec, args: Args) -> Reply:
+        """Calls a command's handler with the session, or with the selected database on the local replica."""
+        assert command.run, "the connection itself handles the commands without a handler, and never queues them"
+        session = self._session
+        return command.run(session.database if command.is_on_database else session, *args)
+
+    def _call_on(self, command: CommandSpec, args: Args, keyspace: Keyspace) -> Reply:
+        """Calls the handler of a command that uses keys, with the selected database on `keyspace`."""
+        assert command.run
+        return command.run(self._session.database.on(keyspace), *args)
+
+    # Results
+
+    def report(self, error: WriteRefused, label: str) -> CommandError:
+        """Returns a refused command's error reply. Logs and counts the refusal if real Redis would run the command.
+
+        `label` is the command's name, for the log and the metric.
+        """
+        refusal = error_for(error)
+        if refusal.is_reported:
+            self._port.report_refusal(label, str(refusal))
+        return refusal
+
+    def encode(self, reply: Reply, label: str, earlier_bytes: int = 0) -> list[bytes]:
+        """Encodes a reply, or an error in its place if the reply exceeds the clients' memory limits.
+
+        `label` is the command's name, for logs and metrics. `earlier_bytes` is the total size of the earlier replies in
+        the same transaction.
+        """
+        if isinstance(reply, list) or (earlier_bytes > COALESCE_BYTES and type(reply) is bytes):
+            size = size_of(reply)
+            if earlier_bytes + size > COALESCE_BYTES and (
+                earlier_bytes + size > self._port.memory.max_reply_bytes or not self._account.charge(size)
+            ):
+                reply = self.report(self.reply_too_large(), label)
+        chunks: list[bytes] = []
+        encode(reply, self._session.is_resp3, chunks)
+        return chunks
+
+    def reply_too_large(self) -> CommandError:
+        """Returns the error that replaces a reply which exceeds the clients' memory limits."""
+        limit = self._port.memory.max_reply_bytes
+        return OverLimit(f"the command has run, but its reply is too large (limit {limit} bytes); read less at once")

@@ -1,0 +1,98 @@
+"""The part of scripting that all Redis connections of a node share: SCRIPT, and the pool of Lua interpreters.
+
+Invariant: lupa is imported, and an interpreter is created, only when a client sends a script.
+"""
+
+import queue
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from gossip.frontends.redis.replies import OK, CommandError, OverLimit, Reply, Unsupported
+from gossip.frontends.redis.scripts.cache import Script, ScriptCache, parse_script
+from gossip.frontends.redis.scripts.limits import (
+    MAX_RUNNING_SCRIPTS,
+    MAX_SCRIPT_SECONDS,
+    MAX_SOURCE_BYTES,
+    TooManyScripts,
+)
+from gossip.settings import SCRIPTS_NEED_LUPA
+
+if TYPE_CHECKING:
+    from gossip.frontends.redis.scripts.interpreter import Interpreter
+
+
+class ScriptEngine:
+    """Compiles and caches scripts, and lends out interpreters. Thread-safe."""
+
+    def __init__(self, refusal: str = "") -> None:
+        """`refusal` tells clients why this node runs no scripts; it is empty if the node does."""
+        self._refusal = refusal
+        self._cache = ScriptCache()
+        self._idle: queue.LifoQueue[Interpreter | None] = queue.LifoQueue()
+        """The interpreters that run no script now, with None for each that is not created yet."""
+        for _ in range(MAX_RUNNING_SCRIPTS):
+            self._idle.put(None)
+
+    def check_enabled(self) -> None:
+        """Raises Unsupported if this node runs no scripts."""
+        if self._refusal:
+            raise Unsupported(self._refusal)
+
+    def command(self, action: bytes, *args: bytes) -> Reply:
+        """SCRIPT LOAD, EXISTS, FLUSH and KILL, on this node's script cache. Running one twice does no harm. Blocks."""
+        self.check_enabled()
+        name = action[:50].decode(errors="replace").lower()
+        if name == "load" and len(args) == 1:
+            return self.load(args[0]).sha
+        if name == "exists" and args:
+            return [int(self._cache.get(sha) is not None) for sha in args]
+        if name == "flush":
+            if [option.upper() for option in args] not in ([], [b"SYNC"], [b"ASYNC"]):
+                raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+            self._cache.clear()
+            return OK
+        if name == "kill" and not args:
+            raise CommandError("NOTBUSY No scripts in execution right now.")
+        if name in ("load", "exists", "kill"):
+            raise CommandError(f"ERR wrong number of arguments for 'script|{name}' command")
+        raise CommandError(f"ERR unknown subcommand '{name}' of SCRIPT")
+
+    def find(self, sha: bytes) -> Script:
+        """Returns a cached script. Raises CommandError with the code NOSCRIPT, on which clients send the source."""
+        if script := self._cache.get(sha):
+            return script
+        raise CommandError("NOSCRIPT No matching script. Please use EVAL.", 404)
+
+    def load(self, text: bytes) -> Script:
+        """Returns the script with this text, and caches it. Raises CommandError if it does not compile. Blocks."""
+        if len(text) > MAX_SOURCE_BYTES:
+            raise OverLimit(f"the script is too long (limit {MAX_SOURCE_BYTES} bytes)")
+        script = parse_script(text)
+        if not self._cache.get(script.sha):
+            with self.interpreter(time.monotonic() + MAX_SCRIPT_SECONDS) as interpreter:
+                interpreter.compile(script)
+            self._cache.add(script)
+        return script
+
+    @contextmanager
+    def interpreter(self, deadline: float) -> Iterator["Interpreter"]:
+        """Lends out an interpreter. Raises TooManyScripts if none is idle by `deadline`, a monotonic time."""
+        try:
+            interpreter = self._idle.get(timeout=max(0, deadline - time.monotonic()))
+        except queue.Empty:
+            raise TooManyScripts from None
+        try:
+            interpreter = interpreter or _new_interpreter()
+            yield interpreter
+        finally:
+            self._idle.put(interpreter if interpreter and interpreter.is_reusable else None)
+
+
+def _new_interpreter() -> "Interpreter":
+    try:
+        from gossip.frontends.redis.scripts.interpreter import Interpreter
+    except ImportError as error:
+        raise Unsupported(f"{SCRIPTS_NEED_LUPA} ({error})") from None
+    return Interpreter()

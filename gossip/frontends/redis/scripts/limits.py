@@ -1,0 +1,62 @@
+"""The limits of scripts, and the errors for a script that exceeds one.
+
+No error's code is ERR, which phpredis would turn into `false` instead of throwing an exception.
+"""
+
+import time
+
+from gossip.frontends.redis.replies import CommandError
+
+MAX_SCRIPT_SECONDS = 0.5
+"""Wall-clock time for a script, or for all scripts of a transaction. It must be well below a reservation's lease."""
+MAX_SCRIPT_MEMORY_BYTES = 16 * 2**20
+"""Lua memory that a script may have in use when it calls a command. Between commands, with garbage, it may use twice as
+much. Its writes, its pub/sub messages and its reply together may take this many bytes, too."""
+MAX_SOURCE_BYTES = 2**20
+"""The most bytes in a script's text."""
+MAX_RUNNING_SCRIPTS = 4
+"""Number of scripts that a node runs at once. Another one waits up to `MAX_SCRIPT_SECONDS` for its turn."""
+
+
+class ScriptStopped(CommandError):
+    """A script has exceeded a limit. Neither the script nor the transaction that it is part of writes anything."""
+
+
+class TimedOut(ScriptStopped):
+    """A script has run for longer than `MAX_SCRIPT_SECONDS`."""
+
+    def __init__(self) -> None:
+        message = f"the script was stopped after {MAX_SCRIPT_SECONDS} s, and has written nothing; do less at once"
+        super().__init__(f"TIMEOUT {message}", 503, is_reported=True)
+
+
+class OutOfMemory(ScriptStopped):
+    """A script has needed more than `MAX_SCRIPT_MEMORY_BYTES`."""
+
+    def __init__(self) -> None:
+        message = f"the script needs too much memory (limit {MAX_SCRIPT_MEMORY_BYTES} bytes), and has written nothing"
+        super().__init__(f"OOM {message}; do less at once", 507, is_reported=True)
+
+
+class TooManyScripts(ScriptStopped):
+    """A script has not got its turn, because `MAX_RUNNING_SCRIPTS` slow scripts are running."""
+
+    def __init__(self) -> None:
+        message = f"{MAX_RUNNING_SCRIPTS} slow scripts are running at this node; nothing was written, so try again"
+        super().__init__(f"BUSY {message}", 503, is_reported=True)
+
+
+class Budget:
+    """The time and memory that are left for the scripts of one atomic command: a single script, or a transaction."""
+
+    def __init__(self) -> None:
+        self.turn_deadline = time.monotonic() + MAX_SCRIPT_SECONDS
+        """Monotonic time until which a script may wait for an interpreter."""
+        self.seconds = MAX_SCRIPT_SECONDS
+        self._bytes = MAX_SCRIPT_MEMORY_BYTES
+
+    def spend_bytes(self, size: int) -> None:
+        """Counts bytes that the node holds until the commit. Raises OutOfMemory."""
+        self._bytes -= size
+        if self._bytes < 0:
+            raise OutOfMemory

@@ -1,0 +1,113 @@
+"""Redis transactions: queues the commands between MULTI and EXEC, and works out their keys and their effect."""
+
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from gossip.frontends.redis.command_table import PUBLISH, SELECT, keys_of
+from gossip.frontends.redis.database import Database
+from gossip.frontends.redis.parser import ARG_OVERHEAD_BYTES
+from gossip.frontends.redis.replies import CommandError, OverLimit
+from gossip.frontends.redis.spec import CommandSpec
+from gossip.keyspace.effect import ATOMIC, CONDITIONAL, NONE, READ, Effect
+from gossip.keyspace.keys import check_key
+from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES
+
+MAX_COMMANDS, MAX_BYTES = 100_000, 48 * 2**20
+"""The most commands, and bytes, in one transaction. The bytes include the memory overhead of each argument."""
+
+_MAX_SHORT_BYTES = 2**20
+"""A transaction with more bytes of commands is slow."""
+_ATTRIBUTES_BYTES = 96
+"""The most bytes that the store adds to a Redis value: metadata such as the expiry, or a node's share of a counter."""
+
+
+class Plan(NamedTuple):
+    """What the executor needs to know about a transaction, and the capacity that it needs."""
+
+    keys: set[bytes]
+    """The keys that the transaction names or watches."""
+    uses_all_keys: bool
+    """Whether a command such as KEYS may access any other key, too."""
+    sizes: dict[bytes, int]
+    """The most bytes that the transaction may write under each key."""
+    effect: Effect
+    is_slow: bool
+
+
+class Transaction:
+    """The commands that a client has queued since MULTI."""
+
+    def __init__(self) -> None:
+        self.commands: list[tuple[CommandSpec, Sequence[bytes]]] = []
+        self.size = 0
+        """Memory that the transaction's queued commands take, in bytes."""
+        self.is_aborted = False
+        """Whether a command was refused while queueing, so that EXEC fails and runs no command."""
+        self.effect = NONE
+        """The greatest effect of a queued command. That of the commands together may be greater still."""
+        self._key_operations = 0
+
+    def add(self, command: CommandSpec, args: Sequence[bytes]) -> None:
+        """Queues a command for EXEC. Raises OverLimit if the transaction has too many commands or bytes."""
+        if self.is_aborted:
+            return
+        size = sum(map(len, args)) + ARG_OVERHEAD_BYTES * (2 + len(args))
+        if self.size + size > MAX_BYTES or len(self.commands) == MAX_COMMANDS:
+            raise OverLimit(f"the transaction is too large (limit {MAX_COMMANDS} commands, {MAX_BYTES} bytes)")
+        self.commands.append((command, args))
+        self.size += size
+        self.effect = max(self.effect, command.effect(args))
+        self._key_operations += max(1, len(keys_of(command, args)))
+
+    def abort(self) -> None:
+        """Drops the queued commands, and makes EXEC fail."""
+        self.commands, self.size, self.is_aborted = [], 0, True
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the transaction is slow by its size alone, so that even planning it is."""
+        return self._key_operations > MAX_SHORT_WRITES or self.size > _MAX_SHORT_BYTES
+
+    def plan(self, database: Database, watched: Collection[bytes]) -> Plan:
+        """Returns the keys that the queued commands use, how large their values may become, and their effect.
+
+        `database` is the one selected before the first command, and `watched` has the keys of WATCH. Raises
+        WriteRefused for a key that Redis accepts but Gossipcar does not, so that the whole transaction fails instead of
+        being applied in part.
+        """
+        read: set[bytes] = set()
+        written: set[bytes] = set()
+        sizes: dict[bytes, int] = {}
+        effect = ATOMIC if watched else self.effect
+        uses_all_keys, is_slow = False, self.is_large or len(watched) > MAX_SHORT_READS
+        for command, args in self.commands:
+            if command is SELECT:
+                try:
+                    database = database.select(args[0])
+                except CommandError:
+                    continue  # an invalid SELECT keeps the database, and gets its error reply during EXEC
+            uses_all_keys = uses_all_keys or command.uses_all_keys
+            # PUBLISH may meet backpressure, and a transaction that has begun can't move to a worker thread.
+            is_slow = is_slow or command is PUBLISH or command.is_slow(database, args)
+            keys = [*map(database.key, keys_of(command, args))]
+            values = [*command.sizes(args, partial(_planned_bytes, database, sizes))]
+            # INCR reads its key, because it stores a value that depends on the old one. SET, DEL and EXPIRE do not.
+            reads = not command.writes or (bool(values) and command.effect(args) >= READ)
+            if (command.writes and not read.isdisjoint(keys)) or (reads and not written.isdisjoint(keys)):
+                effect = max(effect, CONDITIONAL)
+            if reads:
+                read.update(keys)
+            if command.writes:
+                written.update(keys)
+            for name, size in values:
+                key = database.key(name)
+                check_key(key)
+                sizes[key] = max(sizes.get(key, 0), size + _ATTRIBUTES_BYTES)
+        return Plan({*watched, *read, *written}, uses_all_keys, sizes, effect, is_slow)
+
+
+def _planned_bytes(database: Database, sizes: Mapping[bytes, int], name: bytes) -> int:
+    """Returns the most bytes that a key's value may have after the commands whose writes `sizes` has so far."""
+    key = database.key(name)
+    return max(sizes.get(key, 0) - _ATTRIBUTES_BYTES, database.stored_bytes(key))

@@ -1,0 +1,109 @@
+"""The keyspace as an atomic command sees it: reads and writes go to a draft, and change the map only afterwards."""
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+
+from gossip.keyspace.isolation import Keys
+from gossip.keyspace.keys import check_key, is_valid
+from gossip.keyspace.keyspace import Keyspace
+from gossip.store.attributes import is_flushable, replace_expiry
+from gossip.store.draft import Draft
+from gossip.store.entry import Entry
+from gossip.store.errors import IsCounter
+from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
+from gossip.store.store import Condition, Store
+from gossip.sync.bootstrap import Bootstrap
+
+
+class DraftKeyspace(Keyspace):
+    """A `Keyspace` over the draft of one atomic command. It needs no locks, because only that command uses it.
+
+    Listings show this node's keys with the command's changes. They reserve no key, and so are not atomic.
+    """
+
+    is_draft = True
+
+    def __init__(self, store: Store, bootstrap: Bootstrap, draft: Draft) -> None:
+        super().__init__(store, bootstrap)
+        self._draft = draft
+
+    # Reading
+
+    def get(self, key: bytes, touch: bool = True) -> Entry | None:
+        entry = self._draft.get(key) if is_valid(key) else None
+        if entry and touch:
+            self._store.touch(key)
+        return entry
+
+    def peek_many(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
+        return [(key, entry) for key in keys if (entry := self.peek(key))]
+
+    def is_counter(self, key: bytes) -> bool:
+        return is_valid(key) and self._draft.is_counter(key)
+
+    def is_flushable(self, key: bytes) -> bool:
+        entry = self.peek(key)
+        if entry is None:
+            return False
+        return is_flushable(entry.attributes) or (self.is_counter(key) and super().is_flushable(key))
+
+    # Listing
+
+    def scan(self, cursor: int, count: int) -> tuple[list[bytes], int]:
+        drafted = self._draft.values_exist()
+        keys, next_cursor = super().scan(cursor, count)
+        own = [key for key, exists in drafted.items() if exists and not cursor]
+        return own + [key for key in keys if key not in drafted], next_cursor
+
+    def all_keys(self) -> Iterator[bytes]:
+        drafted = self._draft.values_exist()
+        yield from (key for key, exists in drafted.items() if exists)
+        yield from (key for key in super().all_keys() if key not in drafted)
+
+    # Writing
+
+    def put(
+        self, key: bytes, value: bytes, attributes: bytes = b"", condition: Condition | None = None
+    ) -> tuple[Entry, bool]:
+        check_key(key)
+        return self._draft.write(key, value, attributes, condition)
+
+    def add(
+        self,
+        key: bytes,
+        amount: int,
+        attributes: bytes = b"",
+        condition: Condition | None = None,
+        accepts: Callable[[int], bool] | None = None,
+    ) -> int:
+        check_key(key, MAX_COUNTER_KEY_BYTES)
+        return self._draft.add(key, amount, attributes, condition, accepts)
+
+    def change_attributes(
+        self, key: bytes, change: Callable[[Entry], bytes], condition: Condition | None = None
+    ) -> Entry | None:
+        return self._draft.change_attributes(key, change, condition) if is_valid(key) else None
+
+    def set_expiry(self, key: bytes, expiry: int, condition: Condition | None = None) -> Entry | None:
+        if self.is_counter(key) and self.peek(key):
+            self._check_all((key,), condition)
+            raise IsCounter
+        return self.change_attributes(key, lambda entry: replace_expiry(entry.attributes, expiry), condition)
+
+    def put_all(self, items: Mapping[bytes, tuple[bytes, bytes]], condition: Condition | None = None) -> int:
+        for key in items:
+            check_key(key)
+        self._check_all(items, condition)
+        return sum(self.put(key, value, attributes)[1] for key, (value, attributes) in items.items())
+
+    def delete(self, keys: Collection[bytes], condition: Condition | None = None) -> int:
+        keys = [*filter(is_valid, keys)]
+        self._check_all(keys, condition)
+        return sum(map(self._draft.delete, keys))
+
+    def flush_cache(self) -> None:
+        """Does nothing, because it can't be undone. Callers also call `flush`, which deletes the same values."""
+
+    def transaction(self, keys: Keys, sizes: Mapping[bytes, int], is_slow: bool) -> AbstractContextManager[None]:
+        """Returns a no-op, because the whole command is atomic, and its capacity is checked at its end."""
+        return nullcontext()

@@ -1,0 +1,215 @@
+"""Tracks one client's writes until peers have acked them, so that a reply or Redis' `WAIT` can wait for the acks."""
+
+import math
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import islice
+
+from gossip.keyspace.keys import is_internal
+from gossip.store.attributes import has_revision
+from gossip.store.outbox import BATCH_KEYS
+from gossip.store.store import Store
+from gossip.sync.acks import Acks, PendingWrite
+
+WAIT_SECONDS, MAX_WAIT_SECONDS = 1.0, 30.0
+"""Seconds that a write waits for acks by default, and the most that a client may ask for."""
+
+MAX_UNACKED_BYTES = 16 * 1024
+"""Bytes of memory for remembering which keys of one client's writes some peer has not acked. Beyond it, the keys are
+forgotten, and Redis' WAIT may have to scan the whole store for changed entries instead."""
+_KEY_OVERHEAD_BYTES = 64
+
+_POLL_SECONDS = 0.002
+
+Replicate = Callable[[PendingWrite], None]
+"""Sends a write to the peers, and finishes it once enough of them have acked. Returns at once."""
+
+Peers = frozenset[int] | None
+"""A set of peers, by node ID. None stands for all peers."""
+
+
+def _common(first: Peers, second: frozenset[int]) -> frozenset[int]:
+    return second if first is None else first & second
+
+
+class WriteRecord:
+    """The keys that one client has written, until peers have acked them. Only one thread uses it at a time."""
+
+    def __init__(self, store: Store, replicate: Replicate, count_peers: Callable[[], int]) -> None:
+        self._store = store
+        self._replicate = replicate
+        self._count_peers = count_peers
+        self.count = 0
+        """Number of writes so far. Comparing it before and after a command shows whether the command wrote."""
+        self._pending: dict[bytes, None] = {}
+        """Keys that the client has written, until it is decided whether the client waits for their acks."""
+        self._claimed: dict[bytes, None] = {}
+        """Keys whose acks the client will wait for. They are out of the background push queue, and not sent yet."""
+        self._unacked: set[bytes] = set()
+        """Keys that this client has written and that some peer had not acked when the client got its reply."""
+        self._unacked_bytes = 0
+        self._have_unlisted: Peers = None
+        """The peers known to have this client's writes whose keys were cleared from `_unacked`; None for all peers."""
+        self._have_all: Peers = None
+        """The peers known to have every write for which this client has got its reply; None for all peers."""
+        self._acked_until = store.clock.latest
+        """The hybrid logical clock's timestamp up to which all peers have acked all writes of this client."""
+
+    def add(self, keys: Iterable[bytes]) -> None:
+        """Records one write of these keys."""
+        self.count += 1
+        for key in keys:
+            self._pending[key] = None
+
+    def claim(self) -> None:
+        """Takes the client's writes so far out of the outbox, the queue of background pushes to peers.
+
+        The client will send these writes itself and wait for their acks, so they must not be pushed twice.
+        """
+        entry_keys = [stored for key in self._pending for stored in self._store.entry_keys(key)]
+        self._pending.clear()
+        self._store.outbox.claim(entry_keys)
+        for key in entry_keys:
+            self._claimed[key] = None
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the writes to wait for have too many keys for one message, so that `replicate` must batch them."""
+        return len(self._claimed) > BATCH_KEYS
+
+    def start(self, wanted: str, deadline: float, on_done: Callable[[], object] | None = None) -> PendingWrite:
+        """Sends the client's new writes to the peers, and returns at once. Pass the result to `finish` for the acks.
+
+        `wanted` is how many peers must ack: a number, `majority` or `all`. `deadline` is the monotonic time, in
+        seconds, at which the wait ends. `on_done` is called on another thread if the wait ends earlier.
+        """
+        write = PendingWrite(self._take_claimed(), wanted, deadline, on_done)
+        self._replicate(write)
+        return write
+
+    def finish(self, write: PendingWrite) -> Acks:
+        """Returns the acks of a write that `start` has sent. Blocks until the write is done."""
+        acks = write.wait()
+        if acks.peers < self._count_peers():
+            self._note_unacked(write.keys, frozenset(write.acked_by))
+        return acks
+
+    def replicate(self, wanted: str, seconds: float) -> Acks:
+        """Sends the client's new writes, and blocks until `wanted` peers (a number, `majority` or `all`) ack them.
+
+        Each batch of keys has a timeout of `seconds`, so that a large write fails only if the peers stop making
+        progress. Returns how many peers have acked, and whether they are enough.
+        """
+        keys = self._take_claimed()
+        acks, is_enough = self._send(keys, wanted, seconds, math.inf)
+        acked_by = _peers_with_all(acks)
+        if len(acked_by) < self._count_peers():
+            self._store.outbox.release(keys)  # keys after a failed batch were not sent: push them in the background
+            self._note_unacked(keys, acked_by)
+        return Acks(len(acked_by), is_enough)
+
+    def _take_claimed(self) -> Collection[bytes]:
+        if self._pending:
+            self.claim()
+        keys, self._claimed = self._claimed, {}
+        return keys
+
+    def mark_unacked(self) -> None:
+        """Notes that the client gets its reply without a wait for acks. Its writes are pushed in the background."""
+        if self._claimed:
+            self._store.outbox.release(self._claimed)
+            self._note_unacked(self._claimed, acked_by=frozenset())
+            self._claimed = {}
+        if self._pending:
+            self._note_unacked(self._pending, acked_by=frozenset())
+            self._pending.clear()
+
+    def mark_acked(self) -> None:
+        """Notes that the client's new writes need no acks, as the node has no peers. Later peers will copy them."""
+        self._pending.clear()
+
+    def add_unacked(self, keys: Iterable[bytes]) -> None:
+        """Notes a write of these keys that was replicated by other means, and that some peer has not acked."""
+        self._note_unacked(keys, acked_by=frozenset())
+
+    def _note_unacked(self, keys: Iterable[bytes], acked_by: frozenset[int]) -> None:
+        self._have_all = _common(self._have_all, acked_by)
+        for key in keys:
+            if key not in self._unacked:
+                self._unacked.add(key)
+                self._unacked_bytes += len(key) + _KEY_OVERHEAD_BYTES
+            if self._unacked_bytes > MAX_UNACKED_BYTES:
+                self._drop_list()
+                return
+
+    def replicate_all(self, peers: int, seconds: float) -> int:
+        """Waits up to `seconds` until `peers` peers (0 for all) have all writes of this client. Returns how many do.
+
+        Normally this resends the keys in `_unacked`. If that set was cleared and too few peers have the writes that it
+        listed, this sends every entry changed since `_acked_until`, when no write of this client was unacked.
+        """
+        self.mark_unacked()
+        cluster, began = self._count_peers(), self._store.clock.latest
+        needed = min(peers, cluster)
+        keys: Iterable[bytes] = (stored for key in self._unacked for stored in self._store.entry_keys(key))
+        have_unlisted = self._have_unlisted
+        if have_unlisted is not None and len(have_unlisted) < (needed or cluster):
+            keys, have_unlisted = self._keys_changed_since(self._acked_until), None
+        deadline = time.monotonic() + seconds
+        acks, is_enough = self._send(keys, str(needed or "all"), seconds, seconds)
+        while True:
+            have_all = _common(have_unlisted, _peers_with_all(acks)) | (self._have_all or frozenset())
+            if not is_enough or len(have_all) >= needed or time.monotonic() >= deadline:
+                break
+            # Enough peers have acked the keys just sent, but some of them may lack older writes of this client. Acks
+            # from further peers still arrive in `acks`, so check again shortly.
+            time.sleep(_POLL_SECONDS)
+        if len(have_all) >= cluster:
+            self._have_all, self._acked_until = None, began
+        elif self._have_all is not None:
+            self._have_all = have_all
+        if is_enough:
+            self._drop_list()
+        return len(have_all)
+
+    def _keys_changed_since(self, timestamp: int) -> Iterator[bytes]:
+        # Also yield entries that can change without a newer timestamp: those whose TTL was changed, and internal
+        # entries, which include each node's subtotal of a counter.
+        for key, entry in self._store.items():
+            if entry.stamp > timestamp or has_revision(entry.attributes) or is_internal(key):
+                yield key
+
+    def _drop_list(self) -> None:
+        self._unacked, self._unacked_bytes, self._have_unlisted = set(), 0, self._have_all
+
+    def _send(
+        self, keys: Iterable[bytes], wanted: str, seconds: float, total_seconds: float
+    ) -> tuple[list[Collection[int]], bool]:
+        """Sends the entries of `keys` in batches, and waits for acks from `wanted` peers: a number, `majority`, `all`.
+
+        The timeout is `seconds` for each batch, and `total_seconds` for all together. Returns for each batch the IDs of
+        the peers that have acked it, which may still grow, and whether every batch had enough acks.
+        """
+        deadline, source = time.monotonic() + total_seconds, iter(keys)
+        acks: list[Collection[int]] = []
+        is_enough = True
+        # The first batch goes out even without keys, because any message tells peers of the latest cache flush.
+        while (batch := [*islice(source, BATCH_KEYS)]) or not acks:
+            # After a timeout, wait only for as many peers as have acked all batches of keys so far, so that a hung peer
+            # does not cost one timeout per batch.
+            if not is_enough:
+                wanted = str(len(_peers_with_all(acks)))
+            left = min(seconds, deadline - time.monotonic())
+            if acks and (left <= 0 or (not is_enough and wanted == "0")):
+                # Give up with keys unsent. One empty set of acks tells the caller that no peer has all the keys.
+                return [()], False
+            write = PendingWrite(batch, wanted, time.monotonic() + left)
+            self._replicate(write)
+            is_enough = write.wait().is_enough and is_enough
+            acks.append(write.acked_by)
+        return acks, is_enough
+
+
+def _peers_with_all(acks: list[Collection[int]]) -> frozenset[int]:
+    """Returns the node IDs of the peers that have acked each of several batches."""
+    return frozenset.intersection(*map(frozenset, acks))

@@ -1,0 +1,170 @@
+"""The interface between the HTTP server and an application: requests, the endpoints that answer them, and routers.
+
+- Lazy bodies: a large body is received only when the endpoint asks for it, so an endpoint can refuse a request from its
+  headers alone.
+- Bounded memory: large bodies and large responses are acquired from the server's memory budget first.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple, TypeVar
+
+from gossip.net.http.parser import RequestHead
+from gossip.net.http.reader import Reader
+from gossip.net.http.response import HttpError, Response, StreamResponse
+from gossip.net.limits import SMALL_BODY_BYTES
+
+T = TypeVar("T")
+
+
+class BodyLimit(NamedTuple):
+    """The size limits for the request bodies of one endpoint."""
+
+    bytes: int
+    """The maximum length of a request body, in bytes."""
+    too_long: str
+    """The message of the 413 error for a body over the limit, with `{}` as a placeholder for the limit."""
+    buffered_bytes: int = SMALL_BODY_BYTES
+    """The event loop receives bodies of up to this many bytes before it calls the endpoint.
+
+    For a longer body, the endpoint runs on a worker thread, and can refuse the request before the body is received.
+    """
+
+    def is_buffered(self, length: int) -> bool:
+        """Returns whether the event loop receives a body of `length` bytes completely before it calls the endpoint."""
+        return length <= self.bytes and length <= self.buffered_bytes
+
+
+NO_BODY = BodyLimit(0, "this request has no use for a body; leave it out")
+
+
+class Request:
+    """An HTTP request as an endpoint sees it: the parsed head, and a body that is received on first use."""
+
+    __slots__ = ("_body", "_reader", "_send_continue", "head", "limit")
+
+    def __init__(
+        self,
+        head: RequestHead,
+        reader: Reader | None = None,
+        send_continue: Callable[[], None] = lambda: None,
+        limit: BodyLimit = NO_BODY,
+        received_body: bytes | None = None,
+    ) -> None:
+        """Creates a request whose body is `received_body`, or else is received from `reader` on first use.
+
+        `send_continue` sends the interim response `100 Continue` to a client that waits for it.
+        """
+        self.head = head
+        self.limit = limit
+        self._reader = reader
+        self._send_continue = send_continue
+        self._body = received_body
+
+    @property
+    def client_ip(self) -> str:
+        """The client's IP address, for logs; empty if the client has already disconnected."""
+        return self._reader.client_ip if self._reader else ""
+
+    @property
+    def has_body(self) -> bool:
+        """Whether the request headers announce a body: a chunked one, or a Content-Length above 0."""
+        return self.head.framing.chunked or bool(self.head.framing.length)
+
+    @property
+    def has_unread_body(self) -> bool:
+        """Whether the request has a body that has not been read from the connection yet."""
+        return self._body is None and self.has_body
+
+    @property
+    def may_block(self) -> bool:
+        """Whether the request is being served on a worker thread, where waiting is allowed, and not on the
+        event loop.
+        """
+        return self._reader is not None and self._reader.may_block
+
+    def acquire_memory(self, count: int) -> None:
+        """Replaces the body's share of the memory budget by `count` bytes for the response. Raises HttpError 503.
+
+        The method frees the request body, so read the body first. It does nothing on the event loop, which must not
+        wait.
+        """
+        if self._reader and self._reader.may_block:
+            if self._body:
+                self._body = b""
+            self._reader.acquire_memory(count)
+
+    def read_within_budget(self, read: Callable[[], T], size: Callable[[T], int]) -> T:
+        """Returns the result of `read`, after acquiring memory for a response that contains it. Raises HttpError 503.
+
+        `size` returns an upper bound in bytes for the response that contains a given value. A large value is dropped
+        while the request waits for memory, and `read` is then called again.
+        """
+        content = read()
+        length = size(content)
+        if length > SMALL_BODY_BYTES:
+            del content
+            self.acquire_memory(length)
+            content = read()
+        return content
+
+    @property
+    def body(self) -> bytes:
+        """The request body. Raises HttpError 411 if its length is not declared, and 413 if it is too long."""
+        return self.receive_body() if self._body is None else self._body
+
+    def receive_body(self) -> bytes:
+        """Reads the request body from the connection and returns it. Call this method at most once.
+
+        Raises HttpError 411 if the body's length is not declared, and 413 if the body exceeds the endpoint's limit.
+        """
+        framing, reader, limit = self.head.framing, self._reader, self.limit
+        if framing.length is not None and framing.length > limit.bytes:
+            raise HttpError(413, limit.too_long.format(limit.bytes))
+        if reader is None or (framing.length is None and not framing.chunked):
+            raise HttpError(
+                411, "the length of the body is missing; send Content-Length, or use chunked encoding", close=True
+            )
+        reader.acquire_memory(limit.bytes if framing.length is None else framing.length)
+        if framing.expects_continue and framing.length != 0 and not reader.has_unread_bytes:
+            self._send_continue()
+        if framing.length is None:
+            self._body = reader.read_chunked(limit.bytes, limit.too_long)
+            reader.release_memory(keep=len(self._body))
+        else:
+            self._body = reader.read_body(framing.length)
+        return self._body
+
+
+class Endpoint(NamedTuple):
+    """A request handler, with the information that the server needs to limit the body and to hold the response back.
+
+    The handler is first called on the event loop. If it waits, takes more than a millisecond or streams its response,
+    it calls `require_worker` before it changes anything, and is then called again on a worker thread.
+    """
+
+    answer: Callable[[Request], Response]
+    """The handler: returns the response to a request, or raises HttpError to answer with an error."""
+    limit: BodyLimit = NO_BODY
+    waits: bool = False
+    """Whether the handler may return a response that is held back until an event, such as the acks of a write. Small
+    requests wait for the event on the event loop; others need a worker thread."""
+    streams: bool = False
+    """Whether the handler may raise StreamResponse, so that its response outlasts the request."""
+
+    def map_responses(self, change: Callable[[Response], Response]) -> "Endpoint":
+        """Returns a copy of the endpoint that passes each response through `change`, including errors and
+        stream heads.
+        """
+
+        def answer(request: Request) -> Response:
+            try:
+                return change(self.answer(request))
+            except (HttpError, StreamResponse) as ended:
+                ended.response = change(ended.response)
+                raise
+
+        return self._replace(answer=answer)
+
+
+Router = Callable[[RequestHead], Endpoint]
+"""Returns the endpoint for a request head. For a refused request, it returns an endpoint that raises HttpError."""

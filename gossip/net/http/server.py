@@ -1,0 +1,47 @@
+"""The `ThreadingHTTPServer` that serves the map API and the peer port.
+
+The server runs the event loop of `gossip.net.server` instead of a thread per connection, and uses
+`gossip.net.http.connection` instead of a `BaseHTTPRequestHandler`. In Python, a thread switch or the standard library's
+parser takes longer than a whole GET.
+"""
+
+from collections.abc import Callable
+from http.server import ThreadingHTTPServer
+
+from gossip.metrics import RequestMetrics
+from gossip.net.http.connection import Connection
+from gossip.net.http.request import Router
+from gossip.net.http.request_cache import RequestCache
+from gossip.net.limits import Limits, MemoryBudgets
+from gossip.net.server import ConnectionClass, Server
+from gossip.net.tls import ServerTls
+
+
+class HttpServer(Server, ThreadingHTTPServer):
+    """A listening socket for HTTP, with its router and its cache of parsed requests."""
+
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        route: Router,
+        limits: Limits,
+        requests: RequestMetrics | None = None,
+        connection_class: ConnectionClass = Connection,
+        tls: ServerTls | None = None,
+        route_version: Callable[[], object] = lambda: None,
+        memory_budgets: MemoryBudgets | None = None,
+        before_serving: Callable[[], object] = lambda: None,
+    ) -> None:
+        """Binds the socket and listens. Raises OSError.
+
+        `route_version` returns the state that `route` depends on besides the request head; the request cache is cleared
+        when that state changes. `Server` explains the other arguments.
+        """
+        self.route = route
+        self.request_cache = RequestCache(route_version)
+        super().__init__(host, port, limits, connection_class, requests, tls, memory_budgets, before_serving)
+
+    def service_actions(self) -> None:
+        """Drops outdated routes from the request cache. The event loop calls this method about twice a second."""
+        self.request_cache.refresh()

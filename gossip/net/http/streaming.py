@@ -1,0 +1,400 @@
+"""Streamed responses: one thread sends each client the chunks from its *feed*, such as a key watch or a subscription.
+
+- Non-blocking sends: the thread never waits for a client. Bytes that a socket does not accept stay with the stream, and
+  the feed is not asked for more until they are sent. A slow client thus costs the memory of one chunk, however far
+  behind it is.
+- Slow clients are dropped: a client that reads nothing for too long is disconnected. So are the slowest clients, if the
+  unsent chunks of all streams exceed their limit.
+- Batching: updates are collected for a moment before they are sent, so that a burst of updates costs few sends.
+- Bounded feeds: this module limits the memory for the keys and channels of all feeds, and `gossip.net.http.backlog`
+  limits their send queues.
+"""
+
+import logging
+import selectors
+import socket
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from selectors import EVENT_READ, EVENT_WRITE
+from typing import NamedTuple
+
+from gossip.net.connection import ClientConnection
+from gossip.net.http.backlog import Backlog, SendQueue
+from gossip.net.http.parser import RequestHead
+from gossip.net.http.response import Feed, HttpError, Response, StreamResponse
+from gossip.net.poller import Waker
+
+MAX_BACKLOG_BYTES = 32 * 2**20
+"""Memory limit in bytes for the partly sent data of all streamed HTTP responses (watches, subscriptions) together."""
+
+_FEED_BYTES, _MIN_FEEDS_BYTES = 32 * 1024, 8 * 2**20
+"""The memory limit for the watched keys and subscribed channels of all streams: bytes for each allowed stream, and the
+minimum total in bytes."""
+
+_BATCH_SECONDS = 0.02
+"""Seconds for which a key change or pub/sub message is held back, so that later ones are sent in the same batch."""
+
+_LAST_CHUNK = b"0\r\n\r\n"
+_NEVER = float("inf")
+_RETRY = (("Retry-After", "1"),)
+
+log = logging.getLogger("gossipcar.streams")
+
+
+class Stream:
+    """The send state of one client's streamed response. Only the streaming thread uses it."""
+
+    def __init__(
+        self,
+        connection: ClientConnection,
+        response: StreamResponse,
+        now: float,
+        feed_bytes: int = 0,
+        queue: SendQueue | None = None,
+    ) -> None:
+        """Creates a stream that begins with the response head.
+
+        `now` is in monotonic seconds. `feed_bytes` is the memory for the keys or channels that the client watches.
+        `queue` holds the client's unsent events, if the stream uses a send queue.
+        """
+        self.feed_bytes = feed_bytes
+        self.queue = queue
+        self.connection = connection
+        self.socket = connection.socket
+        self.feed = response.feed
+        self.chunked = response.chunked
+        self.chunk = response.head
+        """The chunk that is being sent. It is kept whole, because several streams may share the same bytes object."""
+        self.unsent: list[bytes | memoryview] = [self.chunk]
+        """The buffers that remain to be sent of the current chunk, including the framing of the chunked encoding."""
+        self.chunk_since = now
+        """When the stream began to send its current chunk, in seconds on the monotonic clock."""
+        self.last_progress = now
+        """When the socket last accepted bytes, or the stream got a new chunk, in seconds on the monotonic clock."""
+        self.counted = True
+        """Whether the stream still counts towards the limit on the number of streams."""
+        self.has_input = False
+        """Whether the client has pipelined another request, which stays in the socket until the stream has ended."""
+        self.events = 0
+        """The selector events (EVENT_READ, EVENT_WRITE) that the stream's socket is registered for; 0 for none."""
+
+    def set_chunk(self, chunk: bytes, now: float) -> None:
+        """Sets the next chunk to send to the client. The previous chunk must have been sent completely."""
+        self.chunk = chunk
+        self.unsent = [b"%x\r\n" % len(chunk), chunk, b"\r\n"] if self.chunked else [chunk]
+        if self.chunked and self.feed.ended:
+            self.unsent.append(_LAST_CHUNK)
+        self.chunk_since = self.last_progress = now
+
+    def send(self, now: float) -> bool:
+        """Sends as much of the current chunk as the socket accepts. Returns whether all of it is sent. Raises
+        OSError.
+        """
+        while self.unsent:
+            try:
+                if hasattr(self.socket, "sendmsg"):
+                    sent = self.socket.sendmsg(self.unsent)
+                # Sockets on Windows have no `sendmsg`.
+                else:
+                    sent = self.socket.send(self.unsent[0])
+            except BlockingIOError:
+                return False
+            self.unsent = _skip(self.unsent, sent)
+            self.last_progress = now
+        self.chunk = b""
+        return True
+
+    def clear(self) -> None:
+        """Discards the unsent bytes of the stream, to free their memory."""
+        self.chunk, self.unsent = b"", []
+
+
+def _skip(chunks: list[bytes | memoryview], count: int) -> list[bytes | memoryview]:
+    """Returns the list of buffers without its first `count` bytes."""
+    for index, chunk in enumerate(chunks):
+        if count < len(chunk):
+            return [memoryview(chunk)[count:], *chunks[index + 1 :]]
+        count -= len(chunk)
+    return []
+
+
+class StreamMessages(NamedTuple):
+    """The texts, supplied by the application, that a `Streamer` uses for errors to clients and for log lines."""
+
+    too_many: str
+    """The error message for a client over the limit on streams, with `{}` as a placeholder for the limit."""
+    read_nothing: str
+    """The warning that a client was disconnected, because it read nothing for too long."""
+    read_slowly: str
+    """The log warning for a slow client that was disconnected because too many bytes waited for all clients together.
+    """
+    failed: str
+    """The log message for a stream that ended because of an unexpected exception."""
+    too_large: str = "the streams take too much memory (limit {} bytes)"
+    """The error message for a client whose watched keys or channels would exceed the memory limit of all streams; `{}`
+    stands for the limit."""
+    evicted: str = "client disconnected, because the send queues are full"
+    """The warning that a client was disconnected, because its unsent events were dropped to free memory."""
+
+
+class Streamer:
+    """Sends all streamed responses of a process on one thread. The public methods are thread-safe."""
+
+    def __init__(self, collect: Callable[[], None], limit: int, timeout: float, messages: StreamMessages) -> None:
+        """Creates a streamer for at most `limit` streams. Clients that read nothing for `timeout` seconds are
+        disconnected.
+
+        The streaming thread calls `collect` to fetch new updates before it asks the streams for their next chunks.
+        `messages` has the texts for errors and log lines.
+        """
+        self._collect = collect
+        self._limit = limit
+        self._timeout = timeout
+        self._messages = messages
+        self._count = 0
+        """The number of open streams, including those that have not been handed to the streaming thread yet."""
+        self._feed_bytes = 0
+        self._max_feed_bytes = max(_MIN_FEEDS_BYTES, limit * _FEED_BYTES)
+        self.backlog = Backlog(self.reschedule)
+        """The send queues of the streams that use one, such as pub/sub subscriptions, under a common memory limit."""
+        self._new: deque[Stream] = deque()
+        self._lock = threading.Lock()
+        self._thread: threading.Thread | None = None
+        self._stopping = False
+        self._streams: dict[Stream, None] = {}
+        self._collect_at = _NEVER
+
+    @property
+    def alive(self) -> bool:
+        """False if the streaming thread has died; True while it runs, before its start, and after `stop`."""
+        return self._thread is None or self._thread.is_alive() or self._stopping
+
+    @property
+    def clients(self) -> int:
+        """The number of clients with an open stream."""
+        return self._count
+
+    def open(
+        self, head: RequestHead, response: Response, feed: Feed, feed_bytes: int = 0, queue: SendQueue | None = None
+    ) -> StreamResponse:
+        """Returns the StreamResponse that an endpoint raises, on a worker thread, to stream a body to its client.
+
+        `feed` produces the body's chunks, and `feed_bytes` is the memory for the keys or channels that it watches. The
+        client is disconnected if its send queue `queue` is evicted. Raises HttpError 503 if there are too many streams,
+        or if their feeds take too much memory.
+        """
+        if head.method != "HEAD":
+            with self._lock:
+                if self._count >= self._limit:
+                    raise HttpError(503, self._messages.too_many.format(self._limit), _RETRY)
+                if self._feed_bytes + feed_bytes > self._max_feed_bytes:
+                    raise HttpError(503, self._messages.too_large.format(self._max_feed_bytes), _RETRY)
+                if self._thread is None:
+                    self._start_thread()
+                self._count += 1
+                self._feed_bytes += feed_bytes
+        return StreamResponse(response, feed, partial(self._add, feed_bytes, queue))
+
+    def wake(self) -> None:
+        """Tells the streaming thread to fetch new key changes or messages for its clients, after a short delay that
+        batches them. Does not block."""
+        self._collect_at = min(self._collect_at, time.monotonic() + _BATCH_SECONDS)
+        self._waker.wake()
+
+    def reschedule(self) -> None:
+        """Wakes the streaming thread to notice a stream's earlier deadline or evicted send queue. Does not block."""
+        self._waker.wake()
+
+    def stop(self) -> None:
+        """Tells the streaming thread to end all streams, and returns without waiting for the thread."""
+        with self._lock:
+            self._stopping = True
+            if self._thread:
+                self._waker.wake()
+
+    def _start_thread(self) -> None:
+        self._waker = Waker()
+        self._selector = selectors.DefaultSelector()
+        self._selector.register(self._waker, EVENT_READ)
+        thread = threading.Thread(target=self._run, name="streams", daemon=True)
+        thread.start()
+        self._thread = thread
+
+    def _add(
+        self, feed_bytes: int, queue: SendQueue | None, connection: ClientConnection, response: StreamResponse
+    ) -> None:
+        """Hands a connection from a worker thread to the streaming thread, or closes it if the streamer is stopping."""
+        with self._lock:
+            if not self._stopping:
+                self._new.append(Stream(connection, response, time.monotonic(), feed_bytes, queue))
+                self._waker.wake()
+                return
+        response.feed.close()
+        connection.server.close_connection(connection)
+
+    def _run(self) -> None:
+        while not self._stopping:
+            try:
+                self._run_once()
+            # An exception from a bug must not end the thread, which serves all streams.
+            except Exception:
+                log.exception("streaming updates failed")
+        self._end_all()
+
+    def _run_once(self) -> None:
+        """Waits for a socket event or the next deadline, and then sends to the streamed responses that are ready."""
+        for key, events in self._selector.select(self._seconds_to_wait(time.monotonic())):
+            stream, now = key.data, time.monotonic()
+            if stream is None:
+                self._handle_wake(now)
+            elif events & EVENT_WRITE:
+                self._send(stream, now)
+            else:
+                self._check_input(stream)
+        now = time.monotonic()
+        if collected := now >= self._collect_at:
+            self._collect_at = _NEVER
+            if self._streams:
+                self._collect()
+        for stream in [*self._streams]:
+            if stream.queue and stream.queue.is_evicted:
+                log.warning(self._messages.evicted)
+                self._disconnect(stream)
+            elif not stream.unsent:
+                if collected or now >= stream.feed.deadline:
+                    self._send(stream, now)
+            elif now >= stream.last_progress + self._timeout:
+                log.warning(self._messages.read_nothing, extra={"seconds": self._timeout})
+                self._disconnect(stream)
+
+    def _seconds_to_wait(self, now: float) -> float | None:
+        deadlines = (
+            stream.last_progress + self._timeout if stream.unsent else stream.feed.deadline for stream in self._streams
+        )
+        deadline = min(self._collect_at, min(deadlines, default=_NEVER))
+        return None if deadline == _NEVER else max(0.0, deadline - now)
+
+    def _handle_wake(self, now: float) -> None:
+        """Handles a wake-up of the streaming thread: starts the streams that worker threads have handed over."""
+        self._waker.clear()
+        if not self._new:
+            return
+        self._collect()
+        while self._new:
+            stream = self._new.popleft()
+            self._streams[stream] = None
+            self._send(stream, now)
+
+    def _send(self, stream: Stream, now: float) -> None:
+        """Sends a stream's chunks until it has no more or the socket is full. `now` is in monotonic seconds."""
+        if stream not in self._streams:
+            # The client was disconnected after the selector had reported its socket as ready.
+            return
+        try:
+            while stream.send(now):
+                if stream.feed.ended:
+                    self._remove(stream)
+                    stream.connection.server.serve_in_thread(stream.connection)
+                    return
+                chunk = stream.feed.next_chunk(now)
+                if not chunk:
+                    break
+                if stream.feed.ended:
+                    # Stop counting this stream towards the limit on open streams before the client sees its end,
+                    # because the client may open a new stream at once.
+                    self._uncount(stream)
+                stream.set_chunk(chunk, now)
+            self._register(stream)
+        except OSError:
+            self._disconnect(stream)
+        except Exception:
+            log.exception(self._messages.failed)
+            self._disconnect(stream)
+        if stream.unsent:
+            self._limit_backlog(stream)
+
+    def _limit_backlog(self, newest: Stream) -> None:
+        """Disconnects the slowest clients, until the partly sent chunks of all streams fit into `MAX_BACKLOG_BYTES`.
+
+        A chunk that several streams share counts once. Streams that send the same chunk as `newest` are spared, because
+        that chunk alone may exceed the limit.
+        """
+        while True:
+            waiting = [stream for stream in self._streams if stream.unsent]
+            if sum({id(stream.chunk): len(stream.chunk) for stream in waiting}.values()) <= MAX_BACKLOG_BYTES:
+                return
+            others = [stream for stream in waiting if stream.chunk is not newest.chunk]
+            if not others:
+                return
+            log.warning(self._messages.read_slowly)
+            self._disconnect(min(others, key=lambda stream: stream.chunk_since))
+
+    def _check_input(self, stream: Stream) -> None:
+        """Handles a readable socket: drops the stream if the client has disconnected, or notes a pipelined request."""
+        if self._stopping or stream not in self._streams:
+            # At shutdown, the server closes the socket's read side. That is no disconnect: the client still gets the
+            # end of its stream.
+            return
+        try:
+            stream.has_input = bool(stream.socket.recv(1, socket.MSG_PEEK))
+        except BlockingIOError:
+            return
+        except OSError:
+            stream.has_input = False
+        if stream.has_input:
+            self._register(stream)
+        else:
+            self._disconnect(stream)
+
+    def _register(self, stream: Stream) -> None:
+        """Updates a stream's selector registration: readable to detect a disconnect, writable while bytes are
+        unsent.
+        """
+        events = (0 if stream.has_input else EVENT_READ) | (EVENT_WRITE if stream.unsent else 0)
+        if events == stream.events:
+            return
+        if not events:
+            self._selector.unregister(stream.socket)
+        elif stream.events:
+            self._selector.modify(stream.socket, events, stream)
+        else:
+            self._selector.register(stream.socket, events, stream)
+        stream.events = events
+
+    def _disconnect(self, stream: Stream) -> None:
+        self._remove(stream)
+        stream.connection.server.close_connection(stream.connection)
+
+    def _remove(self, stream: Stream) -> None:
+        if stream.events:
+            self._selector.unregister(stream.socket)
+        self._streams.pop(stream, None)
+        stream.clear()
+        stream.feed.close()
+        self._uncount(stream)
+
+    def _uncount(self, stream: Stream) -> None:
+        if stream.counted:
+            stream.counted = False
+            with self._lock:
+                self._count -= 1
+                self._feed_bytes -= stream.feed_bytes
+
+    def _end_all(self) -> None:
+        """Sends the last key changes or messages at shutdown, and then ends and disconnects every stream."""
+        self._collect()
+        for stream in [*self._streams]:
+            if not stream.unsent:
+                self._send(stream, time.monotonic())
+        for stream in [*self._streams, *self._new]:
+            try:
+                if stream.send(0.0) and stream.chunked and not stream.feed.ended:
+                    stream.socket.send(_LAST_CHUNK)
+            except OSError:
+                pass
+            self._disconnect(stream)
+        self._selector.close()
+        self._waker.close()

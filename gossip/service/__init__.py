@@ -1,1 +1,0 @@
-"""The keyspace, and the other services that the HTTP, Redis and memcached front ends share."""

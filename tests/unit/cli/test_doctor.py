@@ -1,0 +1,191 @@
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gossip.address import Address
+from gossip.cli.doctor import warning, wrong
+from gossip.cli.doctor.peers import check_reply
+from gossip.cli.doctor.reports import check_agreement, check_memory, check_refusals, check_releases
+from gossip.cli.doctor.run import check_scripts, check_waits
+from gossip.settings import load_settings
+from gossip.sync.peer_client import Reply
+from gossip.sync.wire.messages import Message, NodeMeta
+from tests.support.commands import doctor
+from tests.unit.test_node import running
+
+
+def reply(cluster: str = "mine", offset: float = 0.0, max_value_bytes: int = 2**20, leaving: bool = False) -> Reply:
+    return Reply(Message(NodeMeta(cluster, 1, 0, 0, 0, max_value_bytes, leaving)), 0.0042, round(offset * 1_000_000))
+
+
+@pytest.mark.parametrize(
+    ("answer", "finding"),
+    [
+        (reply(offset=-0.0003), "ok: a node of this cluster; it answers in 4.2 ms, and its clock differs by 0.3 ms"),
+        (reply(leaving=True), "ok: a node that is stopping; it answers in 4.2 ms, and its clock differs by 0.0 ms"),
+        (reply(cluster="theirs"), "wrong: belongs to the cluster 'theirs': to keep the maps apart, "
+            "give each application its own Service or "
+ "PEERS; to share one, use the same CLUSTER_NAME"),
+        (reply(offset=1), "ok: a node of this cluster; it answers in 4.2 ms, and its clock differs by 1000.0 ms"),
+        (reply(offset=-60), "warning: its clock is 60.0 s behind this machine's, so values expire at different "
+         "times: sync both clocks, for example with NTP"),
+        (reply(offset=-3600.5), "wrong: its clock is 3,600.5 s behind this machine's, more than MAX_CLOCK_SKEW: it "
+         "refuses this node's writes; sync both clocks, for example with NTP"),
+        (reply(max_value_bytes=10), "warning: accepts values of up to 10 bytes, and this node of up to 1,048,576: "
+         "set the same MAX_VALUE_BYTES on all nodes"),
+    ],
+)  # fmt: skip
+def test_reply_is_compared_with_the_settings(answer: Reply, finding: str) -> None:
+    level, subject, text = check_reply("a peer", answer, load_settings({}, {"CLUSTER_NAME": "mine"}))
+    assert (subject, f"{level}: {text}") == ("a peer", finding)
+
+
+def report(*differing: tuple[str, float], leaving: bool = False) -> dict[str, Any]:
+    """Returns a `/peers` report with one peer that is in sync, and one peer for each (address, seconds out of sync)."""
+    same = {"address": None, "origin": "0f", "agrees": True, "agreesSinceSecs": 100.0, "leaving": False}
+    others = [{**same, "origin": id, "agrees": False, "agreesSinceSecs": s, "leaving": leaving} for id, s in differing]
+    return {"agreeing": 1, "peers": [same, *others], "notHeard": ["10.0.0.9:46747"]}
+
+
+NO_PEERS: dict[str, Any] = {"agreeing": 0, "peers": [], "notHeard": []}
+
+
+@pytest.mark.parametrize(
+    ("peers", "level", "text"),
+    [
+        (report(("a0", 9.0)), "ok",
+         "is in sync with 1 of 2 peers; the others differ for a moment, which is normal during writes"),
+        (report(("a0", 11.0), ("b1", 2.0), ("c2", 70.2)), "warning",
+         "differs from 2 of 4 peers, for up to 70 s (a0, c2): there are writes all the time, or the logs of "
+         "these nodes say why"),
+        (report(("a0", 99.0), leaving=True), "ok", "is in sync with 1 of 1 peers"),
+        ({**NO_PEERS, "notHeard": ["10.0.0.9:46747", "10.0.0.10:46747"]}, "warning",
+         "reaches none of the 2 peers that it knows: see the lines about them below"),
+        (NO_PEERS, "ok", "has no peers to sync with"),
+    ],
+    ids=["differs briefly", "differs for long", "differing peer is stopping", "no peer heard", "no peers"],
+)  # fmt: skip
+def test_agreement_with_peers(peers: dict[str, Any], level: str, text: str) -> None:
+    assert check_agreement(peers) == (level, "sync", f"the node here {text}")
+
+
+def test_nearly_full_memory_is_a_warning() -> None:
+    assert [*check_memory({"bytes": "89000", "entries": "1400"}, 100_000)] == []
+    advice = "delete keys, or raise MAX_STORE_BYTES (100000) on all nodes"
+    assert [*check_memory({"bytes": "91000", "entries": "1562"}, 100_000)] == [
+        ("warning", "store", f"values that can't be evicted take 91% of the limit for bytes: {advice}"),
+        ("warning", "store", f"values that can't be evicted take 100% of the limit for entries: {advice}"),
+    ]
+
+
+def test_full_cache_is_no_warning() -> None:
+    stats = {"bytes": "99000", "cacheBytes": "8000", "tombstoneBytes": "2000", "entries": "1562", "cacheEntries": "200"}
+    assert [*check_memory(stats, 100_000)] == []
+
+
+def test_running_peers_of_older_releases_are_a_warning() -> None:
+    peers = report(("a0", 1.0), ("b1", 1.0))
+    assert [*check_releases(peers)] == []
+    peers["peers"][1] |= {"older": True, "name": "shop-1", "version": "0.5.0"}
+    peers["peers"][2] |= {"older": True, "leaving": True}
+    assert [*map(str, check_releases(peers))] == [
+        "warning  releases: older releases run at 1 of 3 peers (shop-1 has 0.5.0). Nodes before 0.6 take no part in "
+        "reserving keys, so a conditional write such as SET NX may have two winners: update all pods"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("environ", "has_lupa", "start"),
+    [
+        ({}, True, "ok       scripts: the Redis port runs Lua scripts"),
+        ({}, False, "warning  scripts: scripts need"),
+        ({"REDIS_SCRIPTS": "off"}, True, "ok       scripts: scripts are turned off; set REDIS_SCRIPTS=on"),
+        ({"CLIENT_HOST": "::"}, True, "warning  scripts: scripts are off, because this port is open beyond localhost"),
+    ],
+)
+def test_doctor_says_whether_the_redis_port_runs_scripts(environ, has_lupa, start, monkeypatch) -> None:
+    monkeypatch.setattr("gossip.settings.find_spec", lambda name: has_lupa)  # the quick tests run without lupa, too
+    (finding,) = check_scripts(load_settings({}, {"REDIS_PORT": "6379", **environ}))
+    assert str(finding).startswith(start)
+    assert [*check_scripts(load_settings({}, environ))] == []
+
+
+def test_finding_is_one_printable_line() -> None:
+    assert str(warning("names", "one\ntwo")) == "warning  names: one two"
+    assert str(wrong("peer", "\x1b[2J\x07")) == "wrong    peer: ?[2J?"
+
+
+@pytest.mark.parametrize(
+    ("flag", "variable", "value"),
+    [
+        ("--redis-port=0", "REDIS_PASSWORD", "sesame"),
+        ("--redis-port=0", "REDIS_PASSWORD_FILE", "/run/secrets/sesame"),
+        ("--redis-port=0", "VALKEY_PASSWORD", "sesame"),
+        ("--redis-port=0", "REDIS_ARGS", "--save 60 1 --requirepass sesame"),
+        ("--memcached-port=0", "MEMCACHED_PASSWORD", "sesame"),
+    ],
+)
+def test_ignored_password_is_a_warning(flag: str, variable: str, value: str) -> None:
+    report = doctor(flag, **{variable: value})
+    assert report.status == 0
+    assert report.about("settings")[1:] == [
+        f"warning settings: the password in {variable} is ignored, so clients need none: put the password into a "
+        "file, and set CLIENT_TOKEN_FILE to its path"
+    ]
+    assert "sesame" not in "".join(report.lines)
+
+
+def test_password_is_no_warning_if_its_port_is_closed_or_needs_a_token(tmp_path: Path) -> None:
+    (tmp_path / "tokens").write_text("sesame\n")
+    reports = [
+        doctor("--memcached-port=0", REDIS_PASSWORD="sesame"),
+        doctor("--redis-port=0", REDIS_PASSWORD="", REDIS_ARGS="--save 60 1"),
+        doctor("--redis-port=0", f"--client-token-file={tmp_path}/tokens", REDIS_PASSWORD="sesame"),
+    ]
+    assert [report.about("settings")[1:] for report in reports] == [[], [], []]
+
+
+def test_failed_commands_and_unacked_writes_of_a_running_node_are_warnings() -> None:
+    with running() as node:
+        flags = f"--client-port={node.servers['clients'][0].port}", f"--peer-port={node.servers['peers'][0].port}"
+        before = doctor(*flags)
+        for protocol, command in (("redis", "hset"), ("redis", "eval"), ("redis", "hset"), ("memcached", "unknown")):
+            node.metrics.refused_commands.add(protocol, command)
+        node.metrics.unacked_writes.add("redis")
+        node.metrics.atomic_commands.add("ok", 7)
+        node.metrics.atomic_commands.add("no_majority", 2)
+        report = doctor(*flags)
+    assert report.about("commands") == [
+        "warning commands: the node here has refused commands since it started: redis hset (2), memcached unknown (1), "
+        "redis eval (1). Client libraries may swallow the error, so a lock or a rate limit may not work: see "
+        "docs/runbook.md#gossipcarcommandsrefused"
+    ]
+    assert report.about("acks") == [
+        "warning acks: the node here has answered 1 write with too few acks since it started, so other pods may have "
+        "returned old values: if the number grows while no pod starts or stops, check the peers and the network"
+    ]
+    assert report.about("atomic") == [
+        "warning atomic: 2 of 9 atomic commands have failed since the node here started, because the node could not "
+        "reach a majority of the pods: check the peers and the network"
+    ]
+    assert report.status == 0
+    assert before.about("commands") == before.about("acks") == before.about("atomic") == []
+
+
+def test_node_of_an_earlier_release_reports_no_refusals() -> None:
+    assert [*check_refusals({"bytes": "0", "entries": "0"})] == []
+
+
+@pytest.mark.parametrize(
+    ("environ", "pods", "subjects"),
+    [
+        ({"REDIS_PORT": "6379"}, 64, []),
+        ({"REDIS_PORT": "6379", "MEMCACHED_PORT": "11211"}, 65, ["REDIS_WAIT"]),
+        ({"REDIS_PORT": "6379", "REDIS_WAIT": "2"}, 65, []),
+        ({"MEMCACHED_PORT": "11211", "MEMCACHED_WAIT": "all"}, 65, ["MEMCACHED_WAIT"]),
+    ],
+)
+def test_waiting_for_all_of_many_pods_is_a_warning(environ: dict[str, str], pods: int, subjects: list[str]) -> None:
+    addresses = [Address(f"{prefix}{pod + 1}", 46747) for pod in range(pods) for prefix in ("10.0.0.", "fd00::")]
+    assert [finding.subject for finding in check_waits(load_settings({}, environ), addresses)] == subjects

@@ -1,0 +1,329 @@
+"""The rules of the keyspace hold over HTTP, Redis and memcached, alone and with peers, for plain and atomic commands.
+
+A rule about acks or about two replicas runs only with peers. Nothing stands in for the atomic commands' protocol.
+"""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor, wait
+
+import pytest
+
+from gossip.atomic.messages import Step
+from gossip.clock import MICROS
+from gossip.keyspace import atomic
+from gossip.store.attributes import encode_attributes
+from gossip.store.table import StoreLimits
+from gossip.sync import bootstrap
+from tests.support.fakes import NOON
+from tests.support.resp import encode
+from tests.unit.keyspace.cluster import Cluster
+from tests.unit.keyspace.protocols import FULL, INVALID, LOADING, MISSING, NO_MAJORITY, OK, PROTOCOLS, client_of
+from tests.unit.memcached.serving import Memcached
+from tests.unit.redis.serving import Redis
+
+pytestmark = pytest.mark.parametrize("protocol", PROTOCOLS)
+alone_and_with_peers = pytest.mark.parametrize("size", [1, 3], ids=["alone", "with peers"])
+plain_and_atomic = pytest.mark.parametrize("is_atomic", [False, True], ids=["plain", "atomic"])
+
+WRITES = {
+    "set": lambda client: client.set(b"k", b"2"),
+    "set with a TTL": lambda client: client.set(b"k", b"2", ttl=60),
+    "longer TTL": lambda client: client.expire(b"k", 900),
+    "shorter TTL": lambda client: client.expire(b"k", 60),
+    "increment": lambda client: client.increment(b"k"),
+    "delete": lambda client: client.delete(b"k"),
+    "flush": lambda client: client.flush(b"k"),
+}
+ATOMIC_WRITES = ("set", "set with a TTL", "increment", "delete")
+"""The writes that have an atomic form in every protocol."""
+
+CACHED = encode_attributes(NOON + 600 * MICROS, flags=0)
+"""The attributes of a value that SETEX has stored."""
+
+
+def cluster_with_value(size: int = 3) -> Cluster:
+    cluster = Cluster(size)
+    cluster.write(b"k", b"1", CACHED)
+    return cluster
+
+
+# Acks
+
+
+@pytest.mark.parametrize("write", WRITES)
+def test_plain_write_waits_once_for_peers(protocol: str, write: str) -> None:
+    cluster = cluster_with_value()
+    with client_of(protocol, cluster.first, wait="all") as client:
+        assert WRITES[write](client) == OK
+    ((keys, wanted, seconds),) = cluster.first.waits
+    assert (wanted, seconds, cluster.reservations) == ("all", 1.0, 0)
+    is_flush_without_tombstones = (protocol, write) == ("memcached", "flush")
+    assert keys[:1] == [b"\0!" if is_flush_without_tombstones else b"k"]  # the announcement of the flush, or the key
+
+
+@alone_and_with_peers
+@plain_and_atomic
+@pytest.mark.parametrize("write", ATOMIC_WRITES)
+def test_acked_write_is_at_every_node(protocol: str, size: int, is_atomic: bool, write: str) -> None:
+    cluster = cluster_with_value(size)
+    with client_of(protocol, cluster.first, "all", is_atomic) as client:
+        assert WRITES[write](client) == OK
+    assert cluster.values(b"k") == [None if write == "delete" else b"2"] * size
+    if is_atomic:
+        assert cluster.reservations == (1 if size > 1 else 0)
+
+
+def test_increment_sends_the_shard_that_it_has_changed(protocol: str) -> None:
+    cluster = cluster_with_value()
+    with client_of(protocol, cluster.first, wait="all") as client:
+        client.increment(b"k")
+    assert cluster.first.waits == [([b"k", b"\0+0000000000000001:k"], "all", 1.0)]
+
+
+@alone_and_with_peers
+@plain_and_atomic
+def test_reads_and_writes_that_change_nothing_do_not_wait(protocol: str, size: int, is_atomic: bool) -> None:
+    cluster = cluster_with_value(size)
+    with client_of(protocol, cluster.first, "all", is_atomic) as client:
+        assert (client.get(b"k"), client.delete(b"absent"), client.expire(b"absent", 60)) == (b"1", MISSING, MISSING)
+    assert cluster.first.waits == []
+
+
+@pytest.mark.parametrize("write", WRITES)
+def test_plain_write_without_a_majority_is_no_success(protocol: str, write: str) -> None:
+    cluster = cluster_with_value()
+    cluster.is_lost = lambda node_id, step: True
+    with client_of(protocol, cluster.first, wait="majority") as client:
+        assert WRITES[write](client) == NO_MAJORITY
+    assert cluster.first.services.metrics.unacked_writes.totals[protocol] == 1
+
+
+@pytest.mark.parametrize("lost_step", [Step.RESERVE, Step.RELEASE])
+@pytest.mark.parametrize("write", ATOMIC_WRITES)
+def test_atomic_write_without_a_majority_is_no_success(protocol: str, write: str, lost_step: Step, monkeypatch) -> None:
+    if lost_step is Step.RESERVE:
+        monkeypatch.setattr(atomic, "RESERVE_SECONDS", 0.1)
+    cluster = cluster_with_value()
+    cluster.is_lost = lambda node_id, step: step is lost_step
+    with client_of(protocol, cluster.first, "majority", is_atomic=True) as client:
+        assert WRITES[write](client) == NO_MAJORITY
+    assert cluster.values(b"k")[1:] == [b"1", b"1"]
+
+
+@pytest.mark.parametrize(("wanted", "is_atomic"), [("all", False), ("2", False), ("all", True)])
+def test_other_missed_waits_are_counted(protocol: str, wanted: str, is_atomic: bool) -> None:
+    cluster = cluster_with_value()
+    cluster.is_lost = lambda node_id, step: node_id == 3
+    with client_of(protocol, cluster.first, wanted, is_atomic) as client:
+        assert client.set(b"k", b"2") == (NO_MAJORITY if protocol == "http" else OK), "HTTP has 202 for any wait"
+    assert cluster.values(b"k") == [b"2", b"2", b"1"]
+    assert cluster.first.services.metrics.unacked_writes.totals[protocol] == 1
+
+
+# The bootstrap
+
+
+@plain_and_atomic
+def test_only_overwrites_run_before_the_bootstrap(protocol: str, is_atomic: bool, monkeypatch) -> None:
+    monkeypatch.setattr(bootstrap, "REQUEST_SECONDS", 0.01)
+    cluster = Cluster(3, is_bootstrapped=False)
+    with client_of(protocol, cluster.first, "all", is_atomic) as client:
+        outcomes = client.set(b"k", b"1"), client.increment(b"k"), client.expire(b"k", 60)
+        assert outcomes == (LOADING if is_atomic else OK, LOADING, LOADING)
+        cluster.bootstrap()
+        assert (client.set(b"k", b"1"), client.increment(b"k"), client.get(b"k")) == (OK, OK, b"2")
+
+
+# Keys, expiry and eviction
+
+
+@alone_and_with_peers
+@pytest.mark.parametrize("read", ["get", "get_many"])
+def test_value_that_is_read_is_not_evicted(protocol: str, size: int, read: str) -> None:
+    api = Cluster(size, StoreLimits(store_bytes=100_000)).first
+    api.store.write(b"session", b"user", CACHED)
+    api.store.write(b"unread", b"user", CACHED)
+    with client_of(protocol, api) as client:
+        for number in range(400):
+            api.wall.now += 100_000
+            api.store.write(b"page%d" % number, bytes(1000), CACHED)
+            getattr(client, read)(b"session")
+            api.store.cache.promote_read_entries()
+        assert (client.get(b"session"), client.get(b"unread")) == (b"user", None)
+
+
+@alone_and_with_peers
+@plain_and_atomic
+@pytest.mark.parametrize("key", [b"cl\xe9", b"\0a"])
+def test_invalid_key_is_not_written(protocol: str, size: int, is_atomic: bool, key: bytes) -> None:
+    cluster = Cluster(size)
+    with client_of(protocol, cluster.first, "all", is_atomic) as client:
+        assert (client.set(key, b"1"), client.get(key)) == (INVALID, None)
+    assert [node.values() for node in cluster.nodes] == [{}] * size
+
+
+@alone_and_with_peers
+@plain_and_atomic
+def test_internal_entries_are_out_of_reach(protocol: str, size: int, is_atomic: bool) -> None:
+    api = Cluster(size).first
+    api.store.add(b"hits", 5)
+    (shard,) = api.values()
+    with client_of(protocol, api, "all", is_atomic) as client:
+        assert (client.get(shard), client.get_many(shard, shard)) == (None, [])
+        assert {client.delete(shard), client.expire(shard, 1)} <= {MISSING, INVALID}
+        assert client.get(b"hits") == b"5"
+
+
+@alone_and_with_peers
+@plain_and_atomic
+def test_expired_value_is_absent_for_every_operation(protocol: str, size: int, is_atomic: bool) -> None:
+    cluster = Cluster(size)
+    with client_of(protocol, cluster.first, "all", is_atomic) as client:
+        client.set(b"n", b"100", ttl=1)
+        cluster.advance(1_050_000)  # the TTL has passed, but no expiry sweep has run
+        assert (client.get(b"n"), client.get_many(b"n", b"n")) == (None, [])
+        assert (client.expire(b"n", 60), client.delete(b"n")) == (MISSING, MISSING)
+        client.increment(b"n")
+        assert client.get(b"n") == (None if protocol == "memcached" else b"1"), "memcached's incr creates no key"
+
+
+# A full map
+
+
+@alone_and_with_peers
+@plain_and_atomic
+def test_refused_write_changes_nothing(protocol: str, size: int, is_atomic: bool) -> None:
+    cluster = Cluster(size, StoreLimits(store_bytes=1000))
+    cluster.write(b"flag", bytes(900))
+    with client_of(protocol, cluster.first, "all", is_atomic) as client:
+        assert client.set(b"k", bytes(200)) == FULL
+    assert [node.values() for node in cluster.nodes] == [{b"flag": bytes(900)}] * size
+
+
+LARGE = "x" * 3000
+GROWING_COMMANDS = {
+    "http": [("PUT", "/map/new", LARGE), ("POST", "/map", f'{{"new": {{"value": "{LARGE}"}}}}')],
+    "redis": [
+        *(f"{start} {LARGE}" for start in ("SET new", "MSET new", "SETNX new", "GETSET new", "APPEND string")),
+        *(f"{start} {LARGE}" for start in ("HSET new f", "HSETNX new f", "SADD new", "SETRANGE string 3000")),
+        *("COPY string new", "SUNIONSTORE new set", f"RENAME string {LARGE}", f"MULTI,HSET new f {LARGE},EXEC"),
+    ],
+    "memcached": [f"{start} 0 0 3000\r\n{LARGE}\r\n" for start in ("set new", "add new", "append string")],
+}
+
+
+@alone_and_with_peers
+@pytest.mark.parametrize("wanted", ["0", "all"])
+def test_full_map_refuses_each_command_that_would_grow_it(protocol: str, size: int, wanted: str) -> None:
+    cluster = Cluster(size, StoreLimits(store_bytes=8000))
+    api = cluster.first
+    with Redis(api=api, wait=wanted) as redis, Memcached(api=api, wait=wanted) as memcached:
+        assert redis.talk(encode("SET", "string", LARGE), encode("SADD", "set", LARGE)) == b"+OK\r\n:1\r\n"
+        before = api.values()
+
+        def is_refused(command) -> bool:
+            if protocol == "http":
+                method, path, body = command
+                return api.request(method, f"{path}?wait={wanted}", body.encode(), If_None_Match="*").status == 507
+            if protocol == "redis":
+                return b"-OOM " in redis.talk(*(encode(*part.split()) for part in command.split(",")))
+            return memcached.talk(command.encode()).startswith(b"SERVER_ERROR out of memory")
+
+        assert [str(command)[:20] for command in GROWING_COMMANDS[protocol] if not is_refused(command)] == []
+    assert api.values() == before
+
+
+# Concurrent clients
+
+
+@plain_and_atomic
+@pytest.mark.parametrize("old_ttl", [0, 30, 60, 600])
+@pytest.mark.parametrize(("other_write", "result"), [("delete", None), ("set", b"2"), ("increment", b"8")])
+def test_ttl_change_undoes_no_write_of_another_node(
+    protocol: str, is_atomic: bool, old_ttl: int, other_write: str, result
+) -> None:
+    cluster = Cluster(2)
+    one, other = cluster.nodes
+    with client_of(protocol, one, "all", is_atomic) as here, client_of(protocol, other) as there:
+        here.set(b"k", b"7", ttl=old_ttl)
+        cluster.is_lost = lambda node_id, step: True
+        assert WRITES[other_write](there) == OK
+        one.wall.now += 1000
+        assert here.expire(b"k", 60) == (NO_MAJORITY if protocol == "http" else OK), "HTTP has 202 for any wait"
+        for _ in range(2):
+            one.store.merge([*other.store.items()])
+            other.store.merge([*one.store.items()])
+        assert (here.get(b"k"), there.get(b"k")) == (result, result)
+
+
+@alone_and_with_peers
+@pytest.mark.parametrize(
+    ("write", "value", "seconds_to_live"), [("increment", b"101", 600), ("shorter TTL", b"100", 60)]
+)
+def test_atomic_command_undoes_no_acked_increment_or_ttl_change(
+    protocol: str, size: int, write: str, value: bytes, seconds_to_live: int
+) -> None:
+    cluster, changes = cluster_with_value(size), []
+    with client_of(protocol, cluster.last, wait="all") as client, ThreadPoolExecutor() as pool:
+
+        def overwrite(draft) -> None:
+            if not changes:
+                changes.append(pool.submit(WRITES[write], client))
+                wait(changes, timeout=0.1)  # gives a change that fails to wait for this command the time to run
+            draft.put(b"k", b"100", CACHED)
+
+        cluster.first.atomic.run([b"k"], overwrite, wait="all")
+        assert changes[0].result() == OK
+    cluster.advance((seconds_to_live - 1) * MICROS)
+    assert cluster.values(b"k") == [value] * size
+    cluster.advance(2 * MICROS)
+    assert cluster.values(b"k") == [None] * size
+
+
+@alone_and_with_peers
+def test_takes_collect_each_acked_increment_once(protocol: str, size: int) -> None:
+    cluster = Cluster(size)
+    cluster.write(b"n", b"0")
+    with (
+        client_of(protocol, cluster.first, wait="all") as taker,
+        client_of(protocol, cluster.last, wait="all") as adder,
+        ThreadPoolExecutor() as pool,
+    ):
+        adding, taken = pool.submit(lambda: {adder.increment(b"n") for _ in range(100)}), 0
+        while not adding.done():
+            taken += taker.take(b"n")
+        assert (adding.result(), taken + taker.take(b"n")) == ({OK}, 100)
+
+
+@alone_and_with_peers
+@plain_and_atomic
+@pytest.mark.parametrize("count", [2, 101, 3000])
+def test_no_reader_sees_half_of_a_write_of_many_keys(protocol: str, size: int, is_atomic: bool, count: int) -> None:
+    api, is_over = Cluster(size).first, threading.Event()
+    keys = [b"k%d" % number for number in range(count)]
+
+    def write_all(value: int) -> None:
+        items = dict.fromkeys(keys, (b"%d" % value, b""))
+        if is_atomic:
+            api.atomic.run(keys, lambda draft: draft.put_all(items), wait="all")
+        else:
+            api.keyspace.put_all(items)
+
+    def keep_writing() -> None:
+        value = 0
+        while not is_over.wait(0.0002):
+            write_all(value := value + 1)
+
+    write_all(0)
+    seen: set[int] = set()
+    with client_of(protocol, api) as client, ThreadPoolExecutor() as pool:
+        writing = pool.submit(keep_writing)
+        try:
+            while len(seen) < (3 if is_atomic and count == 3000 else 10) and not writing.done():
+                first, last = client.get_many(keys[0], keys[-1])
+                assert first == last
+                assert int(client.get(keys[0])) <= int(client.get(keys[-1]))
+                seen.add(int(first))
+        finally:
+            is_over.set()
+        writing.result()

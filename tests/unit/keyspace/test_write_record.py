@@ -1,0 +1,90 @@
+"""The record of a client's writes, and what WAIT reports from it."""
+
+from gossip.keyspace.write_record import WriteRecord
+from gossip.sync.acks import Acks, PendingWrite
+from tests.support.fakes import make_store
+
+
+class Cluster:
+    """A node with two peers, of which `acks` accept writes."""
+
+    def __init__(self, acks: int = 2) -> None:
+        self.acks = acks
+        self.sent: list[list[bytes]] = []
+        self.misses = 0
+        self.store = make_store()
+        self.record = WriteRecord(self.store, self._replicate, lambda: 2)
+
+    def _replicate(self, write: PendingWrite) -> None:
+        self.sent.append(sorted(write.keys))
+        is_enough = self.acks >= (2 if write.wanted == "all" else int(write.wanted))
+        self.misses += not is_enough
+        write.acked_by = range(self.acks)
+        write.finish(is_enough)
+
+    def write(self, *keys: bytes) -> None:
+        for key in keys:
+            self.store.put(key, b"1")
+        self.record.add(keys)
+
+
+MANY = [b"k%05d" % number for number in range(5000)]
+
+
+def test_large_write_is_sent_in_batches() -> None:
+    cluster = Cluster()
+    cluster.write(*MANY)
+    assert cluster.record.replicate("all", 1.0) == Acks(2, True)
+    assert [len(batch) for batch in cluster.sent] == [2000, 2000, 1000]
+
+
+def test_large_write_reaches_the_healthy_peer_and_waits_for_a_hung_one_only_once() -> None:
+    cluster = Cluster(acks=1)
+    cluster.write(*MANY)
+    assert cluster.record.replicate("all", 1.0) == Acks(1, False)
+    assert ([len(batch) for batch in cluster.sent], cluster.misses) == ([2000, 2000, 1000], 1)
+
+
+def test_wait_sends_only_what_some_peer_has_not_acked() -> None:
+    cluster = Cluster()
+    cluster.write(b"acked")
+    cluster.record.replicate("all", 1.0)
+    cluster.acks = 1
+    cluster.write(b"missed")
+    cluster.record.replicate("all", 1.0)
+    assert cluster.record.replicate_all(2, 1.0) == 1
+    cluster.acks = 2
+    assert cluster.record.replicate_all(2, 1.0) == 2
+    assert cluster.record.replicate_all(2, 1.0) == 2
+    assert cluster.sent[2:] == [[b"missed"], [b"missed"], []]
+
+
+def test_wait_sends_what_has_changed_since_the_last_wait_after_more_writes_than_the_record_lists() -> None:
+    cluster = Cluster()
+    cluster.store.put(b"other", b"1")
+    cluster.write(b"renewed")
+    assert cluster.record.replicate_all(2, 1.0) == 2
+    cluster.write(*MANY[:500])
+    cluster.store.set_expiry(b"renewed", cluster.store.clock.wall() + 60_000_000)
+    cluster.record.add([b"renewed"])
+    cluster.record.mark_unacked()
+    assert [cluster.record.replicate_all(2, 1.0) for _ in range(2)] == [2, 2]
+    assert cluster.sent[1:] == [[*MANY[:500], b"renewed"], []]
+
+
+def test_wait_does_not_count_a_peer_that_lacks_an_earlier_write() -> None:
+    cluster = Cluster(acks=1)
+    cluster.write(b"first")
+    assert cluster.record.replicate_all(1, 1.0) == 1
+    cluster.acks = 2
+    cluster.write(b"second")
+    assert cluster.record.replicate_all(1, 1.0) == 1
+    assert cluster.record.replicate_all(2, 1.0) == 2
+    assert cluster.sent == [[b"first"], [b"second"], [b"first", b"second"]]
+
+
+def test_wait_counts_the_healthy_peer_although_a_hung_one_uses_up_its_time() -> None:
+    cluster = Cluster(acks=1)
+    cluster.write(*MANY)
+    cluster.record.replicate("all", 1.0)
+    assert cluster.record.replicate_all(2, 0.0) == 1
