@@ -51,7 +51,7 @@ def test_block_has_only_the_settings_that_the_node_cannot_find_out(pasted):
         "CLUSTER_NAME": "shop/shop-peers",
     }
     assert (BLOCK.count("shop"), BLOCK_OBJECTS.count("shop")) == (1, 4)
-    assert '{name: CLIENT_PORT, value: "80"} # change this line if your application listens on port 80' in BLOCK
+    assert '{name: CLIENT_PORT, value: "80"} # change this line, say to 8080, if your application has port 80' in BLOCK
 
 
 def test_block_runs_the_image_that_the_readme_pushes(pasted):
