@@ -97,16 +97,16 @@ class MessageBuilder:
         items = [*islice(self._store.items(subtree), None if is_leaf(subtree) else SMALL_SUBTREE_KEYS + 1)]
         if is_leaf(subtree) or len(items) <= SMALL_SUBTREE_KEYS:
             self._add_key_digest(subtree, items)
-        elif self._reserve(CHILD_HASHES_BYTES):
+        elif self._take_bytes(CHILD_HASHES_BYTES):
             self.message.child_hashes[subtree] = self._store.child_hashes(subtree)
 
     def _add_key_digest(self, subtree: int, items: list[tuple[bytes, Entry]]) -> None:
-        if not self._reserve(KEY_DIGEST_BYTES):
+        if not self._take_bytes(KEY_DIGEST_BYTES):
             return
         candidates = self._rotate(items) if len(items) <= MAX_DIGEST_KEYS else self._rng.sample(items, MAX_DIGEST_KEYS)
         listed: dict[bytes, KeyVersion] = {}
         for key, entry in candidates:
-            if not self._reserve(KEY_VERSION_BYTES + len(key)):
+            if not self._take_bytes(KEY_VERSION_BYTES + len(key)):
                 break
             listed[key] = KeyVersion(entry.stamp, _checksum(key, entry))
         partial = len(listed) < len(items)
@@ -137,16 +137,16 @@ class MessageBuilder:
         if len(entry.value or b"") > self._max_value_bytes:
             self.message.withheld += 1
             return True
-        if not self._reserve(ENTRY_BYTES + entry_size(key, entry)):
+        if not self._take_bytes(ENTRY_BYTES + entry_size(key, entry)):
             return False
         self.message.entries.append((key, entry))
         return True
 
     def _add_want(self, key: bytes) -> None:
-        if self._reserve(WANT_BYTES + len(key)):
+        if self._take_bytes(WANT_BYTES + len(key)):
             self.message.wants.append(key)
 
-    def _reserve(self, size: int) -> bool:
+    def _take_bytes(self, size: int) -> bool:
         """Takes `size` bytes of the message's size limit. If they don't fit, flags the message as truncated and returns
         False.
 
