@@ -10,20 +10,20 @@ import threading
 import time
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 
 from gossip.atomic.errors import KeysBusy
 
 
+@dataclass(eq=False)
 class _Ticket:
     """One command's place in the queues of its keys."""
 
-    def __init__(self, keys: Collection[bytes]) -> None:
-        self.keys = keys
-        self.turn = threading.Lock()
-        """Held until the command is the first in each of its queues. A lock is the cheapest one-time event."""
-        self.turn.acquire()
-        self.blocked_keys = 0
-        """Number of the command's keys for which an earlier command is queued."""
+    keys: Collection[bytes]
+    turn: threading.Lock = field(default_factory=threading.Lock)
+    """Held until the command is the first in each of its queues. A lock is the cheapest one-time event."""
+    blocked_keys: int = 0
+    """Number of the command's keys for which an earlier command is queued."""
 
 
 class LocalQueue:
@@ -45,6 +45,7 @@ class LocalQueue:
         Raises KeysBusy if they have not by `deadline`, in seconds on the monotonic clock.
         """
         ticket = _Ticket(keys)
+        ticket.turn.acquire()
         must_wait = self._join(ticket)
         try:
             if must_wait and not ticket.turn.acquire(timeout=max(0.0, deadline - time.monotonic())):

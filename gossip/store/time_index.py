@@ -14,6 +14,7 @@ Invariants:
 
 from array import array
 from bisect import bisect_left, bisect_right
+from dataclasses import dataclass
 from itertools import compress
 
 from gossip.clock import MICROS, UnixMicros
@@ -26,15 +27,13 @@ MAX_BLOCK_LENGTH = 1_000
 """Maximum number of keys in one block. A longer block is split in two."""
 
 
+@dataclass(slots=True, eq=False)
 class _Block:
     """A block, as parallel lists. `read_times` stays empty until a client's read of a key is noted."""
 
-    __slots__ = ("keys", "read_times", "times")
-
-    def __init__(self, times: "array[int]", keys: list[bytes], read_times: "array[int]") -> None:
-        self.times = times
-        self.keys = keys
-        self.read_times = read_times
+    times: "array[int]"
+    keys: list[bytes]
+    read_times: "array[int]"
 
 
 class TimeIndex:

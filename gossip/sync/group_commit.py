@@ -17,6 +17,7 @@ import math
 import random
 from collections import deque
 from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
 from functools import partial
 
 from gossip.address import Address
@@ -40,22 +41,22 @@ RETRY_SECONDS = 0.05
 log = logging.getLogger("gossipcar.push")
 
 
+@dataclass(eq=False)
 class _Group:
     """Writes that want the same number of acks, and travel in the same messages."""
 
-    def __init__(self, writes: list[PendingWrite], keys: Collection[bytes], messages: list[Message]) -> None:
-        self.writes = writes
-        """The writes in this batch, which is replicated as a unit, whose clients still wait for acks."""
-        self.wanted = writes[0].wanted
-        self.keys = keys
-        self.messages = messages
-        self.acked_by: set[int] = set()
-        """Node IDs of the peers that have stored all entries of this group of writes."""
-        self.missing_acks: dict[Address, int] = {}
-        """For each peer that this group of writes is being sent to: the number of messages not yet acked or failed."""
-        self.incomplete: set[Address] = set()
-        """Peers that have failed or refused one of this batch's messages, while more of its messages to the same peer
-        still await an ack."""
+    writes: list[PendingWrite]
+    """The writes in this batch, which is replicated as a unit, whose clients still wait for acks."""
+    wanted: str
+    keys: Collection[bytes]
+    messages: list[Message]
+    acked_by: set[int] = field(default_factory=set)
+    """Node IDs of the peers that have stored all entries of this group of writes."""
+    missing_acks: dict[Address, int] = field(default_factory=dict)
+    """For each peer that this group of writes is being sent to: the number of messages not yet acked or failed."""
+    incomplete: set[Address] = field(default_factory=set)
+    """Peers that have failed or refused one of this batch's messages, while more of its messages to the same peer still
+    await an ack."""
 
 
 class GroupCommit:
@@ -148,7 +149,7 @@ class GroupCommit:
         messages = [self._encode(queue)]
         while queue:
             messages.append(self._encode(queue))
-        group = _Group(writes, keys, messages)
+        group = _Group(writes, writes[0].wanted, keys, messages)
         for write in writes:
             write.acked_by = group.acked_by
         self._groups[group] = None

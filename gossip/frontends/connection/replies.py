@@ -13,6 +13,7 @@ import math
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from gossip.frontends.connection.memory import Account
@@ -34,20 +35,18 @@ _MAX_LOGGED_BYTES = 200
 access_log = logging.getLogger("gossipcar.access")
 
 
+@dataclass(slots=True, eq=False)
 class Call:
     """The details of one command that the metrics and the access log need. The dispatcher fills them in."""
 
-    __slots__ = ("bytes_sent", "keys", "label", "started", "wants_acks")
-
-    def __init__(self, started: float, label: str = OTHER_METHOD, keys: Sequence[bytes] = ()) -> None:
-        self.started = started
-        """Monotonic time at which the node began to process the command."""
-        self.label = label
-        self.keys = keys
-        self.bytes_sent = 0
-        """Bytes of a long, streamed reply that were sent while the command still ran, for the access log."""
-        self.wants_acks = True
-        """Whether a write waits for acks; False if the client reads no reply, as with memcached's `noreply`."""
+    started: float
+    """Monotonic time at which the node began to process the command."""
+    label: str = OTHER_METHOD
+    keys: Sequence[bytes] = ()
+    bytes_sent: int = 0
+    """Bytes of a long, streamed reply that were sent while the command still ran, for the access log."""
+    wants_acks: bool = True
+    """Whether a write waits for acks; False if the client reads no reply, as with memcached's `noreply`."""
 
 
 class _Held(NamedTuple):

@@ -11,6 +11,7 @@
 import threading
 from collections import deque
 from collections.abc import Callable, Collection, Hashable
+from dataclasses import dataclass, field
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -27,32 +28,30 @@ _EVENT_BYTES, _REFERENCE_BYTES = 140, 9
 """Estimated memory overhead in bytes of one event object, and of one queue's reference to an event."""
 
 
+@dataclass(slots=True, eq=False)
 class _Event:
     """Bytes to stream to clients, such as encoded pub/sub messages. `readers` counts the clients yet to get them."""
 
-    __slots__ = ("content", "number", "readers")
-
-    def __init__(self, content: bytes, number: int) -> None:
-        self.content = content
-        self.number = number
-        self.readers = 0
+    content: bytes
+    number: int
+    readers: int = 0
 
 
+@dataclass(eq=False)
 class SendQueue:
     """The events, such as pub/sub messages, that wait to be sent to one client. Only `Backlog` modifies a queue, under
     its lock."""
 
-    def __init__(self) -> None:
-        self.events: deque[_Event] = deque()
-        self.sending: list[_Event] = []
-        """The events that make up the chunk that is currently being sent to the client."""
-        self.size = 0
-        """Total size in bytes of the events that wait in the queue, without those that are being sent."""
-        self.is_evicted = False
-        """Whether this send queue was dropped because its client reads too slowly. The client must then be disconnected
-        at once, to free the bytes that are being sent to it."""
-        self.last_number = 0
-        """The sequence number of the last event appended to `events`, so that this client gets no message twice."""
+    events: deque[_Event] = field(default_factory=deque)
+    sending: list[_Event] = field(default_factory=list)
+    """The events that make up the chunk that is currently being sent to the client."""
+    size: int = 0
+    """Total size in bytes of the events that wait in the queue, without those that are being sent."""
+    is_evicted: bool = False
+    """Whether this send queue was dropped because its client reads too slowly. The client must then be disconnected at
+    once, to free the bytes that are being sent to it."""
+    last_number: int = 0
+    """The sequence number of the last event appended to `events`, so that this client gets no message twice."""
 
 
 class Backlog:
