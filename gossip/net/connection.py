@@ -6,6 +6,7 @@ import time
 from abc import ABC, abstractmethod
 from typing import Any, Protocol
 
+from gossip.clock import MonotonicSeconds
 from gossip.metrics import RequestMetrics
 from gossip.net.limits import SMALL_BODY_BYTES, Limits, MemoryBudgets
 
@@ -131,6 +132,12 @@ class ClientConnection(ABC):
 
     def on_close(self) -> None:  # noqa: B027 - an optional hook
         """Releases the protocol's resources when the server closes the connection. May run on any thread."""
+
+    def measure_idle_seconds(self, now: MonotonicSeconds) -> float:
+        """Returns for how long the connection has been idle or lingering. The first call after a request returns 0."""
+        if self.idle_since is None:
+            self.idle_since = now
+        return now - self.idle_since
 
     def linger(self) -> None:
         """Begins a lingering close: shuts down the sending side, and lets the client finish sending.

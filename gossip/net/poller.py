@@ -195,10 +195,8 @@ class Poller:
         for connection in self._connections.values():
             if connection.is_busy and not connection.lingering:
                 continue
-            if connection.idle_since is None:
-                connection.idle_since = now
             limit = self._limits.drain_seconds if connection.lingering else self._limits.idle_seconds
-            if now - connection.idle_since >= limit:
+            if connection.measure_idle_seconds(now) >= limit:
                 timed_out.append(connection)
         return timed_out
 

@@ -202,7 +202,7 @@ def _with_token_check(endpoint: Endpoint, tokens: Callable[[], tuple[bytes, ...]
         try:
             return endpoint.answer(request)
         except StreamResponse as stream:
-            stream.feed = _TokenCheckedFeed(stream.feed, request.head, tokens)
+            stream.wrap_feed(lambda feed: _TokenCheckedFeed(feed, request.head, tokens))
             raise
 
     return endpoint._replace(answer=answer)

@@ -88,7 +88,7 @@ class Connection(PipelinedConnection):
         Returns whether the connection stays open.
         """
         if self._parked:
-            self.reader.may_block = True
+            self.reader.move_to_worker()
             self.flush()  # sends the earlier responses before this thread blocks for a write's acks
             self._send_parked(self._parked)
         return super().serve_blocking()
@@ -259,15 +259,12 @@ class Connection(PipelinedConnection):
         For a HEAD request, only sends the response head, and returns. `method_label` names the method in the metrics.
         """
         head = request.head
-        stream.chunked = head.minor >= 1
-        self.lingering = not (stream.chunked and head.framing.keep_alive and not request.has_unread_body)
+        chunked = head.minor >= 1
+        self.lingering = not (chunked and head.framing.keep_alive and not request.has_unread_body)
         self.server.requests.of_this_thread.count(method_label, stream.response.status)
-        response = stream.response
-        if stream.chunked:
-            response = response._replace(headers=(*response.headers, ("Transfer-Encoding", "chunked")))
-        stream.head = encode_head(response, None, "close" if self.lingering else "")
+        stream.frame(chunked, closes=self.lingering)
         if head.method != "HEAD":
-            stream.connection = self
+            stream.attach(self)
             raise stream
         self._queue_bytes((stream.head,))
 

@@ -48,8 +48,7 @@ class PipelinedConnection(TlsConnection):
         """The request of which the event loop has received only a part so far; None between requests."""
         self._has_more = False
         """Whether pipelined requests remain buffered for the connection's next time slice on the event loop."""
-        self.reader = Reader(client, server.limits, server.memory_budgets.for_client(address))
-        self.reader.may_block = False
+        self.reader = Reader(client, server.limits, server.memory_budgets.for_client(address), may_block=False)
         self._unsent: list[bytes | memoryview] = []
         """The chunks of queued responses. The event loop serves all ready connections before it sends any response."""
         self._unsent_bytes = 0
@@ -145,18 +144,18 @@ class PipelinedConnection(TlsConnection):
 
     def serve_blocking(self) -> bool:
         """Serves the buffered requests on a worker thread. Returns whether the connection stays open."""
-        self.reader.may_block = True
+        self.reader.move_to_worker()
         try:
             self.flush()
             self._serve_buffered_requests()
             return self.flush()
         finally:
-            self.reader.may_block = False
+            self.reader.move_to_event_loop()
             self.socket.setblocking(False)
 
     def serve_decrypted(self, received: bytes, ends_at: float) -> None:
         """Serves the decrypted bytes `received` on a worker thread. Reads end by `ends_at`, in monotonic seconds."""
-        self.reader.ends_at = ends_at
+        self.reader.end_reads_at(ends_at)
         self.reader.feed(received)
         self.serve_blocking()
 

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from functools import cached_property, partial
 from typing import NoReturn, TypeVar
 
+from gossip.clock import MonotonicSeconds
 from gossip.net.connection import RECEIVE_BYTES
 from gossip.net.errors import ClientGone, NeedsThread, Overloaded
 from gossip.net.http.parser import BARE_LF, FIELD_LINE, check_partial_head, target_too_long
@@ -84,7 +85,9 @@ class PartialRequest:
 class Reader:
     """Reads request heads and bodies from a connection."""
 
-    def __init__(self, connection: socket.socket, limits: Limits, budget: MemoryBudget | None = None) -> None:
+    def __init__(
+        self, connection: socket.socket, limits: Limits, budget: MemoryBudget | None = None, may_block: bool = True
+    ) -> None:
         """Creates a reader that acquires memory for large bodies from `budget`, or else from a budget of its own."""
         self._socket = connection
         self._limits = limits
@@ -98,9 +101,9 @@ class Reader:
         """The offset in the buffer at which the current request begins."""
         self._deadline = 0.0
         """When the current head or body must be complete, in monotonic seconds; 0 until the reader first waits."""
-        self.may_block = True
+        self.may_block = may_block
         """Whether the reader runs on a worker thread, where it may wait for bytes, and not on the event loop."""
-        self.ends_at = math.inf
+        self._ends_at = math.inf
         """When the connection is closed, even if a request is still arriving, in seconds on the monotonic clock."""
 
     @cached_property
@@ -122,6 +125,18 @@ class Reader:
     def unread_bytes(self) -> int:
         """The number of bytes in the buffer that have not been read yet."""
         return len(self._buffer) - self._position
+
+    def move_to_worker(self) -> None:
+        """Lets reads wait for bytes, because a worker thread serves the connection from now on."""
+        self.may_block = True
+
+    def move_to_event_loop(self) -> None:
+        """Makes reads raise instead of waiting for bytes, because the event loop serves the connection from now on."""
+        self.may_block = False
+
+    def end_reads_at(self, ends_at: MonotonicSeconds) -> None:
+        """Makes a read that still lacks bytes at `ends_at` raise ClientGone, so that the connection is closed."""
+        self._ends_at = ends_at
 
     def feed(self, received: bytes) -> None:
         """Replaces the reader's buffer with bytes that the caller has received from the socket."""
@@ -281,13 +296,13 @@ class Reader:
         now = time.monotonic()
         if not self._deadline:
             self._deadline = now + self._limits.request_seconds
-        if now >= self.ends_at:
+        if now >= self._ends_at:
             raise ClientGone
         try:
-            self._socket.settimeout(max(0.001, min(self._deadline, self.ends_at) - now))
+            self._socket.settimeout(max(0.001, min(self._deadline, self._ends_at) - now))
             received = receive()
         except TimeoutError:
-            if self.ends_at <= self._deadline:
+            if self._ends_at <= self._deadline:
                 raise ClientGone from None
             raise request_timeout(part) from None
         except OSError:

@@ -160,7 +160,7 @@ class Endpoint(NamedTuple):
             try:
                 return change(self.answer(request))
             except (HttpError, StreamResponse) as ended:
-                ended.response = change(ended.response)
+                ended.map_response(change)
                 raise
 
         return self._replace(answer=answer)

@@ -78,6 +78,10 @@ class HttpError(Exception):
         self.response = text_response(status, message, headers)
         self.close = close
 
+    def map_response(self, change: Callable[[Response], Response]) -> None:
+        """Passes the error response through `change`, for example to add headers."""
+        self.response = change(self.response)
+
 
 class Feed(Protocol):
     """The source of one client's streamed body. Only the streaming thread uses it."""
@@ -118,10 +122,30 @@ class StreamResponse(Takeover):
         """Whether the body uses chunked transfer encoding. For HTTP/1.0 clients, closing the connection ends it
         instead.
         """
-        self.connection: ClientConnection | None = None
+        self._connection: ClientConnection | None = None
         """The client connection on which the response is streamed. It is set only until the streaming thread takes
         over.
         """
+
+    def map_response(self, change: Callable[[Response], Response]) -> None:
+        """Passes the stream's status and headers through `change`, for example to add headers."""
+        self.response = change(self.response)
+
+    def wrap_feed(self, wrap: Callable[[Feed], Feed]) -> None:
+        """Takes the body's chunks from `wrap(feed)` instead of straight from the feed."""
+        self.feed = wrap(self.feed)
+
+    def frame(self, chunked: bool, closes: bool) -> None:
+        """Fixes the body's framing, and encodes `head`. `closes` says that the connection ends with the stream."""
+        response = self.response
+        if chunked:
+            response = response._replace(headers=(*response.headers, ("Transfer-Encoding", "chunked")))
+        self.chunked = chunked
+        self.head = encode_head(response, None, "close" if closes else "")
+
+    def attach(self, connection: ClientConnection) -> None:
+        """Names the connection that `take_over` passes to the streaming thread."""
+        self._connection = connection
 
     def take_over(self) -> None:
         """Passes the connection that requested this response to the thread that sends all streamed responses.
@@ -129,7 +153,7 @@ class StreamResponse(Takeover):
         The worker thread that handled the request calls this method once it has stopped using the connection.
         """
         # Drop the reference to the connection, so that no reference cycle keeps the connection alive.
-        connection, self.connection = self.connection, None
+        connection, self._connection = self._connection, None
         assert connection is not None
         self.start(connection, self)
 

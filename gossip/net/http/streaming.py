@@ -74,11 +74,11 @@ class Stream:
         """When the stream began to send its current chunk, in seconds on the monotonic clock."""
         self.last_progress = now
         """When the socket last accepted bytes, or the stream got a new chunk, in seconds on the monotonic clock."""
-        self.counted = True
+        self._counted = True
         """Whether the stream still counts towards the limit on the number of streams."""
-        self.has_input = False
+        self._has_input = False
         """Whether the client has pipelined another request, which stays in the socket until the stream has ended."""
-        self.events = 0
+        self._events = 0
         """The selector events (EVENT_READ, EVENT_WRITE) that the stream's socket is registered for; 0 for none."""
 
     def set_chunk(self, chunk: bytes, now: float) -> None:
@@ -106,6 +106,42 @@ class Stream:
             self.last_progress = now
         self.chunk = b""
         return True
+
+    def peek_input(self) -> bool:
+        """Notes a pipelined request on the readable socket. Returns False if the client has disconnected instead.
+
+        Raises BlockingIOError if the socket has nothing to read after all.
+        """
+        try:
+            self._has_input = bool(self.socket.recv(1, socket.MSG_PEEK))
+        except BlockingIOError:
+            raise
+        except OSError:
+            self._has_input = False
+        return self._has_input
+
+    def register(self, selector: selectors.BaseSelector) -> None:
+        """Updates the socket's registration: readable to detect a disconnect, writable while bytes are unsent."""
+        events = (0 if self._has_input else EVENT_READ) | (EVENT_WRITE if self.unsent else 0)
+        if events == self._events:
+            return
+        if not events:
+            selector.unregister(self.socket)
+        elif self._events:
+            selector.modify(self.socket, events, self)
+        else:
+            selector.register(self.socket, events, self)
+        self._events = events
+
+    def unregister(self, selector: selectors.BaseSelector) -> None:
+        """Removes the socket from `selector`, if it is registered."""
+        if self._events:
+            selector.unregister(self.socket)
+
+    def uncount(self) -> bool:
+        """Stops counting the stream towards the limit on streams. Returns False if it was called before."""
+        was_counted, self._counted = self._counted, False
+        return was_counted
 
     def clear(self) -> None:
         """Discards the unsent bytes of the stream, to free their memory."""
@@ -307,7 +343,7 @@ class Streamer:
                     # because the client may open a new stream at once.
                     self._uncount(stream)
                 stream.set_chunk(chunk, now)
-            self._register(stream)
+            stream.register(self._selector)
         except OSError:
             self._disconnect(stream)
         except Exception:
@@ -339,46 +375,27 @@ class Streamer:
             # end of its stream.
             return
         try:
-            stream.has_input = bool(stream.socket.recv(1, socket.MSG_PEEK))
+            is_connected = stream.peek_input()
         except BlockingIOError:
             return
-        except OSError:
-            stream.has_input = False
-        if stream.has_input:
-            self._register(stream)
+        if is_connected:
+            stream.register(self._selector)
         else:
             self._disconnect(stream)
-
-    def _register(self, stream: Stream) -> None:
-        """Updates a stream's selector registration: readable to detect a disconnect, writable while bytes are
-        unsent.
-        """
-        events = (0 if stream.has_input else EVENT_READ) | (EVENT_WRITE if stream.unsent else 0)
-        if events == stream.events:
-            return
-        if not events:
-            self._selector.unregister(stream.socket)
-        elif stream.events:
-            self._selector.modify(stream.socket, events, stream)
-        else:
-            self._selector.register(stream.socket, events, stream)
-        stream.events = events
 
     def _disconnect(self, stream: Stream) -> None:
         self._remove(stream)
         stream.connection.server.close_connection(stream.connection)
 
     def _remove(self, stream: Stream) -> None:
-        if stream.events:
-            self._selector.unregister(stream.socket)
+        stream.unregister(self._selector)
         self._streams.pop(stream, None)
         stream.clear()
         stream.feed.close()
         self._uncount(stream)
 
     def _uncount(self, stream: Stream) -> None:
-        if stream.counted:
-            stream.counted = False
+        if stream.uncount():
             with self._lock:
                 self._count -= 1
                 self._feed_bytes -= stream.feed_bytes

@@ -61,7 +61,7 @@ def test_empty_lines_are_not_a_request(raw: bytes, expected: bool) -> None:
 def test_event_loop_does_not_wait_for_the_rest_of_a_head() -> None:
     reader = reader_of(HEAD[3:])
     reader.feed(HEAD + HEAD[:3])
-    reader.may_block = False
+    reader.move_to_event_loop()
     assert reader.read_head() == HEAD
     with pytest.raises(IncompleteRequest) as rest:
         reader.read_head()
@@ -71,7 +71,7 @@ def test_event_loop_does_not_wait_for_the_rest_of_a_head() -> None:
 def test_event_loop_does_not_wait_for_the_rest_of_a_body() -> None:
     reader = reader_of(b"dy")
     reader.feed(HEAD + HEAD + b"bo")
-    reader.may_block = False
+    reader.move_to_event_loop()
     assert [reader.read_head(), reader.read_head()] == [HEAD, HEAD]
     with pytest.raises(IncompleteRequest) as rest:
         reader.read_body(4)
@@ -81,11 +81,11 @@ def test_event_loop_does_not_wait_for_the_rest_of_a_body() -> None:
 def test_worker_thread_reads_a_request_with_an_incomplete_chunk_from_its_head() -> None:
     reader = reader_of(b"dy")
     reader.feed(HEAD + HEAD + b"bo")
-    reader.may_block = False
+    reader.move_to_event_loop()
     assert [reader.read_head(), reader.read_head()] == [HEAD, HEAD]
     with pytest.raises(NeedsThread):
         reader.read_exactly(4)
-    reader.may_block = True
+    reader.move_to_worker()
     assert reader.read_head() == HEAD
     assert reader.read_exactly(4) == b"body"
 
