@@ -246,7 +246,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._command_deadline = self._stall_deadline = 0.0
             self._is_idle = self._parser.is_idle and not (self._replies.held or self._is_shedding)
             if self._is_idle and self._replies.impatient_until and not self._has_unread_input():
-                self._replies.impatient_until = 0.0
+                self._replies.end_impatience()
             return True  # the connection stays open, with no timeout to set and no epoll registration to change
         is_over = self._is_closing or (self._input_has_ended and not self._has_input and not self._errors_owed)
         is_sent = not self._output.backlog_bytes
@@ -275,7 +275,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def serve_blocking(self) -> bool:
         self._may_block = True
-        self._replies.tally = tally = self.server.requests.of_this_thread
+        tally = self.server.requests.of_this_thread
+        self._replies.count_in(tally)
         try:
             if step := self._blocking_step:
                 self._blocking_step = None
@@ -290,11 +291,12 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             return self.flush()
         finally:
             tally.time(self._work_started)
-            self._may_block, self._replies.tally = False, self._loop_tally
+            self._may_block = False
+            self._replies.count_in(self._loop_tally)
 
     def on_close(self) -> None:
         self._account.close()
-        self._replies.tally = self.server.requests.of_this_thread
+        self._replies.count_in(self.server.requests.of_this_thread)
         self._replies.close()
         self._output.discard()
         self._release_input()
@@ -358,7 +360,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._has_input = True
             self._parser.feed(packet)
             if self._replies.held:
-                self._replies.input_bytes += len(packet)
+                self._replies.count_input(len(packet))
 
     def _acquire_input(self, size: int) -> None:
         """Blocks until `size` bytes are acquired for a large command from the memory budget that clients share."""

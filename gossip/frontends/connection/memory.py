@@ -49,10 +49,30 @@ class ClientMemory:
         self.total = 0
         self.lock = threading.Lock()
         self.accounts: set[Account] = set()
-        self.holders: dict[int, int] = {}
+        self._holders: dict[int, int] = {}
         """How many times each value or message is in clients' queues, by the object's `id`, so that its size counts
         only once in `total`."""
         self._evictions = evictions
+
+    def count_private(self, growth: int) -> None:
+        """Adds `growth` bytes of one client's unshared memory to the total. The caller holds `lock`."""
+        self.total += growth
+
+    def count_shared(self, objects: Iterable[tuple[object, int]], sign: int) -> int:
+        """Counts one more holder (`sign` 1) or one fewer (-1) for each (object, size in bytes) pair.
+
+        Returns the bytes by which the holder's account grows. The caller holds `lock`.
+        """
+        holders, growth = self._holders, 0
+        for held, size in objects:
+            before = holders.pop(id(held), 0)
+            after = before + sign
+            if after:
+                holders[id(held)] = after
+            is_first_or_last = before == 0 or after == 0
+            growth += sign * (size + _HOLD_OVERHEAD_BYTES)
+            self.total += sign * ((size if is_first_or_last else 0) + _HOLD_OVERHEAD_BYTES)
+        return growth
 
     def evict_larger(self, account: "Account", needed: int, limit: int) -> bool:
         """Disconnects the clients that hold the most memory, to make room for the client of `account`.
@@ -104,33 +124,23 @@ class Account:
             if not self.is_closed:
                 growth, self.private_bytes = size - self.private_bytes, size
                 self.size += growth
-                self._memory.total += growth
+                self._memory.count_private(growth)
 
     def hold(self, objects: Iterable[tuple[object, int]]) -> None:
         """Charges (object, size in bytes) pairs to this client.
 
         An object that several clients hold counts only once in the total of all clients.
         """
-        self._count(objects, 1)
+        with self._memory.lock:
+            self.size += self._memory.count_shared(objects, 1)
 
     def release(self, objects: Iterable[tuple[object, int]]) -> None:
         """Subtracts values or messages that are no longer queued for this client from its memory use.
 
         `objects` are (object, size in bytes) pairs that were passed to `hold`. Also works after `close`.
         """
-        self._count(objects, -1)
-
-    def _count(self, objects: Iterable[tuple[object, int]], sign: int) -> None:
-        memory, holders = self._memory, self._memory.holders
-        with memory.lock:
-            for held, size in objects:
-                before = holders.pop(id(held), 0)
-                after = before + sign
-                if after:
-                    holders[id(held)] = after
-                is_first_or_last = before == 0 or after == 0
-                self.size += sign * (size + _HOLD_OVERHEAD_BYTES)
-                memory.total += sign * ((size if is_first_or_last else 0) + _HOLD_OVERHEAD_BYTES)
+        with self._memory.lock:
+            self.size += self._memory.count_shared(objects, -1)
 
     @property
     def may_queue(self) -> bool:
@@ -164,7 +174,7 @@ class Account:
         with self._memory.lock:
             was_open, self.is_closed = not self.is_closed, True
             self.size -= self.private_bytes
-            self._memory.total -= self.private_bytes
+            self._memory.count_private(-self.private_bytes)
             self.private_bytes = 0
             self._memory.accounts.discard(self)
         return was_open

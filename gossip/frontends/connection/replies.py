@@ -82,7 +82,7 @@ class Replies:
         self._output = output
         self._account = account
         self._client = client
-        self.tally = tally
+        self._tally = tally
         """The request metrics of the thread that is serving the connection now."""
         self.record = record
         self._writes_seen = 0
@@ -101,7 +101,7 @@ class Replies:
         self.impatient_until = 0.0
         """Monotonic time, in seconds, until which this client's writes wait for acks from only `_reachable_peers`
         peers, so that a hung peer delays pipelined commands only once. Reset to 0 when all input is processed."""
-        self.input_bytes = 0
+        self._input_bytes = 0
         """Bytes that the client has sent since its replies began to wait for peers to ack its writes."""
         self.held_bytes = 0
         self.private_bytes = 0
@@ -147,11 +147,23 @@ class Replies:
             if self._unsent_deadline == math.inf:
                 self._unsent_deadline = time.monotonic() + WAIT_SECONDS
 
+    def count_in(self, tally: Tally) -> None:
+        """Counts further commands in `tally`, the metrics of the thread that takes over the connection."""
+        self._tally = tally
+
+    def count_input(self, size: int) -> None:
+        """Counts `size` bytes, which the client has sent while replies are held, towards `is_full`."""
+        self._input_bytes += size
+
+    def end_impatience(self) -> None:
+        """Lets the client's writes wait for all required acks again. Call it once all input is processed."""
+        self.impatient_until = 0.0
+
     @property
     def is_full(self) -> bool:
         """Whether the replies that wait for acks, plus the commands received meanwhile, take so much memory that the
         client's further commands must wait."""
-        return self.held_bytes + self.input_bytes > MAX_HELD_BYTES
+        return self.held_bytes + self._input_bytes > MAX_HELD_BYTES
 
     @property
     def deadline(self) -> float:
@@ -247,13 +259,13 @@ class Replies:
             if call:
                 self.count_and_log(call, status, chunks)
         if not self.held:
-            self.input_bytes = 0
+            self._input_bytes = 0
         if unacked_writes:
             self._executor.report_acks(acks, unacked_writes)
 
     def count_and_log(self, call: Call, status: int, chunks: Sequence[bytes]) -> None:
         """Counts a command in the metrics, and writes it to the access log if that is on. `chunks` is its reply."""
-        self.tally.count(call.label, status)
+        self._tally.count(call.label, status)
         if self._port.logs_commands:
             self._log(call, status, chunks)
         call.keys = ()  # the keys may take megabytes, and an idle connection keeps its last `Call`

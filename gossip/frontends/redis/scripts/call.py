@@ -6,7 +6,6 @@ Invariants:
 - A script may run again on a new draft. So it publishes its messages, and reports its refusals, only after the commit.
 """
 
-import time
 from collections.abc import Sequence
 
 from gossip.frontends.connection.port import Port
@@ -68,12 +67,12 @@ class ScriptCall:
         script = engine.find(args[0]) if command.label.startswith("evalsha") else engine.load(args[0])
         self._is_read_only = script.is_read_only or not command.writes
         with engine.interpreter(self._budget.turn_deadline) as interpreter:
-            deadline = time.monotonic() + self._budget.seconds
+            deadline = self._budget.begin_script()
             keys_and_args = keys, args[2 + len(keys) :]
             self._encoded_reply = interpreter.run(
                 script, keys_and_args, self._reply_to, self._session.is_resp3, deadline
             )
-        self._budget.seconds = deadline - time.monotonic()
+        self._budget.end_script(deadline)
         self._budget.spend_bytes(len(self._encoded_reply))
 
     def finish(self) -> Reply:

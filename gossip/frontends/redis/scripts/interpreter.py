@@ -18,6 +18,7 @@ from typing import Any
 
 from lupa.lua51 import LuaError, LuaRuntime
 
+from gossip.clock import MonotonicSeconds
 from gossip.frontends.redis.info import VERSION
 from gossip.frontends.redis.replies import CommandError, Reply, encode
 from gossip.frontends.redis.scripts.cache import Script, sha1hex
@@ -36,25 +37,38 @@ class _Host:
     """The functions that the sandbox calls, and their state for the current script."""
 
     def __init__(self) -> None:
-        self.run_command: RunCommand | None = None
-        self.deadline = 0.0
-        self.failure: BaseException | None = None
+        self._run_command: RunCommand | None = None
+        self._deadline = 0.0
+        self._failure: BaseException | None = None
         """The reason why Python has stopped the script."""
+
+    def begin_script(self, run_command: RunCommand, deadline: MonotonicSeconds) -> None:
+        """Lets the next script call commands through `run_command`, until `deadline`."""
+        self._run_command, self._deadline = run_command, deadline
+
+    def end_script(self) -> None:
+        """Drops the reference to the script's caller, so that an idle interpreter does not keep its draft alive."""
+        self._run_command = None
+
+    def take_failure(self) -> BaseException | None:
+        """Returns and clears the reason why Python has stopped the script; None if Python has not stopped it."""
+        failure, self._failure = self._failure, None
+        return failure
 
     def call_command(self, free_bytes: float, is_resp3: bool, *request: bytes) -> bytes | None:
         """Returns a command's reply as RESP of at most `free_bytes` bytes; None if the script must stop."""
         try:
-            assert self.run_command
-            return None if self.is_late() else _encode(self.run_command(request), is_resp3, free_bytes)
+            assert self._run_command
+            return None if self.is_late() else _encode(self._run_command(request), is_resp3, free_bytes)
         except BaseException as error:
-            self.failure = error
+            self._failure = error
             return None
 
     def is_late(self) -> bool:
         """Whether the script has used up its time, and must stop."""
-        if time.monotonic() > self.deadline:
-            self.failure = TimedOut()
-        return self.failure is not None
+        if time.monotonic() > self._deadline:
+            self._failure = TimedOut()
+        return self._failure is not None
 
 
 class Interpreter:
@@ -100,13 +114,12 @@ class Interpreter:
 
         Raises ScriptStopped if the script exceeds a limit, and passes on the exceptions of `run_command`.
         """
-        host = self._host
-        host.run_command, host.deadline = run_command, deadline
+        self._host.begin_script(run_command, deadline)
         try:
             encoded = _encode(keys_and_args, is_resp3=False, max_bytes=MAX_SCRIPT_MEMORY_BYTES)
             reply: bytes = self._enter(self._run, script.sha, script.source, encoded, is_resp3, random.getrandbits(30))
         finally:
-            host.run_command = None
+            self._host.end_script()
         if time.monotonic() > deadline:  # the hook can't stop a script inside a C function
             raise TimedOut
         return reply
@@ -117,7 +130,7 @@ class Interpreter:
         with suppress(LuaError):
             return function(*args)
         self._was_stopped = True
-        failure, self._host.failure = self._host.failure, None
+        failure = self._host.take_failure()
         raise failure or OutOfMemory()
 
 

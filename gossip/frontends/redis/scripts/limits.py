@@ -5,6 +5,7 @@ No error's code is ERR, which phpredis would turn into `false` instead of throwi
 
 import time
 
+from gossip.clock import MonotonicSeconds
 from gossip.frontends.redis.replies import CommandError
 
 MAX_SCRIPT_SECONDS = 0.5
@@ -52,8 +53,16 @@ class Budget:
     def __init__(self) -> None:
         self.turn_deadline = time.monotonic() + MAX_SCRIPT_SECONDS
         """Monotonic time until which a script may wait for an interpreter."""
-        self.seconds = MAX_SCRIPT_SECONDS
+        self._seconds = MAX_SCRIPT_SECONDS
         self._bytes = MAX_SCRIPT_MEMORY_BYTES
+
+    def begin_script(self) -> MonotonicSeconds:
+        """Returns the deadline of a script that begins now."""
+        return time.monotonic() + self._seconds
+
+    def end_script(self, deadline: MonotonicSeconds) -> None:
+        """Keeps the time that a script has left before its `deadline` for the transaction's later scripts."""
+        self._seconds = deadline - time.monotonic()
 
     def spend_bytes(self, size: int) -> None:
         """Counts bytes that the node holds until the commit. Raises OutOfMemory."""
