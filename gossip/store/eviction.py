@@ -109,6 +109,10 @@ class LruEvictor:
         """This node's recent promotions, as (key, old last use, new last use)."""
         self._near_eviction_until: UnixMicros = 0
         """Cache entries last used at or before this time are near eviction."""
+        self._removals = 0
+        """Number of cache entries that were evicted or flushed since the node started."""
+        self._measured_turnover = 0
+        """The sum of added and removed cache entries when this node last computed which ones are near eviction."""
         self._measured_fill = 0.0
         """The fraction of the store that was in use when this node last computed which entries are near eviction."""
         self._promotion_cursor: _Cursor | None = None
@@ -203,7 +207,7 @@ class LruEvictor:
             if not self._promote(key, entry):
                 if lru_time(entry) > self.flushed_until:
                     self.evictions += 1
-                self._lru.turnover += 1
+                self._removals += 1
                 self._remove(key, entry)
         self._update_is_flushing()
 
@@ -307,7 +311,8 @@ class LruEvictor:
         if watermark <= self.watermark and legacy_until <= lru.legacy_until:
             return
         with table.lock:
-            lru.legacy_until = max(lru.legacy_until, min(legacy_until, clock.wall() + LEGACY_MICROS))
+            if legacy_until > lru.legacy_until:
+                lru.suspend_eviction(min(legacy_until, clock.wall() + LEGACY_MICROS))
             if latest_time > table.max_time:
                 return
             # Advance the clock, or a new write could fall below the watermark and be evicted.
@@ -395,7 +400,8 @@ class LruEvictor:
         # `_near_eviction_until` is in the future, so the clock was set back.
         if self._near_eviction_until > self._table.clock.latest:
             return True
-        if self._lru.turnover * PROMOTION_PASSES > self._lru.count:
+        turnover = self._lru.additions + self._removals - self._measured_turnover
+        if turnover * PROMOTION_PASSES > self._lru.count:
             return True
         return abs(fill - self._measured_fill) * PROMOTION_PASSES > 1
 
@@ -407,7 +413,7 @@ class LruEvictor:
         available = cache_fill + max(0.0, 1 - fill)
         near_fraction = 1 - (1 - PROMOTION_MARGIN) * available / cache_fill if cache_fill else 0
         self._near_eviction_until = lru.by_use.time_at(int(lru.count * near_fraction))
-        self._measured_fill, lru.turnover = fill, 0
+        self._measured_fill, self._measured_turnover = fill, lru.additions + self._removals
 
     def _continue_promotion_pass(self, fill: float) -> None:
         """Continues the promotion pass by one batch, or starts a new pass if one is due.

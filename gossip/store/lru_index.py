@@ -34,8 +34,8 @@ class LruIndex:
         """Number of cache entries."""
         self.size = 0
         """Bytes of the keys, values and attributes of all cache entries."""
-        self.turnover = 0
-        """Number of cache entries added or evicted since this node last computed which ones are near eviction."""
+        self.additions = 0
+        """Number of cache entries that were added since the node started."""
         self.legacy_until: UnixMicros = 0
         """The time until which eviction is off, because a node of a release without eviction was seen."""
         self.reads: set[bytes] = set()
@@ -51,6 +51,10 @@ class LruIndex:
         """Whether cache entries may be evicted now. False for two minutes after contact with a node of an old release
         that has no eviction, because that node would send evicted entries back."""
         return self._table.clock.wall() >= self.legacy_until
+
+    def suspend_eviction(self, until: UnixMicros) -> None:
+        """Turns eviction off for a legacy peer's sake. Never shortens an earlier suspension."""
+        self.legacy_until = max(self.legacy_until, until)
 
     def on_change(
         self, key: bytes, old: Entry | None, new: Entry | None, old_use: UnixMicros, new_use: UnixMicros, growth: int
@@ -68,7 +72,7 @@ class LruIndex:
             self.size -= entry_size(key, old)
         elif new:
             self.count += 1
-            self.turnover += 1
+            self.additions += 1
             self.size += entry_size(key, new)
         if old_use == new_use:
             return

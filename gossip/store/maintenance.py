@@ -9,7 +9,6 @@ Invariants:
 
 import itertools
 import math
-import secrets
 import time
 from collections.abc import Iterator
 
@@ -119,7 +118,7 @@ class Maintenance:
             self._counters.flush()
             # This node's shards may be dropped below, and peers may later resend them. So store further increments
             # under a new ID, or a shard that restarts at 0 would overwrite the earlier increments.
-            shards.own_id = secrets.randbits(64)
+            shards.renew_own_id()
         table.in_batches(self.items(), drop)
         table.in_batches([*shards.counter_keys], drop_orphans)
         return dropped

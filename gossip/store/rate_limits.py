@@ -102,6 +102,23 @@ class SharedHits:
             self.current = 0
             self.window = window
 
+    def replace_node_hits(self, before: NodeHits, after: NodeHits, window: int) -> None:
+        """Replaces one node's stored hits in the sum, as they count in `window`. NO_HITS stands for no entry."""
+        (current, previous), (old_current, old_previous) = after.at(window), before.at(window)
+        self.current += current - old_current
+        self.previous += previous - old_previous
+        if before is NO_HITS:
+            self.nodes += 1
+        elif after is NO_HITS:
+            self.nodes -= 1
+
+    def take_unwritten(self) -> NodeHits:
+        """Removes the `unwritten` hits from the sum, and returns them."""
+        taken = NodeHits(self.window, current=self.unwritten, previous=0)
+        self.current -= self.unwritten
+        self.unwritten = 0
+        return taken
+
     def count(self, quota: int, micros: int, cost: int, now: UnixMicros) -> tuple[bool, int, int]:
         """Counts a request as `cost` hits if it fits into `quota` hits per window of length `micros`.
 
@@ -165,16 +182,11 @@ class RateLimits:
         hits = self.by_name.get(name)
         if hits is None:
             hits = self.by_name[name] = SharedHits(window)
-        hits.advance(window)
+        elif window > hits.window:
+            hits.advance(window)
         # If a peer's clock is ahead, its new entry may be for a time window that has not begun here yet.
         latest = max(self._clock.wall() // micros, after.window)
-        (current, previous), (old_current, old_previous) = after.at(latest), before.at(latest)
-        hits.current += current - old_current
-        hits.previous += previous - old_previous
-        if before is NO_HITS:
-            hits.nodes += 1
-        elif after is NO_HITS:
-            hits.nodes -= 1
+        hits.replace_node_hits(before, after, latest)
         if not hits.nodes and not hits.unwritten:
             del self.by_name[name]
 
@@ -191,9 +203,7 @@ class RateLimits:
         # Use the time window of the new entry's timestamp, because peers ignore an entry for a later window.
         window = issued // micros
         current, previous = decode_hits(old, micros).at(window)
-        new, late = NodeHits(hits.window, current=hits.unwritten, previous=0).at(self.now() // micros)
         # Storing the entry adds its hits to this total, so take the unwritten ones out, or they would count twice.
-        hits.current -= hits.unwritten
-        hits.unwritten = 0
+        new, late = hits.take_unwritten().at(self.now() // micros)
         value, attributes = encode_hits(NodeHits(window, current + new, previous + late), micros)
         return Entry(issued, self._node_id, value, attributes)

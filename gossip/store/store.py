@@ -34,7 +34,7 @@ from gossip.store.merge import Merger, MergeResult
 from gossip.store.merkle import ROOT, fingerprint
 from gossip.store.outbox import BULK_KEYS
 from gossip.store.pn_counter import COUNTER, encode_shard
-from gossip.store.table import LOCK_BATCH_SIZE, Extension, StoreLimits, Table
+from gossip.store.table import LOCK_BATCH_SIZE, Extension, Listeners, StoreLimits, Table
 from gossip.store.tombstone_rules import encode_deleted
 from gossip.store.tombstones import Tombstones
 from gossip.store.ttl import BaseMissing, TtlChanger
@@ -83,17 +83,19 @@ class Store:
 
     def _register_listeners(self) -> None:
         """Subscribes expiry, eviction, counters and the rest to entry changes. Callbacks run in the listed order."""
-        listeners = self._table.listeners
-        listeners.tombstone += [self.tombstones.on_change]
-        listeners.expiry += [self.expiry.queue.move]
-        listeners.last_use += [self._lru.on_change]
-        listeners.internal += [self.cache.on_internal_change, self._counters.on_internal_change]
-        # The counters' callback comes last. It may change shards, and watchers must see those changes after the change
-        # that caused them.
-        listeners.change += [self._listing.on_change, self.changes.on_change, self._counters.on_change]
-        listeners.drop += [self.changes.on_drop]
-        listeners.catch_up += [self.clock_repair.repair_key, self.cache.remove_if_flushed]
-        listeners.unlocked += [self._gc_freezer.freeze_if_due, self.cache.enforce_limits, self.changes.notify]
+        listeners = Listeners(
+            tombstone=[self.tombstones.on_change],
+            expiry=[self.expiry.queue.move],
+            last_use=[self._lru.on_change],
+            internal=[self.cache.on_internal_change, self._counters.on_internal_change],
+            # The counters' callback comes last. It may change shards, and watchers must see those changes after the
+            # change that caused them.
+            change=[self._listing.on_change, self.changes.on_change, self._counters.on_change],
+            drop=[self.changes.on_drop],
+            catch_up=[self.clock_repair.repair_key, self.cache.remove_if_flushed],
+            unlocked=[self._gc_freezer.freeze_if_due, self.cache.enforce_limits, self.changes.notify],
+        )
+        self._table.subscribe(listeners)
 
     # Reading
 

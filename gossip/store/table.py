@@ -19,7 +19,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from itertools import compress, islice
 from typing import NamedTuple, Protocol, TypeVar
 
@@ -116,7 +116,7 @@ ChangeListener = Callable[[bytes, Entry | None, Entry | None], None]
 """A callback that gets a key, its old entry and its new entry. None means that the key had or has no entry."""
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class Listeners:
     """The callbacks by which expiry, eviction, counters and others learn of changed entries.
 
@@ -154,7 +154,7 @@ class Table:
         self.limits = limits
         self.max_entries, self.max_bytes = limits.entries, limits.store_bytes
         self.lock = threading.Lock()
-        self.listeners = Listeners()
+        self._listeners = Listeners()
         self.entries = 0
         """Number of stored entries. It includes tombstones and internal entries, so it is not the number of keys."""
         self.total_bytes = 0
@@ -181,10 +181,15 @@ class Table:
         """Bytes that hashing the dirty keys will read, counting only keys whose old or new entry has at least
         `LARGE_VALUE_BYTES`. Both entries count, because the old one is hashed out of the tree."""
 
+    def subscribe(self, listeners: Listeners) -> None:
+        """Adds callbacks for changed entries. They run after the callbacks that were added earlier."""
+        for kind in fields(Listeners):
+            getattr(self._listeners, kind.name).extend(getattr(listeners, kind.name))
+
     def attach(self, extension: Extension) -> None:
         """Registers the extension, to be notified when its entries change."""
         self._extension = extension
-        self.listeners.unlocked.append(extension.after_change)
+        self._listeners.unlocked.append(extension.after_change)
 
     # Reading
 
@@ -277,7 +282,7 @@ class Table:
 
     def _notify(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
         """Calls the listeners that a change of the key concerns. Decodes the attributes once for all of them."""
-        listeners = self.listeners
+        listeners = self._listeners
         old_expiry = old_use = new_expiry = new_use = 0
         has_tombstone = False
         if old is not None:
@@ -347,14 +352,14 @@ class Table:
     def drop(self, key: bytes, old: Entry) -> None:
         """Removes the key's entry `old` without leaving a tombstone, and calls the drop listeners."""
         self.set(key, None)
-        for listener in self.listeners.drop:
+        for listener in self._listeners.drop:
             listener(key, old)
 
     def catch_up(self, keys: Iterable[bytes]) -> None:
         """Lets the running passes handle these keys now, as they are about to be written."""
         if self.running_passes:
             for key in keys:
-                for listener in self.listeners.catch_up:
+                for listener in self._listeners.catch_up:
                     listener(key)
 
     def in_batches(self, items: Iterable[T], handle: Callable[[list[T]], object], size: int = LOCK_BATCH_SIZE) -> None:
@@ -373,7 +378,7 @@ class Table:
 
     def after_change(self) -> None:
         """Runs the follow-up work of a change, such as waking watchers. Call this without the lock."""
-        for listener in self.listeners.unlocked:
+        for listener in self._listeners.unlocked:
             listener()
 
     # The Merkle tree

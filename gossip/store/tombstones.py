@@ -67,6 +67,22 @@ class Pool:
         """The keys of the pool's tombstones, ordered by the time of the delete or expiry."""
         self._min_count, self._min_size = limits.entries // quota, limits.store_bytes // quota
 
+    def add(self, key: bytes, tombstone: Entry, size: int) -> None:
+        """Adds a tombstone that takes `size` bytes."""
+        self.count += 1
+        self.size += size
+        self.by_age.add(key, absent_since(tombstone))
+
+    def discard(self, key: bytes, tombstone: Entry, size: int) -> None:
+        """Removes a tombstone that was passed to `add`."""
+        self.count -= 1
+        self.size -= size
+        self.by_age.discard(key, absent_since(tombstone))
+
+    def load_watermark(self, entry: Entry | None) -> None:
+        """Takes `watermark` from the entry that is stored under `watermark_key`; 0 if there is none."""
+        self.watermark = max(0, min(expiry_of(entry.attributes) - WATERMARK_MICROS, entry.stamp)) if entry else 0
+
     def exceeds_minimum(self, shed_count: int = 0, shed_size: int = 0) -> bool:
         """Returns whether the pool would exceed its minimum without `shed_count` tombstones of `shed_size` bytes."""
         return self.count - shed_count > self._min_count or self.size - shed_size > self._min_size
@@ -132,29 +148,22 @@ class Tombstones:
             self._add(key, new)
 
     def _add(self, key: bytes, tombstone: Entry) -> None:
-        pool = self._count(key, tombstone, 1)
-        pool.by_age.add(key, absent_since(tombstone))
+        size = entry_size(key, tombstone)
+        self.count += 1
+        self.size += size
+        self.pool_of(key, tombstone).add(key, tombstone, size)
         self._by_need.add(key, needed_until(tombstone))
         if key in self._by_watermark_key:
-            watermark = min(expiry_of(tombstone.attributes) - WATERMARK_MICROS, tombstone.stamp)
-            self._by_watermark_key[key].watermark = max(0, watermark)
+            self._by_watermark_key[key].load_watermark(tombstone)
 
     def _discard(self, key: bytes, tombstone: Entry) -> None:
-        pool = self._count(key, tombstone, -1)
-        pool.by_age.discard(key, absent_since(tombstone))
+        size = entry_size(key, tombstone)
+        self.count -= 1
+        self.size -= size
+        self.pool_of(key, tombstone).discard(key, tombstone, size)
         self._by_need.discard(key, needed_until(tombstone))
         if key in self._by_watermark_key:
-            self._by_watermark_key[key].watermark = 0
-
-    def _count(self, key: bytes, tombstone: Entry, change: int) -> Pool:
-        """Adds a tombstone to the totals if `change` is 1, or subtracts it if `change` is -1. Returns its pool."""
-        pool = self.pool_of(key, tombstone)
-        growth = change * entry_size(key, tombstone)
-        self.count += change
-        self.size += growth
-        pool.count += change
-        pool.size += growth
-        return pool
+            self._by_watermark_key[key].load_watermark(None)
 
     def is_collectable(self, tombstone: Entry, now: UnixMicros) -> bool:
         """Returns whether tombstone GC drops this tombstone at the time `now`, and ignores it if a peer sends it."""
