@@ -119,7 +119,7 @@ class Batches:
     ) -> None:
         self.arrived: deque[Batch | Notice] = deque()
         """Peers' batches and notices that the broker has not processed yet."""
-        self.notice: Callable[[], bytes] | None = None
+        self._notice: Callable[[], bytes] | None = None
         """Callback that encodes this node's notice, with the store's lock held; None if the notice has not changed
         since it was last written."""
         self.count = 0
@@ -186,6 +186,10 @@ class Batches:
         else:
             self._pending[-1] += encoded
 
+    def queue_notice(self, encode: Callable[[], bytes]) -> None:
+        """Makes the next `take` return this node's notice, which `encode` encodes only then."""
+        self._notice = encode
+
     def seal(self) -> int:
         """Closes the pending batches, so that later publications start a new batch. Returns their size in bytes."""
         self._sealed = len(self._pending)
@@ -194,7 +198,7 @@ class Batches:
     @property
     def has_changes(self) -> bool:
         """Whether there are pub/sub entries to write: pending batches, retired batches, or a changed notice."""
-        return bool(self._pending or self._retired or self.notice)
+        return bool(self._pending or self._retired or self._notice)
 
     def _begins_batch(self, size: int) -> bool:
         """Returns whether a publication of `size` bytes must start a new batch, as none is open or has room."""
@@ -235,9 +239,9 @@ class Batches:
             values[self._key(number)] = _BATCH_HEAD.pack(number, has_recent_predecessor) + encoded
             self._written.append(_WrittenBatch(number=number, size=len(encoded), written_at=now))
             self._last_written_at = now
-        if self.notice is not None:
-            values[self.notice_key] = self.notice()
-            self.notice = None
+        if self._notice is not None:
+            values[self.notice_key] = self._notice()
+            self._notice = None
         return values
 
     def _key(self, number: int) -> bytes:

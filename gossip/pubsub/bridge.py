@@ -74,7 +74,7 @@ class Bridge:
         """Queues this node's notice for all other nodes. It is encoded when it is sent."""
         with self._store.lock:
             if not self._store.draining:
-                self.batches.notice = encode_counts
+                self.batches.queue_notice(encode_counts)
         self._wake()
 
     def retire_old_batches(self) -> None:

@@ -46,6 +46,10 @@ class PendingWrite:
         """Held until the wait for acks ends (`finish`). A lock is the cheapest one-time event."""
         self._finished.acquire()
 
+    def share_acks(self, acked_by: Collection[int]) -> None:
+        """Makes the acks of the write's group count for the write. `acked_by` is not copied, so later acks count."""
+        self.acked_by = acked_by
+
     def finish(self, is_enough: bool) -> None:
         """Ends the wait for acks. `is_enough` says whether enough peers have acked. Called at most once."""
         self._is_enough = is_enough

@@ -151,7 +151,7 @@ class GroupCommit:
             messages.append(self._encode(queue))
         group = _Group(writes, writes[0].wanted, keys, messages)
         for write in writes:
-            write.acked_by = group.acked_by
+            write.share_acks(group.acked_by)
         self._groups[group] = None
         return group
 

@@ -42,7 +42,7 @@ class CommandPort:
 
             def ack(write: PendingWrite) -> None:
                 confirm({key for key in write.keys if not key.startswith(b"\0")})
-                write.acked_by = [2]
+                write.share_acks([2])
                 write.finish(True)
 
             services.replicate, wait = lambda write: threading.Thread(target=ack, args=(write,)).start(), "1"

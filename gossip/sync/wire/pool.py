@@ -50,7 +50,7 @@ class PeerConnection:
         """Whether the last response was read completely, and the peer keeps the connection open."""
         self.was_idle = False
         """Whether the connection has been in the pool, so that the peer may have closed it."""
-        self.opened = time.monotonic()
+        self._opened = time.monotonic()
         self.keep_until = 0.0
         """Until when the pool may hand the connection out again, in seconds on the monotonic clock."""
         self._socket = connected
@@ -82,6 +82,11 @@ class PeerConnection:
         body = self._read_body(received, length)
         self.is_reusable = head.keeps_alive and len(received) <= length
         return head, body
+
+    def begin_idling(self) -> None:
+        """Notes that the connection enters the pool, and computes `keep_until`."""
+        self.was_idle = True
+        self.keep_until = min(time.monotonic() + IDLE_SECONDS, self._opened + MAX_AGE)
 
     def close(self) -> None:
         self._socket.close()
@@ -159,8 +164,7 @@ class ConnectionPool:
         if not connection.is_reusable:
             connection.close()
             return
-        connection.was_idle = True
-        connection.keep_until = min(time.monotonic() + IDLE_SECONDS, connection.opened + MAX_AGE)
+        connection.begin_idling()
         with self._lock:
             self._idle.append(connection)
             self._close_unusable()

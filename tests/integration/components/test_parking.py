@@ -33,7 +33,7 @@ def with_stuck_replicator(serving, wait="all"):
 
 
 def ack(write):
-    write.acked_by = [2]
+    write.share_acks([2])
     write.finish(True)
 
 
@@ -106,7 +106,7 @@ def test_waiting_client_gets_its_reply_although_one_side_ends(serving, write, re
 def test_pipeline_with_megabytes_of_replies_waits_once_for_a_hung_peer(monkeypatch):
     def ack_unless_all_are_wanted(write):
         wanted.append(write.wanted)
-        write.acked_by = [2]
+        write.share_acks([2])
         write.finish(write.wanted != "all")
 
     monkeypatch.setattr("gossip.frontends.connection.replies.WAIT_SECONDS", 60)

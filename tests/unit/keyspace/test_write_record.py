@@ -19,7 +19,7 @@ class Cluster:
         self.sent.append(sorted(write.keys))
         is_enough = self.acks >= (2 if write.wanted == "all" else int(write.wanted))
         self.misses += not is_enough
-        write.acked_by = range(self.acks)
+        write.share_acks(range(self.acks))
         write.finish(is_enough)
 
     def write(self, *keys: bytes) -> None:
