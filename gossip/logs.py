@@ -110,7 +110,6 @@ class LogHandler(logging.Handler):
         super().__init__()
         self.setFormatter(Json() if log_format == "json" else Logfmt())
         self.output = output
-        output.describe_gap = self._describe_gap
         self._repeats: dict[tuple[object, ...], logging.LogRecord | None] = {}
         """For each distinct message that was already logged: its latest suppressed repeat, or None if there is none.
         The record's `count` field is the number of suppressed repeats."""
@@ -150,7 +149,7 @@ class LogHandler(logging.Handler):
         except Exception:
             self.handleError(record)
 
-    def _describe_gap(self, count: int) -> str:
+    def describe_gap(self, count: int) -> str:
         """Returns the formatted warning line which reports that `count` log lines were dropped."""
         message = "log lines were dropped, because stderr was not read in time"
         event = {"name": log.name, "levelname": "WARNING", "msg": message, "count": count}
@@ -190,6 +189,7 @@ class LogHandler(logging.Handler):
 def configure(level: str, log_format: str, output: LineWriter) -> LogHandler:
     """Sets up the log for the whole process, including warnings and uncaught exceptions."""
     handler = LogHandler(log_format, output)
+    output.report_gaps_with(handler.describe_gap)
     logging.basicConfig(level=level.upper(), handlers=[handler])
     # The access log ignores LOG_LEVEL: only the ACCESS_LOG setting turns it on or off.
     logging.getLogger("gossipcar.access").setLevel(logging.INFO)

@@ -36,9 +36,7 @@ class LineWriter:
         self._closing = False
         self._overflowed = 0
         self._failed = 0
-        self.describe_gap: Callable[[int], str] = "{} lines were dropped\n".format
-        """Formats the line which reports dropped lines; its argument is their number. The log handler replaces this
-        default."""
+        self._describe_gap: Callable[[int], str] = "{} lines were dropped\n".format
         self._thread = threading.Thread(target=self._run, name="output", daemon=True)
         # If the system refuses another thread (RuntimeError), lines stay queued until `close` writes them.
         with suppress(RuntimeError):
@@ -48,6 +46,13 @@ class LineWriter:
     def dropped(self) -> int:
         """The number of lines that were dropped, because the queue was full or a write to the stream failed."""
         return self._overflowed + self._failed
+
+    def report_gaps_with(self, describe: Callable[[int], str]) -> None:
+        """Reports dropped lines with the line `describe(count)` from now on, instead of in plain text.
+
+        This is no constructor argument, because the writer must exist before the settings name the log format.
+        """
+        self._describe_gap = describe
 
     def write(self, line: str) -> None:
         """Queues a line, which must end with a line break. Never blocks: if the queue is full, the line is dropped."""
@@ -77,7 +82,7 @@ class LineWriter:
             lines = self._queue.get() + "".join(self._queue.get() for _ in range(self._queue.qsize()))
             gap = self.dropped - reported
             try:
-                self._write(lines + self.describe_gap(gap) if gap else lines)
+                self._write(lines + self._describe_gap(gap) if gap else lines)
                 reported += gap
             except OSError:
                 self._failed += lines.count("\n")

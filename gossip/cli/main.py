@@ -59,7 +59,8 @@ def main() -> int:
 
 def _run(argv: Sequence[str]) -> int:
     try:
-        args = _parser(with_node_settings=argv[:1] == ["doctor"]).parse_args(argv)
+        parser, _ = _parser(with_node_settings=argv[:1] == ["doctor"])
+        args = parser.parse_args(argv)
         if args.command == "demo":
             from gossip.cli.demo.run import run_demo
 
@@ -75,7 +76,7 @@ def _run(argv: Sequence[str]) -> int:
 
 def describe_commands() -> str:
     """Returns the "commands" section of `gossipcar --help`: each command's name and a one-line summary."""
-    commands = _parser(with_node_settings=False).descriptions
+    _, commands = _parser(with_node_settings=False)
     width = shutil.get_terminal_size().columns - 2  # as argparse does
     lines = [
         textwrap.fill(
@@ -89,24 +90,21 @@ def describe_commands() -> str:
 class _Parser(argparse.ArgumentParser):
     """An argument parser that raises WrongUsage instead of printing the usage and exiting."""
 
-    descriptions: dict[str, str]
-    """The description of each subcommand, by command name."""
-
     def error(self, message: str) -> NoReturn:
         raise WrongUsage(f"{message}; see {self.prog} --help")
 
 
-def _parser(with_node_settings: bool) -> _Parser:
-    """Returns the argument parser for all commands.
+def _parser(with_node_settings: bool) -> tuple[_Parser, dict[str, str]]:
+    """Returns the argument parser for all commands, and the description of each command by its name.
 
     `with_node_settings` adds the node's flags to `doctor`. It is optional, because it imports the node's modules.
     """
     parser = _Parser(description="Read and write the map through a running node, try a cluster, or find problems.")
-    parser.descriptions = {}
+    descriptions: dict[str, str] = {}
     commands = parser.add_subparsers(dest="command", metavar="COMMAND", required=True)
 
     def add(name: str, text: str, statuses: str) -> _Parser:
-        parser.descriptions[name] = text
+        descriptions[name] = text
         epilog = f"Exit status: {statuses}."
         return commands.add_parser(name, help=text, description=text, epilog=epilog, allow_abbrev=False)
 
@@ -263,7 +261,7 @@ def _parser(with_node_settings: bool) -> _Parser:
         from gossip.settings import add_flags
 
         add_flags(doctor)
-    return parser
+    return parser, descriptions
 
 
 def _add_file(command: _Parser, stream: str) -> None:

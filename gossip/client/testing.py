@@ -56,6 +56,11 @@ class PrivateNode(_UrlAndClient):
     redis_url: str = ""
     """The URL of the node's Redis port, for the application's REDIS_URL; empty if a flag has turned the port off."""
 
+    def __new__(cls, url: str, client: Client, *, redis_url: str = "") -> "PrivateNode":
+        self = super().__new__(cls, url, client)
+        self.redis_url = redis_url
+        return self
+
 
 @contextmanager
 def running_node(*flags: str) -> Iterator[PrivateNode]:
@@ -65,9 +70,7 @@ def running_node(*flags: str) -> Iterator[PrivateNode]:
     RuntimeError if the node doesn't start.
     """
     with _running_process(*flags) as urls, Client(urls["clients"]) as client:
-        node = PrivateNode(urls["clients"], client)
-        node.redis_url = urls.get("redis", "")
-        yield node
+        yield PrivateNode(urls["clients"], client, redis_url=urls.get("redis", ""))
 
 
 @contextmanager
