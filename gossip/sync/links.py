@@ -247,11 +247,11 @@ class Links:
     def _set_legacy(self, link: Link, is_legacy: bool) -> None:
         if is_legacy:
             self._legacy.add(link)
+            if self._transport.signs:
+                link.limit_rate(self._client.peers.size() / compat.LEGACY_SIGNED_RATE)
         else:
             self._legacy.discard(link)
-            link.next_send = 0.0
-        is_rate_limited = is_legacy and self._transport.signs
-        link.send_interval = self._client.peers.size() / compat.LEGACY_SIGNED_RATE if is_rate_limited else 0.0
+            link.lift_rate_limit()
 
     # Failures
 

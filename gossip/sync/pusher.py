@@ -18,8 +18,10 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 from functools import partial
 
+from gossip.clock import MonotonicSeconds
 from gossip.metrics import Metrics
 from gossip.pubsub.bridge import Bridge
 from gossip.store.entry import entry_size
@@ -73,20 +75,20 @@ _KEY_OVERHEAD = 64
 """Bytes of memory that a queued key takes besides its content."""
 
 
+@dataclass(eq=False)
 class _Broadcast:
     """One batch of keys on its way to the first hops of the broadcast tree."""
 
-    def __init__(self, steps: Iterator[list[Delivery]], on_end: Callable[["_Broadcast"], None]) -> None:
-        self.steps = steps
-        """Yields lists of pushes to send concurrently. A list is requested only after the previous one is answered,
-        because it may retry each failed push with another peer."""
-        self.on_end = on_end
-        self.deliveries: list[Delivery] = []
-        """The list that `steps` yielded last: each `Delivery` is one message to one peer, and whether it was acked."""
-        self.missing_acks = 0
-        self.is_acked = False
-        """Whether any peer has acked any message of this broadcast."""
-        self.ended_at = math.inf
+    steps: Iterator[list[Delivery]]
+    """Yields lists of pushes to send concurrently. A list is requested only after the previous one is answered, because
+    it may retry each failed push with another peer."""
+    on_end: Callable[["_Broadcast"], None]
+    deliveries: list[Delivery] = field(default_factory=list)
+    """The list that `steps` yielded last: each `Delivery` is one message to one peer, and whether it was acked."""
+    missing_acks: int = 0
+    is_acked: bool = False
+    """Whether any peer has acked any message of this broadcast."""
+    ended_at: MonotonicSeconds = math.inf
 
 
 def _has_capacity(in_flight: set[_Broadcast]) -> bool:

@@ -13,6 +13,7 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 
 from gossip.address import Address
 from gossip.security.signing import Challenge, NonceSequence
@@ -34,19 +35,17 @@ SECONDS_PER_ENTRY = 0.002
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
+@dataclass(slots=True, eq=False)
 class Push:
     """An encoded message on its way to one peer."""
 
-    __slots__ = ("challenge", "message", "on_ack", "timeout")
-
-    def __init__(self, message: Message, timeout: float, on_ack: OnAck) -> None:
-        self.message = message
-        self.timeout = timeout
-        """Seconds that the peer has to ack this push once all earlier pushes are acked. More time is added
-        for each entry (`SECONDS_PER_ENTRY`) and for the network's latency."""
-        self.on_ack = on_ack
-        self.challenge: Challenge | None = None
-        """The values that identify the signed request, which the ack's signature must cover; None if it is unsigned."""
+    message: Message
+    timeout: float
+    """Seconds that the peer has to ack this push once all earlier pushes are acked. More time is added for each entry
+    (`SECONDS_PER_ENTRY`) and for the network's latency."""
+    on_ack: OnAck
+    challenge: Challenge | None = None
+    """The values that identify the signed request, which the ack's signature must cover; None if it is unsigned."""
 
 
 def _is_plain(message: Message) -> bool:
@@ -84,7 +83,7 @@ class Link:
         """The rest of a request that the socket has not taken yet."""
         self.ack_deadline = math.inf
         """When the oldest unacked push times out, in seconds on the monotonic clock."""
-        self.send_interval = 0.0
+        self._send_interval = 0.0
         """Minimum seconds between two pushes, for peers that limit their rate."""
         self.next_send = 0.0
         """When the peer's rate limit allows the next push, in seconds on the monotonic clock."""
@@ -106,6 +105,14 @@ class Link:
         """Queues a push for the next `write`."""
         self.unsent.append(push)
         self.queued_bytes += len(push.message.encoded)
+
+    def limit_rate(self, interval_seconds: float) -> None:
+        """Leaves at least `interval_seconds` between further pushes, for a peer that limits their rate."""
+        self._send_interval = interval_seconds
+
+    def lift_rate_limit(self) -> None:
+        """Lets the next push, and all further ones, be sent at once."""
+        self._send_interval = self.next_send = 0.0
 
     def attach(self, connected: socket.socket, expires_at: float) -> None:
         """Sends pushes on the non-blocking socket `connected` from now on, until `expires_at` (monotonic seconds)."""
@@ -170,7 +177,7 @@ class Link:
         self.unacked.append(push)
         if len(self.unacked) == 1:
             self._start_ack_timer(now)
-        self.next_send = now + self.send_interval
+        self.next_send = now + self._send_interval
         self.output, push.challenge = self._transport.encode_push(self.address, push.message, self._nonces)
 
     def read(self, now: float) -> Iterator[tuple[Push, bytes]]:
