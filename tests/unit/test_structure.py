@@ -153,3 +153,37 @@ def test_only_the_clock_reads_the_wall_clock() -> None:
 def test_benchmarks_import_only_the_support_of_the_tests() -> None:
     used = {name for path in (ROOT / "bench").glob("*.py") for name in imports_of(path) if name.startswith("tests")}
     assert [name for name in used if not name.startswith("tests.support")] == []
+
+
+STANDARD_LIBRARY_ATTRIBUTES = {
+    "_thread": "may_block",  # a threading.local
+    "context": "check_hostname minimum_version verify_flags verify_mode",  # an ssl.SSLContext, as is `server`
+    "server": "num_tickets options",
+    "logging": "raiseExceptions",
+    "record": "count error exc_info",  # a logging.LogRecord
+    "resolver": "timeout",  # dnspython's, the one object here from another library
+    "sys": "excepthook unraisablehook",
+    "threading": "excepthook",
+}
+"""By variable name: the attributes that are assigned on objects whose classes are not ours."""
+
+
+def test_only_fields_of_records_are_assigned_from_outside() -> None:
+    """Compares names, not types, so it misses an attribute that has the name of some dataclass's field."""
+    nodes = [(module_of(path), node) for path in SOURCES for node in ast.walk(ast.parse(path.read_text()))]
+    fields = {
+        ast.unparse(statement.target)
+        for _, node in nodes
+        if isinstance(node, ast.ClassDef)
+        and any(text.startswith("dataclass") and "frozen" not in text for text in map(ast.unparse, node.decorator_list))
+        for statement in node.body
+        if isinstance(statement, ast.AnnAssign)
+    }
+    assigned = {
+        f"{module}: {ast.unparse(node)}"
+        for module, node in nodes
+        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and node.attr not in fields
+        if (owner := ast.unparse(node.value)) not in ("self", "cls")
+        and node.attr not in STANDARD_LIBRARY_ATTRIBUTES.get(owner, "").split()
+    }
+    assert assigned == set(), "pass the value to the constructor, or add a method that names the intent"
