@@ -27,6 +27,7 @@ from gossip.address import Address
 from gossip.net.poller import Waker
 from gossip.sync import compat
 from gossip.sync.peer_client import PeerClient
+from gossip.sync.wire import codec
 from gossip.sync.wire.link import Link, OnAck, Push
 from gossip.sync.wire.messages import Message, PeerFault
 from gossip.sync.wire.pool import IDLE_SECONDS
@@ -116,7 +117,7 @@ class Links:
             self._set_legacy(link, True)
         is_full = link.queued_bytes >= MAX_QUEUED_BYTES or len(link.unsent) + len(link.unacked) >= MAX_QUEUED_PUSHES
         for message in messages:
-            push = Push(message, timeout, on_ack)
+            push = Push(message, timeout, on_ack, math.inf if is_urgent else time.monotonic())
             if is_full and not messages[-1].atomic:
                 self._client.metrics.own_pushes_dropped.add()
                 self._client.faults.report("peer too slow", f"{address} lags behind, so it gets some writes late")
@@ -232,7 +233,11 @@ class Links:
     def _decode_ack(self, link: Link, push: Push, encoded: bytes, is_new_socket: bool) -> Message | None:
         """Returns a peer's ack; None if it is malformed, or if the peer is leaving and so can't keep the entries."""
         try:
-            ack = self._client.read_ack(link.address, push.message, encoded)
+            # A deferred ack may be older than the news that the peer has failed, left or restarted.
+            if self._client.peers.has_news_since(link.address, push.deferred_at):
+                ack = codec.decode(encoded)
+            else:
+                ack = self._client.read_ack(link.address, push.message, encoded)
         except PeerFault as fault:
             self._client.failed(link.address, fault)
             return None

@@ -248,6 +248,11 @@ class Membership:
         since. This is not limited to the state SUSPECT."""
         return self[address].weight(self._now()) < 1.0
 
+    def has_news_since(self, address: Address, since: float) -> bool:
+        """Returns whether the peer has failed, left or joined after the monotonic time `since`."""
+        peer = self._peers.get(address)
+        return peer is not None and (peer.last_failure > since or peer.joined_at > since)
+
     def needs_identity_check(self, address: Address) -> bool:
         """Returns whether the node ID at an address must be verified before data is sent there.
 

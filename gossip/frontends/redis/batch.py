@@ -17,8 +17,8 @@ from typing import NamedTuple
 from gossip.atomic.errors import KeysBusy, NoMajority, Unconfirmed
 from gossip.frontends.redis.command_table import COMMANDS
 from gossip.frontends.redis.database import Database
+from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.replies import Reply, error_for, size_of
-from gossip.frontends.redis.runner import CommandRunner
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.spec import Args, CommandSpec
 from gossip.keyspace.effect import ATOMIC

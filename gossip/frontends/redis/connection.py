@@ -21,6 +21,7 @@ from gossip.frontends.redis.arguments import parse_integer
 from gossip.frontends.redis.batch import Batcher
 from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT, keys_of
 from gossip.frontends.redis.database import Database
+from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.multi import TransactionRunner
 from gossip.frontends.redis.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
 from gossip.frontends.redis.replies import (
@@ -32,7 +33,6 @@ from gossip.frontends.redis.replies import (
     Unsupported,
     encode_messages,
 )
-from gossip.frontends.redis.runner import CommandRunner
 from gossip.frontends.redis.scripts.call import run_script
 from gossip.frontends.redis.scripts.engine import ScriptEngine
 from gossip.frontends.redis.session import Session

@@ -16,6 +16,7 @@ from gossip.frontends.connection.output import coalesce
 from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.command_table import RUNS_SCRIPT, SCRIPT, SELECT
 from gossip.frontends.redis.database import Database
+from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.replies import (
     OK,
     CommandError,
@@ -26,7 +27,6 @@ from gossip.frontends.redis.replies import (
     error_for,
     size_of,
 )
-from gossip.frontends.redis.runner import CommandRunner
 from gossip.frontends.redis.scripts.call import ScriptCall
 from gossip.frontends.redis.scripts.limits import Budget, ScriptStopped
 from gossip.frontends.redis.session import Session

@@ -44,6 +44,8 @@ class Push:
     """Seconds that the peer has to ack this push once all earlier pushes are acked. More time is added for each entry
     (`SECONDS_PER_ENTRY`) and for the network's latency."""
     on_ack: OnAck
+    deferred_at: float = math.inf
+    """When the push was queued, in monotonic seconds, if its ack may stay unread for a while; otherwise infinite."""
     challenge: Challenge | None = None
     """The values that identify the signed request, which the ack's signature must cover; None if it is unsigned."""
 

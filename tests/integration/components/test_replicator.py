@@ -339,6 +339,14 @@ def test_deferred_ack_delays_neither_later_pushes_nor_a_write_that_waits(monkeyp
         assert node.metrics.pushes_sent.total == 4
 
 
+def test_deferred_ack_does_not_revive_a_peer_that_has_failed_since(monkeypatch):
+    with node_with_a_deferred_ack(monkeypatch) as (node, _):
+        (address,) = node.peers.known()
+        node.peers.failed(address, State.DEAD)
+        node.replicator.drain(30)
+        assert (node.metrics.pushes_sent.total, node.peers[address].state) == (2, State.DEAD)
+
+
 def test_stopping_node_reads_its_deferred_acks(monkeypatch):
     with node_with_a_deferred_ack(monkeypatch) as (node, _):
         node.replicator.drain(30)

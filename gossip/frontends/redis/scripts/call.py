@@ -12,9 +12,9 @@ from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.arguments import parse_integer
 from gossip.frontends.redis.command_table import COMMANDS, SELECT, keys_of
 from gossip.frontends.redis.database import Database
+from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.parser import ARG_OVERHEAD_BYTES
 from gossip.frontends.redis.replies import OK, CommandError, EncodedReply, Reply, Unsupported, error_for
-from gossip.frontends.redis.runner import CommandRunner
 from gossip.frontends.redis.scripts.limits import Budget, ScriptStopped
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.spec import Args, CommandSpec
