@@ -4,7 +4,10 @@ from enum import IntEnum, auto
 
 
 class Effect(IntEnum):
-    """What a command does with its keys. Several commands together have the greatest of their effects."""
+    """How a command reads and writes the map, which decides how the executor runs it.
+
+    Members are ordered by the coordination that they need. A transaction has the highest effect among its commands.
+    """
 
     NONE = auto()
     """The command doesn't use the map, as PING."""

@@ -50,7 +50,7 @@ class NotBootstrapped(WriteRefused):
 
 
 class Client(NamedTuple):
-    """What the executor needs to know about a Redis or memcached connection, or an HTTP request with `wait=`."""
+    """The wait setting and write record of one Redis or memcached connection, or one HTTP request with `wait=`."""
 
     wait: str
     """The wait setting: how many peers must ack a write before its reply. A number, `majority` or `all`."""

@@ -1,4 +1,6 @@
-"""What a peer of an earlier release can do. Each capability is read from the peer's message, never from its version.
+"""Detects which features a peer supports, so that a cluster can mix releases during a rolling update.
+
+Support is inferred from the fields in the peer's messages, never from its version number.
 
 | a peer can | since | otherwise, this node |
 | --- | --- | --- |

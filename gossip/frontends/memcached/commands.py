@@ -118,7 +118,7 @@ class CommandSpec(NamedTuple):
     run: Handler
     """The command's handler. Raises WriteRefused if the command fails and changes nothing."""
     effect: Effect = READ
-    """What the command does with its keys at least."""
+    """How the command uses the map, unless `refine_effect` is set and returns another effect."""
     length_index: int = 0
     """Index of the argument that gives the length of the value after the command line; 0 if no value follows."""
     accepts_noreply: bool = False

@@ -23,7 +23,7 @@ _ATTRIBUTES_BYTES = 96
 
 
 class Plan(NamedTuple):
-    """What the executor needs to know about a transaction, and the capacity that it needs."""
+    """A transaction's keys, write sizes and effect, worked out from its queued commands before they run."""
 
     keys: set[bytes]
     """The keys that the transaction names or watches."""
