@@ -229,6 +229,10 @@ class Metrics:
         self.atomic_commands = LabelledCounter("ok", "busy", "no_majority", "unconfirmed", "entry_refused")
         """Number of atomic commands that this node ran for its clients, by outcome. Each outcome but `ok` stands for an
         exception of `gossip/atomic/errors.py`."""
+        self.atomic_fallbacks = LabelledCounter("busy", "no_majority", "entry_refused", "too_many_keys")
+        """Number of commands such as INCR that ran on the local replica because their reservation failed, by reason."""
+        self.atomic_groups = Counter()
+        """Number of attempts to reserve keys, each for a group of this node's atomic commands."""
         self.atomic_seconds = DurationHistogram()
         """Durations of atomic commands, from the request for their keys to the last ack of their writes."""
         self.evicted_clients = Counter()

@@ -1,6 +1,9 @@
-"""Atomic commands across nodes: reserve the keys at the peers, run the command once, replicate what it wrote.
+"""Atomic commands across nodes: reserve the keys at the peers, run the commands, replicate what they wrote.
 
-The node whose client sent the command is its *coordinator* (`coordinator.py`). Every node, the coordinator included, is
-a *participant* (`participant.py`), which reserves keys for one command at a time. Neither does I/O: `runner.py` carries
-their messages, and `tests/simulation/test_atomic.py` runs them on a simulated network.
+A client's command is a *job* (`job.py`). The jobs that wait at a node form a *group* (`group.py`), which has one
+reservation and one commit. `scheduler.py` forms the groups and drives them. The node of a group's clients is its
+*coordinator* (`coordinator.py`). Every node, the coordinator included, is a *participant* (`participant.py`), which
+reserves a key for one group at a time. To a participant, a group is one command with several keys.
+
+No module here does I/O, so `tests/simulation/test_atomic.py` runs all of them on a simulated network.
 """

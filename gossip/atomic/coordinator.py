@@ -1,5 +1,7 @@
 """The coordinator's side of an atomic command, as a generator that yields the I/O that it needs.
 
+The *command* here is a whole group of jobs (`group.py`).
+
 1. *Reserve*: take a timestamp, the *ballot*, and ask the peers to reserve the keys. Merge the entries that they return.
 2. *Run* the command on a draft of the map, and store its writes with the ballot as their timestamp.
 3. *Commit*: send the writes to the peers, and release the keys in the same message.
@@ -19,13 +21,14 @@ import random
 from collections.abc import Callable, Collection, Generator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from gossip.address import Address
-from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoMajority, Unconfirmed
+from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoMajority
 from gossip.atomic.messages import Request, Step, Vote
 from gossip.atomic.participant import Entries, Participant, checksums, entry_keys
 from gossip.atomic.reservations import LEASE_SECONDS, Reservations
+from gossip.atomic.turns import Turns
 from gossip.store.draft import Draft
 from gossip.store.store import Store
 from gossip.sync.acks import Acks
@@ -76,23 +79,25 @@ class Sleep(NamedTuple):
     seconds: float
 
 
-class WaitUntilFree(NamedTuple):
-    """Waits until no lease on the keys runs at this node, at most until the deadline (monotonic seconds)."""
-
-    keys: Sequence[bytes]
-    deadline: float
+class BeforeRun:
+    """Announces that the command is about to run, so that the caller can choose the thread for it."""
 
 
-Steps = Generator[Ask | Sleep | WaitUntilFree, Replies, T]
+Steps = Generator[Ask | Sleep | BeforeRun, Replies, T]
 """A part of the protocol that returns a T. It is sent the result of each action that it yields, or an empty dict."""
 
 
-class MoreKeysNeeded(Exception):
-    """The command has used keys that it had not reserved, and must run again with them. Nothing was written."""
+class Commit(NamedTuple):
+    """The outcome of a command that has run."""
 
-    def __init__(self, keys: Collection[bytes]) -> None:
-        super().__init__()
-        self.keys = keys
+    acks: Acks
+    is_confirmed: bool
+    """False if the writes were sent after the reservation had ended, or no required majority has acked them. They are
+    stored at this node all the same."""
+
+
+class KeysRefused(Exception):
+    """Another command has one of the keys, so this one should wait for the key's release. Nothing was written."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -102,6 +107,7 @@ class LocalNode:
     store: Store
     peers: Membership
     reservations: Reservations
+    turns: Turns
     participant: Participant
     isolate: Callable[[Collection[bytes]], AbstractContextManager[object]]
     """Keeps this node's other clients from using the given keys during a short `with` block."""
@@ -109,18 +115,21 @@ class LocalNode:
     rng: random.Random
 
 
-class Coordinator(Generic[T]):
+class Coordinator:
     """Runs one atomic command. A node must run at most one command per key at a time."""
 
     def __init__(
         self,
         node: LocalNode,
         keys: Sequence[bytes],
-        command: Callable[[Draft], T],
+        command: Callable[[Draft], object],
         needs_majority: bool,
         deadline: float,
+        is_contended: bool,
     ) -> None:
-        """`deadline` is the time by which the keys must be reserved, in seconds on the monotonic clock."""
+        """`deadline` is the time by which the keys must be reserved, in seconds on the monotonic clock. `is_contended`
+        says that other nodes probably ask for some of the keys, too."""
+        self._is_contended = is_contended
         self._node = node
         self._keys = keys
         self._command = command
@@ -142,64 +151,55 @@ class Coordinator(Generic[T]):
         """Number of nodes that counted for a majority when the keys were reserved."""
         self._backoff = MIN_BACKOFF_SECONDS
 
-    def run(self) -> Steps[tuple[T, Acks]]:
-        """Returns the command's result, and the peers' acks of its writes.
-
-        Raises WriteRefused, MoreKeysNeeded, or the command's own exception. Nothing was written then, except with
-        Unconfirmed, a subclass of WriteRefused.
-        """
+    def run(self) -> Steps[Commit]:
+        """Runs the command, and replicates its writes. Raises WriteRefused or KeysRefused; nothing was written then."""
         try:
-            grants, result, written = yield from self._reserve_and_run()
+            grants, written = yield from self._reserve_and_run()
         except Exception:
             yield from self._release(self._asked)
             raise
         if written:
-            return result, (yield from self._commit(grants, written))
+            return (yield from self._commit(grants, written))
         yield from self._release(self._asked)
-        return result, Acks(len(grants) - 1, is_enough=True)
+        return Commit(Acks(len(grants) - 1, is_enough=True), is_confirmed=True)
 
-    def _reserve_and_run(self) -> Steps[tuple[set[int], T, list[bytes]]]:
-        """Returns the node IDs that have reserved the keys, the command's result, and the keys that it has written."""
+    def _reserve_and_run(self) -> Steps[tuple[set[int], list[bytes]]]:
+        """Returns the node IDs that have reserved the keys, and the keys that the command has written."""
         while True:
             grants = yield from self._reserve()
+            yield BeforeRun()
             with self._node.isolate(self._keys):
                 draft = Draft(self._node.store, self._keys, self._ballot)
-            try:
-                result = self._command(draft)
-            finally:
-                # This also hides an error of the command, which may come from the outdated value of an unreserved key.
-                if draft.other_keys:
-                    raise MoreKeysNeeded(draft.other_keys)
+            self._command(draft)
             if not draft.has_writes:
-                return grants, result, []
+                return grants, []
             if self._node.now() < self._lease_end or (yield from self._renew(grants)):
                 with self._node.isolate(self._keys):
                     if not draft.is_outdated:
-                        return grants, result, draft.apply()
+                        return grants, draft.apply()
 
     # Reserving
 
     def _reserve(self) -> Steps[set[int]]:
-        """Reserves the keys, and merges the participants' entries for them. Returns the participants' node IDs."""
+        """Reserves the keys, and merges the participants' entries for them. Returns the participants' node IDs.
+
+        Raises AtomicFailed or KeysRefused.
+        """
         node = self._node
         failure: type[AtomicFailed] = KeysBusy
-        is_contested = has_retried = False
+        has_retried = False
         while node.now() < self._deadline:
-            # The commands of all nodes reserve at this node, so its own table shows when the keys become free.
-            if not self._asked and node.reservations.is_reserved(self._keys):
-                yield WaitUntilFree(self._keys, self._deadline)
-                is_contested = True
             voters = self._voters()
-            # All waiting nodes wake up together. If each asked every participant, they would block each other again.
-            # So they first race at one participant, the one with the lowest node ID.
-            asks_one = is_contested and not self._asked and len(voters) > 1
+            # If several nodes asked every participant at once, they would block each other. So they first race at one
+            # participant, the one with the lowest node ID.
+            asks_one = self._is_contended and not self._asked and len(voters) > 1
             asked_now = [min(voters, key=self._node_id_of)] if asks_one else voters
             self._ballot = node.store.issue_timestamp()
             replies = yield from self._ask_to_reserve(asked_now, self._deadline)
             answers = [reply for reply in replies.values() if reply]
             if busy := [reply.node_id for reply in answers if not reply.vote.is_yes]:
                 yield from self._back_off(replies, lowest_busy=min(busy))
-                failure, is_contested = KeysBusy, True
+                failure = KeysBusy
                 continue
             if asks_one or len(replies) < len(voters) or not self._merge(answers):
                 continue
@@ -264,13 +264,18 @@ class Coordinator(Generic[T]):
         return replies
 
     def _back_off(self, replies: Replies, lowest_busy: int) -> Steps[None]:
-        """Releases the keys at all participants but those with a node ID below `lowest_busy`, and waits briefly."""
+        """Releases the keys at all participants but those with a node ID below `lowest_busy`, and waits briefly.
+
+        Raises KeysRefused unless the command keeps a reservation, so that its rival is the one to give way soon.
+        """
         kept = {address for address, reply in replies.items() if reply and reply.node_id < lowest_busy}
         refused = {address for address, reply in replies.items() if reply and not reply.vote.is_yes}
         self._asked -= refused
         yield from self._release(self._asked - kept)
+        if not self._asked or self._backoff > MAX_BACKOFF_SECONDS:
+            raise KeysRefused
         yield Sleep(self._node.rng.uniform(0, self._backoff))
-        self._backoff = min(2 * self._backoff, MAX_BACKOFF_SECONDS)
+        self._backoff *= 2
 
     def _merge(self, answers: Collection[Reply]) -> bool:
         """Merges the entries of the participants. Returns False if the command must reserve again, because entries are
@@ -304,8 +309,8 @@ class Coordinator(Generic[T]):
     def _release_request(self) -> Request:
         return Request(Step.RELEASE, self._command_id, self._ballot, self._keys, checksums=[0] * len(self._keys))
 
-    def _commit(self, grants: set[int], written: Collection[bytes]) -> Steps[Acks]:
-        """Sends the written keys' entries to all peers, and releases the keys. Raises Unconfirmed.
+    def _commit(self, grants: set[int], written: Collection[bytes]) -> Steps[Commit]:
+        """Sends the written keys' entries to all peers, and releases the keys.
 
         `grants` has the node IDs of the participants that had reserved the keys when the command ran.
         """
@@ -324,16 +329,14 @@ class Coordinator(Generic[T]):
             awaited, others = {*self._healthy_peers()} - replies.keys(), set()
 
         answers = [reply for reply in replies.values() if reply]
-        if any(reply.node_id in grants and not reply.vote.is_yes for reply in answers):
-            raise Unconfirmed
+        has_lost_keys = any(reply.node_id in grants and not reply.vote.is_yes for reply in answers)
         stored = {reply.node_id for reply in answers if reply.has_stored}
         confirmed = stored & grants
         # Once the lease has ended, a participant that has not confirmed may have given the keys to another command.
         is_exclusive = confirmed == grants or node.now() < self._lease_end
         # Nodes that have joined since the reservation could not vote, so they don't raise the majority.
         is_majority = 2 * len(confirmed) > min(self._cluster_size, 1 + node.peers.size())
-        if not (is_majority or (is_exclusive and not self._needs_majority)):
-            raise Unconfirmed
+        is_confirmed = not has_lost_keys and (is_majority or (is_exclusive and not self._needs_majority))
         peers = stored - {own.node_id}
         has_all = node.peers.awaited().keys() <= peers and (bool(peers) or node.peers.is_alone())
-        return Acks(len(peers), is_enough=self._needs_majority or has_all)
+        return Commit(Acks(len(peers), is_enough=is_confirmed and (self._needs_majority or has_all)), is_confirmed)

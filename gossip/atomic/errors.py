@@ -32,10 +32,15 @@ class EntriesRefused(AtomicFailed):
 
 
 class Unconfirmed(AtomicFailed):
-    """The command's writes were sent after its reservation had ended. Unlike other refused writes, they may last."""
+    """The command's writes were sent after its reservation had ended, or no required majority has acked them.
+
+    Unlike other refused writes, they may last. Each key is decided by itself, so a part of them may.
+    """
 
     def __init__(self) -> None:
-        super().__init__("too few pods have acked the write in time; it may or may not last, so read the key again")
+        super().__init__(
+            "too few pods have acked the write in time; all of it, a part or nothing may last, so read its keys again"
+        )
 
 
 class TooManyKeys(AtomicFailed):

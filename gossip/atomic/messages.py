@@ -4,7 +4,7 @@ They travel in the atomic section of a push and of its ack, next to any entries.
 """
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -54,6 +54,11 @@ class Vote(NamedTuple):
 
 
 YES, NO = Vote(is_yes=True), Vote(is_yes=False)
+
+
+def fit_one_reservation(keys: Collection[bytes]) -> bool:
+    """Whether one request can reserve all of these keys."""
+    return len(keys) <= MAX_KEYS and sum(map(len, keys)) <= MAX_KEYS_BYTES
 
 
 def encode_request(request: Request) -> bytes:

@@ -12,12 +12,13 @@ Invariants:
 import math
 import time
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import AbstractContextManager
 from zlib import crc32
 
 from gossip.atomic.messages import NO, YES, Request, Step, Vote, decode_request, encode_vote
 from gossip.atomic.reservations import Holder, Reservations
+from gossip.atomic.turns import Turns
 from gossip.store.entry import Entry
 from gossip.store.store import Store
 from gossip.sync.anti_entropy import AntiEntropy
@@ -32,9 +33,18 @@ class Participant:
     """Votes on the requests of coordinators. Never waits for a reservation. Thread-safe."""
 
     def __init__(
-        self, store: Store, reservations: Reservations, anti_entropy: AntiEntropy, mutex: AbstractContextManager[object]
+        self,
+        store: Store,
+        reservations: Reservations,
+        turns: Turns,
+        anti_entropy: AntiEntropy,
+        mutex: AbstractContextManager[object],
+        on_release: Callable[[Collection[bytes]], object],
     ) -> None:
-        """`mutex` is the lock around each operation of this node's clients on the keyspace."""
+        """`mutex` is the lock around each operation of this node's clients on the keyspace. `on_release` gets the keys
+        of each release, and must not block."""
+        self._turns = turns
+        self._on_release = on_release
         self._store = store
         self._reservations = reservations
         self._anti_entropy = anti_entropy
@@ -62,8 +72,12 @@ class Participant:
         """Reserves or releases the keys of a request from the coordinator `node_id`, without comparing entries."""
         holder = Holder(node_id, request.command_id, request.ballot)
         if request.step is Step.RELEASE:
-            return YES if self._reservations.release(request.keys, holder) else NO
+            self._turns.note_release(request.keys, node_id)
+            was_intact = self._reservations.release(request.keys, holder)
+            self._on_release(request.keys)
+            return YES if was_intact else NO
         if not self._reservations.reserve(request.keys, holder):
+            self._turns.note_waiting(self._reservations.reserved_among(request.keys), node_id)
             return NO
         self._store.observe_time(request.ballot)
         floor = self._reservations.floor

@@ -96,6 +96,10 @@ class Reservations:
         """Whether a lease on any of these keys is running."""
         return bool(self._by_key) and self.seconds_until_free(keys) > 0
 
+    def reserved_among(self, keys: Collection[bytes]) -> list[bytes]:
+        """Returns those of the keys on which a lease is running."""
+        return [key for key in keys if self.is_reserved((key,))] if self.is_reserved(keys) else []
+
     def seconds_until_free(self, keys: Collection[bytes]) -> float:
         """Returns the seconds until the last lease on these keys ends; 0 or less if no lease is running."""
         expiries = [held.expires_at for held in map(self._by_key.get, map(hash, keys)) if held]

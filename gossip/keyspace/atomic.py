@@ -1,31 +1,32 @@
-"""Runs a front end's keyspace operations as one atomic command across all nodes (see `gossip.atomic`).
+"""Connects the keyspace to the atomic commands of `gossip.atomic`: builds the node's parts, and counts the outcomes.
 
 Conditional writes, hashes, sets, transactions and scripts all use this one primitive. Their handlers don't know it:
 they get a `Keyspace`, as always. Only the executor calls this module, and decides which commands are atomic.
 """
 
+import logging
 import random
+import threading
 import time
 from collections.abc import Callable, Collection
-from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from typing import TypeVar
 
-from gossip.atomic.coordinator import Coordinator, LocalNode, MoreKeysNeeded
-from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority, TooManyKeys, Unconfirmed
-from gossip.atomic.local_queue import LocalQueue
-from gossip.atomic.messages import MAX_KEYS, MAX_KEYS_BYTES
+from gossip.atomic.coordinator import LocalNode
+from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoMajority, TooManyKeys
+from gossip.atomic.job import Job
 from gossip.atomic.participant import Participant
 from gossip.atomic.reservations import LEASE_SECONDS, Reservations
-from gossip.atomic.runner import Runner, Send
+from gossip.atomic.round_trip import Send
+from gossip.atomic.scheduler import Environment, Scheduler
+from gossip.atomic.turns import Turns
 from gossip.keyspace.draft_keyspace import DraftKeyspace
 from gossip.keyspace.isolation import KeyLocks
 from gossip.keyspace.keys import is_valid
 from gossip.keyspace.keyspace import Keyspace
 from gossip.metrics import Metrics
 from gossip.store.draft import Draft
-from gossip.store.errors import StoreDraining
 from gossip.store.store import Store
-from gossip.sync.acks import Acks
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.membership import DNS_LAG_SECONDS, Membership
@@ -36,22 +37,21 @@ RESERVE_SECONDS = 4.0
 """Seconds that a command waits for its keys. This outlasts the lease of a coordinator that has died, and is
 below the 5 s after which many clients give up."""
 
-MIN_TURN_SECONDS = 0.5
-"""A command that is still queued behind this node's other commands fails this many seconds before its deadline.
-Otherwise, under overload, each command would get its turn too late to reserve its keys, and none would succeed."""
+FALLBACK_SECONDS = LEASE_SECONDS
+"""Seconds that a command such as INCR waits for its keys, before it runs on the local replica instead."""
 
-MAX_RUNS = 10
-"""How often a command may run again because it has used further keys."""
+_FAILURES: dict[type[Exception], str] = {KeysBusy: "busy", NoMajority: "no_majority", EntriesRefused: "entry_refused"}
+"""The metrics' label for each way in which a reservation can fail."""
 
-_OUTCOMES = {KeysBusy: "busy", NoMajority: "no_majority", Unconfirmed: "unconfirmed", EntriesRefused: "entry_refused"}
+log = logging.getLogger("gossipcar.serving")
 
 
-class DraftOutdated(Exception):
-    """A peer's write has overtaken a command that ran without a reservation. Nothing was written."""
+class NeedsReservation(Exception):
+    """A command can't run without a reservation after all, for example because a peer has joined. It wrote nothing."""
 
 
 class AtomicCommands:
-    """Runs the atomic commands of this node's clients. Thread-safe."""
+    """The node's parts for atomic commands. Thread-safe."""
 
     def __init__(
         self,
@@ -61,43 +61,52 @@ class AtomicCommands:
         peers: Membership,
         anti_entropy: AntiEntropy,
         send: Send,
+        wake: Callable[[], object],
         metrics: Metrics,
     ) -> None:
-        """`locks` are those of the node's keyspace, and `send` carries requests to the peers."""
-        reservations = Reservations(time.monotonic)
-        self.participant = Participant(store, reservations, anti_entropy, locks.mutex)
+        """`locks` are those of the node's keyspace. `send` carries requests to the peers, and `wake` makes the same
+        thread call `scheduler.step`."""
+        reservations, turns = Reservations(time.monotonic), Turns(store.node_id, time.monotonic)
+        self.participant = Participant(store, reservations, turns, anti_entropy, locks.mutex, self._on_release)
         """Votes on the atomic commands of all nodes."""
         self._node = LocalNode(
             store=store,
             peers=peers,
             reservations=reservations,
+            turns=turns,
             participant=self.participant,
             isolate=locks.lock,
             now=time.monotonic,
             rng=random.Random(),
         )
-        self._runner = Runner(anti_entropy, reservations, send)
+        self._view = partial(DraftKeyspace, store, bootstrap)
+        environment = Environment(
+            send=send,
+            wake=wake,
+            start_thread=_start_thread,
+            keys_are_locked=lambda: bool(locks.long_transactions),
+            view=self._view,
+            on_group=metrics.atomic_groups.add,
+        )
+        self.scheduler = Scheduler(self._node, anti_entropy, environment)
+        """Runs the atomic commands of this node's clients."""
         self._locks = locks
         self.mutex = locks.mutex
         """The lock around each operation on the keyspace. No atomic command reads its keys here while it is held."""
-        self._bootstrap = bootstrap
         self._metrics = metrics
-        self._queue = LocalQueue()
+
+    def _on_release(self, keys: Collection[bytes]) -> None:
+        self.scheduler.on_release(keys)
+
+    # Commands without a reservation
 
     @property
     def is_alone(self) -> bool:
-        """Whether a short command is atomic without a reservation, so that `run_alone` may replace `run`.
+        """Whether the node has no peers, so that a short command on unreserved keys is atomic without a reservation.
 
-        That is so if no atomic command is running here, and the node has no peers. A node that has lately reserved keys
-        here counts as a peer, even if discovery doesn't list it.
+        A node that has lately reserved keys here counts as a peer, even if discovery doesn't list it.
         """
-        if not (self._queue.is_empty and self._node.peers.is_alone()):
-            return False
-        return time.monotonic() > self.participant.last_request + DNS_LAG_SECONDS
-
-    def fits(self, keys: Collection[bytes]) -> bool:
-        """Whether one reservation can hold these keys. Otherwise `run` raises TooManyKeys."""
-        return len(keys) <= MAX_KEYS and sum(map(len, keys)) <= MAX_KEYS_BYTES
+        return self._node.peers.is_alone() and time.monotonic() > self.participant.last_request + DNS_LAG_SECONDS
 
     def is_reserved(self, keys: Collection[bytes]) -> bool:
         """Whether an atomic command of any node holds one of the keys.
@@ -108,15 +117,15 @@ class AtomicCommands:
         return self._node.reservations.is_reserved(keys)
 
     def wait_until_unreserved(self, keys: Collection[bytes]) -> None:
-        """Blocks until no atomic command holds one of the keys, but at most for the length of one lease."""
-        self._node.reservations.wait_until_free(keys, time.monotonic() + LEASE_SECONDS)
+        """Blocks until no atomic command holds one of the keys, but at most for `FALLBACK_SECONDS`."""
+        self._node.reservations.wait_until_free(keys, time.monotonic() + FALLBACK_SECONDS)
 
     def run_when_unreserved(self, keys: Collection[bytes], operation: Callable[[], T]) -> T:
         """Returns the result of `operation`, a short increment or TTL change on the ordinary keyspace.
 
-        Blocks until no atomic command holds one of the keys, but at most for the length of one lease.
+        Blocks until no atomic command holds one of the keys, but at most for `FALLBACK_SECONDS`.
         """
-        reservations, deadline = self._node.reservations, time.monotonic() + LEASE_SECONDS
+        reservations, deadline = self._node.reservations, time.monotonic() + FALLBACK_SECONDS
         while True:
             reservations.wait_until_free(keys, deadline)
             with self._locks.lock(keys):
@@ -128,16 +137,18 @@ class AtomicCommands:
     ) -> T:
         """Returns the result of a short `command`, which runs on a draft while this node's other clients wait.
 
-        `on_written` gets the changed keys, if any. Raises DraftOutdated, StoreFull or StoreDraining.
+        `on_written` gets the changed keys, if any. Raises NeedsReservation, StoreFull or StoreDraining.
         """
         store = self._node.store
         with self._locks.lock(keys):
+            if self.is_reserved(keys):
+                raise NeedsReservation
             draft = Draft(store, filter(is_valid, keys), store.issue_timestamp())
-            result = command(DraftKeyspace(store, self._bootstrap, draft))
+            result = command(self._view(draft))
+            if draft.command_is_overtaken or draft.is_outdated or self.is_reserved(draft.other_keys):
+                raise NeedsReservation
             if not draft.has_writes:
                 return result
-            if draft.is_outdated:
-                raise DraftOutdated
             written = draft.apply()
         with store.lock:
             for key in written:
@@ -145,72 +156,23 @@ class AtomicCommands:
         on_written(written)
         return result
 
-    def run(
-        self,
-        keys: Collection[bytes],
-        command: Callable[[Keyspace], T],
-        *,
-        wait: str,
-        on_acks: Callable[[Acks], object] | None = None,
-        on_unacked: Callable[[Collection[bytes]], object] | None = None,
-    ) -> T:
-        """Returns the result of `command`, which runs while no other atomic command of any node uses its keys.
+    # Metrics
 
-        Blocks until the peers have acked the command's writes; `on_acks` gets their count. If any peer's ack is
-        missing, `on_unacked` gets the command's keys. The node must have bootstrapped. `wait` is `majority`; any other
-        value means `all`.
+    def count(self, job: Job, seconds: float) -> None:
+        """Counts the outcome of a job that is done, and the seconds that its client has waited."""
+        failure = _FAILURES.get(type(job.error)) if job.error else None
+        self._metrics.atomic_commands.add(failure or ("ok" if job.is_confirmed else "unconfirmed"))
+        self._metrics.atomic_seconds.add(seconds)
 
-        The command may be called several times, as when it uses keys beyond `keys`, and only the last call's writes are
-        stored. So it must have no other side effects. If it raises, nothing is written. Raises AtomicFailed, StoreFull
-        or StoreDraining.
-        """
-        started, outcome = time.monotonic(), "ok"
-        try:
-            result, acks, keys = self._run_with_all_keys(keys, command, wait == "majority", started + RESERVE_SECONDS)
-        except (KeysBusy, NoMajority, Unconfirmed, EntriesRefused) as error:
-            outcome = _OUTCOMES[type(error)]
-            raise
-        finally:
-            self._metrics.atomic_commands.add(outcome)
-            self._metrics.atomic_seconds.add(time.monotonic() - started)
-        if on_acks:
-            on_acks(acks)
-        if on_unacked and acks.peers < self._node.peers.size():
-            on_unacked(keys)
-        return result
+    def count_fallback(self, failure: type[AtomicFailed]) -> None:
+        """Counts and logs a command that runs on the local replica, because its reservation has failed in this way."""
+        reason = "too_many_keys" if failure is TooManyKeys else _FAILURES[failure]
+        self._metrics.atomic_fallbacks.add(reason)
+        log.warning("a command ran without reserving its keys, and so was not atomic", extra={"reason": reason})
 
-    def _run_with_all_keys(
-        self,
-        keys: Collection[bytes],
-        command: Callable[[Keyspace], T],
-        needs_majority: bool,
-        deadline: float,
-    ) -> tuple[T, Acks, Collection[bytes]]:
-        """Runs the command, and again with more keys each time that it uses one that is not reserved.
 
-        Returns the command's result, the peers' acks, and the keys that were reserved in the end.
-        """
-        store = self._node.store
-
-        def on_draft(draft: Draft) -> T:
-            return command(DraftKeyspace(store, self._bootstrap, draft))
-
-        reserved = [*filter(is_valid, dict.fromkeys(keys))]
-        for _ in range(MAX_RUNS):
-            if not self.fits(reserved):
-                raise TooManyKeys(f"an atomic command may use at most {MAX_KEYS} keys of {MAX_KEYS_BYTES} bytes in all")
-            if store.draining:
-                raise StoreDraining
-            coordinator = Coordinator(self._node, reserved, on_draft, needs_majority, deadline)
-            try:
-                with self._queue.turn(reserved, deadline - MIN_TURN_SECONDS), self._isolate_if_alone(reserved):
-                    return (*self._runner.run(coordinator.run()), reserved)
-            except MoreKeysNeeded as needed:
-                reserved = [*reserved, *needed.keys]
-        raise TooManyKeys("the command uses other keys each time that it runs; pass all its keys as arguments")
-
-    def _isolate_if_alone(self, keys: Collection[bytes]) -> AbstractContextManager[None]:
-        """On a node without peers, locks the keys against operations that bypass `run` because `is_alone` was true."""
-        if not self._node.peers.is_alone():
-            return nullcontext()
-        return self._locks.lock_long(keys)
+def _start_thread(work: Callable[[], None]) -> None:
+    try:
+        threading.Thread(target=work, name="atomic", daemon=True).start()
+    except RuntimeError:  # the system allows no more threads; delaying the acks is better than losing the commands
+        work()

@@ -1,6 +1,6 @@
 """The keyspace as an atomic command sees it: reads and writes go to a draft, and change the map only afterwards."""
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 
 from gossip.keyspace.isolation import Keys
@@ -16,7 +16,7 @@ from gossip.sync.bootstrap import Bootstrap
 
 
 class DraftKeyspace(Keyspace):
-    """A `Keyspace` over the draft of one atomic command. It needs no locks, because only that command uses it.
+    """A `Keyspace` over the draft of atomic commands. It needs no locks, because one thread uses it.
 
     Listings show this node's keys with the command's changes. They reserve no key, and so are not atomic.
     """
@@ -37,6 +37,9 @@ class DraftKeyspace(Keyspace):
 
     def peek_many(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
         return [(key, entry) for key in keys if (entry := self.peek(key))]
+
+    def version(self, key: bytes) -> Hashable:
+        return object() if self._draft.is_changed(key) else super().version(key)
 
     def is_counter(self, key: bytes) -> bool:
         return is_valid(key) and self._draft.is_counter(key)

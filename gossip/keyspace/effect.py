@@ -14,9 +14,13 @@ class Effect(IntEnum):
     OVERWRITE = auto()
     """The command writes without regard to the stored values, as SET."""
     READ = auto()
-    """The reply depends on the stored values, but no written value does, as with GET, or DEL and its count."""
+    """The reply depends on the stored values, but no written value does, as with GET."""
     IN_PLACE = auto()
-    """The command adds to a value or changes its TTL, as INCR and EXPIRE. Such changes at several nodes converge."""
+    """The command changes a value's TTL, as EXPIRE. Such changes at several nodes converge."""
+    INCREMENT = auto()
+    """The command adds to a counter, as INCR. The sum converges, but the replies are unique only if it is atomic."""
+    CHECKED = auto()
+    """The command deletes a value or changes its TTL, and reports what it has found, as DEL and PERSIST."""
     CONDITIONAL = auto()
     """The write depends on the stored value, as with SET NX. The client's wait setting says whether it is atomic."""
     ATOMIC = auto()
@@ -24,4 +28,4 @@ class Effect(IntEnum):
 
 
 # Looking a member up in its enum is too slow for the fast paths.
-NONE, OVERWRITE, READ, IN_PLACE, CONDITIONAL, ATOMIC = Effect
+NONE, OVERWRITE, READ, IN_PLACE, INCREMENT, CHECKED, CONDITIONAL, ATOMIC = Effect

@@ -2,39 +2,49 @@
 
 A front end names the command's keys, its `Effect`, and whether its own work is slow. The executor decides:
 
-| effect      | waits for the bootstrap | then runs                                                          |
-| ----------- | ----------------------- | ------------------------------------------------------------------ |
-| NONE        | no                      | at once                                                            |
-| OVERWRITE   | no                      | on the local replica                                               |
-| READ        | yes                     | on the local replica                                               |
-| IN_PLACE    | yes                     | on the local replica, once no atomic command has reserved its keys |
-| CONDITIONAL | yes                     | as ATOMIC if the client waits for all or a majority, else IN_PLACE |
-| ATOMIC      | yes                     | on a draft, with its keys reserved at all nodes                    |
+| effect      | waits for the bootstrap | then runs                                                           |
+| ----------- | ----------------------- | ------------------------------------------------------------------- |
+| NONE        | no                      | at once                                                             |
+| OVERWRITE   | no                      | on the local replica                                                |
+| READ        | yes                     | on the local replica                                                |
+| IN_PLACE    | yes                     | on the local replica, while no atomic command has reserved its keys |
+| INCREMENT   | yes                     | as CHECKED; with ATOMIC_COUNTERS=off as IN_PLACE                    |
+| CHECKED     | yes                     | as CONDITIONAL, with a fallback                                     |
+| CONDITIONAL | yes                     | as ATOMIC if the client waits for all or a majority, else IN_PLACE  |
+| ATOMIC      | yes                     | on a draft, with its keys reserved at all nodes                     |
 
-A CONDITIONAL command with more keys than a reservation holds runs as IN_PLACE, too.
+A command that reserves its keys becomes a job, and its client gets a `Pending`. If the reservation fails, a command
+with a *fallback* runs on the local replica instead. So does a CONDITIONAL command with more keys than a reservation
+holds. A plain command becomes a job with a fallback, too, if it would otherwise wait for other jobs.
 
-A command gets a worker thread if it is slow or has to wait (`gossip.net.blocking`). The reply to a write then waits for
-the acks that the client's wait setting asks for: an atomic command has them when it returns, and for a plain write the
+A command gets a worker thread if it is slow or has to block (`gossip.net.blocking`). The reply to a write then waits
+for the acks that the client's wait setting asks for: a job has them when it is done, and for a plain write the
 connection holds the reply back if `needs_acks` says so.
 
 Invariants:
 
 - Decide first: NeedsThread and NotBootstrapped are raised before the command has changed anything.
 - Bootstrap first: whether a node is alone is decided after its bootstrap, because it may not know its peers before.
+- At most once: a command falls back only if its job has written nothing.
 - One path: a node without peers runs an atomic command on a draft, too. It skips only the reservation.
 """
 
-from collections.abc import Callable, Collection
+import time
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
-from gossip.atomic.errors import TooManyKeys, Unconfirmed
-from gossip.keyspace.atomic import AtomicCommands, DraftOutdated
-from gossip.keyspace.effect import ATOMIC, CONDITIONAL, IN_PLACE, NONE, READ, Effect
+from gossip.atomic.errors import AtomicFailed, TooManyKeys, Unconfirmed
+from gossip.atomic.job import Job
+from gossip.atomic.messages import fit_one_reservation
+from gossip.keyspace.atomic import FALLBACK_SECONDS, RESERVE_SECONDS, AtomicCommands, NeedsReservation
+from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, NONE, OVERWRITE, READ, Effect
+from gossip.keyspace.keys import is_valid
 from gossip.keyspace.keyspace import Keyspace
+from gossip.keyspace.pending import Pending
 from gossip.keyspace.write_record import WAIT_SECONDS, WriteRecord
 from gossip.net.blocking import require_worker
-from gossip.store.errors import WriteRefused
+from gossip.store.errors import StoreDraining, WriteRefused
 from gossip.sync.acks import Acks
 from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.membership import Membership
@@ -61,6 +71,16 @@ class Client(NamedTuple):
     """Lets the connection send the replies to earlier commands first. May block."""
 
 
+class Traits(NamedTuple):
+    """The properties of a command that matter only if it becomes a job. `Job` describes them."""
+
+    is_script: bool = False
+    shows_version: bool = False
+
+
+PLAIN, SCRIPT, SHOWS_VERSION = Traits(), Traits(is_script=True), Traits(shows_version=True)
+
+
 class Executor:
     """Runs commands. The node's own executor is thread-safe, and serves the clients that never wait for acks.
 
@@ -73,21 +93,25 @@ class Executor:
         atomic: AtomicCommands,
         bootstrap: Bootstrap,
         peers: Membership,
+        atomic_counters: bool = True,
         client: Client | None = None,
     ) -> None:
+        """`atomic_counters` is the setting ATOMIC_COUNTERS."""
         self._keyspace = keyspace
         self._long_transactions = keyspace.long_transactions
         self._atomic = atomic
         self._bootstrap = bootstrap
         self._peers = peers
+        self._atomic_counters = atomic_counters
         self._client = client
         self._wait = client.wait if client else "0"
-        self.atomic_acks: Acks | None = None
-        """The acks of the client's latest command that has reserved its keys; None if there was none."""
+        self._least_atomic = ATOMIC if self._wait not in _ONE_WINNER else INCREMENT if atomic_counters else CHECKED
+        """The lowest effect with which this client's commands are atomic."""
 
     def for_client(self, client: Client) -> "Executor":
         """Returns an executor that records one client's writes, and follows its wait setting."""
-        return Executor(self._keyspace.recording(client.record), self._atomic, self._bootstrap, self._peers, client)
+        keyspace = self._keyspace.recording(client.record)
+        return Executor(keyspace, self._atomic, self._bootstrap, self._peers, self._atomic_counters, client)
 
     def close(self) -> None:
         """Drops the reference to the client's connection, a cycle that would never be collected after `gc.freeze`."""
@@ -108,38 +132,55 @@ class Executor:
         return self._keyspace
 
     def run(
-        self, command: Callable[[Keyspace], T], keys: Collection[bytes], effect: Effect, is_slow: bool = False
-    ) -> T:
-        """Returns the result of `command`, which gets the local replica or a draft. Raises NeedsThread or WriteRefused.
+        self,
+        command: Callable[[Keyspace], T],
+        keys: Collection[bytes],
+        effect: Effect,
+        is_slow: bool = False,
+        traits: Traits = PLAIN,
+    ) -> T | Pending[T]:
+        """Returns the result of `command`, which gets the local replica or a draft; or a job to `submit`.
 
         `is_slow` says that the command may take more than about a millisecond. On a draft, `command` may be called
-        several times, so it must change nothing else.
+        several times and on another thread, so it must change nothing else. Raises NeedsThread or WriteRefused.
         """
-        keyspace = self.admit(effect, is_slow)
+        keyspace, atomic = self.admit(effect, is_slow), self._atomic
         if effect < IN_PLACE:
             return command(keyspace)
-        if not self._is_atomic(effect, keys):
-            return self._run_in_place(partial(command, keyspace), keys, is_slow)
-        # Without a reservation, a command is isolated by keeping all other clients out, which a slow one must not do.
-        if self._atomic.is_alone and not is_slow:
+        is_atomic = effect >= self._least_atomic
+        if is_atomic and effect is not ATOMIC and not fit_one_reservation(keys):
+            require_worker()
+            if not atomic.is_alone:
+                atomic.count_fallback(TooManyKeys)
+            is_atomic, is_slow = False, True
+        # On a node without peers, a command is isolated by keeping all other clients out.
+        if not is_atomic or (effect < CONDITIONAL and atomic.is_alone):
+            return self._run_in_place(command, keys, effect, is_slow, traits)
+        if atomic.is_alone and not (is_slow or traits.is_script):
             try:
-                return self._atomic.run_alone(keys, command, on_written=keyspace.record_write)
-            except DraftOutdated:
-                pass  # a peer has appeared, so the command needs its reservation after all
-        try:
-            return self._run_reserved(command, keys)
-        except TooManyKeys:
-            if effect is ATOMIC:
-                raise
-        return self._run_in_place(partial(command, keyspace), keys, is_slow=True)
+                return atomic.run_alone(keys, command, on_written=keyspace.record_write)
+            except NeedsReservation:
+                pass
+        return self._new_job(command, keys, effect, is_slow, traits, previous=None)
 
-    def reserves(self, effect: Effect, keys: Collection[bytes]) -> bool:
-        """Whether a short command that was admitted would reserve its keys, so that a batch would save round trips."""
-        return self._is_atomic(effect, keys) and not self._atomic.is_alone
+    def run_behind(
+        self,
+        previous: Pending[Any],
+        command: Callable[[Keyspace], T],
+        keys: Collection[bytes],
+        effect: Effect,
+        traits: Traits = PLAIN,
+    ) -> Pending[T]:
+        """Returns a job for a short command of any effect, which runs after the client's job `previous`."""
+        return self._new_job(command, keys, effect, False, traits, previous.job)
 
-    def is_reserved(self, keys: Collection[bytes]) -> bool:
-        """Whether an atomic command of any node has reserved one of the keys, so that another one would wait."""
-        return self._atomic.is_reserved(keys)
+    def is_atomic(self, effect: Effect) -> bool:
+        """Whether the client's commands with this effect reserve their keys."""
+        return effect >= self._least_atomic
+
+    def effect_of_blind_delete(self) -> Effect:
+        """Returns the effect of a delete that must not wait for the bootstrap, as over HTTP."""
+        return CHECKED if self.is_atomic(CHECKED) and not self.read_delay_reason() else OVERWRITE
 
     def read_delay_reason(self) -> str | None:
         """Returns why `admit` would make a read wait now, or None. For streams, which poll instead of blocking."""
@@ -152,35 +193,95 @@ class Executor:
         if reason := self._bootstrap.wait():
             raise NotBootstrapped(f"{reason}; try again later")
 
-    def _is_atomic(self, effect: Effect, keys: Collection[bytes]) -> bool:
-        return effect is ATOMIC or (effect is CONDITIONAL and self._wait in _ONE_WINNER and self._atomic.fits(keys))
-
-    def _run_in_place(self, change: Callable[[], T], keys: Collection[bytes], is_slow: bool) -> T:
-        """Makes a change once its keys are not reserved, because the atomic command that has them could undo it."""
+    def _run_in_place(
+        self, command: Callable[[Keyspace], T], keys: Collection[bytes], effect: Effect, is_slow: bool, traits: Traits
+    ) -> T | Pending[T]:
+        """Makes a change while its keys are not reserved, because the atomic command that has them could undo it."""
+        atomic, change = self._atomic, partial(command, self._keyspace)
         if is_slow:
             # A slow change can't hold the mutex, which votes need. So it may still meet a reservation that comes later.
-            self._atomic.wait_until_unreserved(keys)
+            atomic.wait_until_unreserved(keys)
             return change()
-        with self._atomic.mutex:
-            if not self._atomic.is_reserved(keys):
+        with atomic.mutex:
+            if not atomic.is_reserved(keys):
                 return change()
+        # A hot key is hardly ever free, so the change takes a turn. Local counters and clients that don't wait for all
+        # nodes must not: each of their reservations would turn further changes into jobs, at all nodes.
+        if self._wait in _ONE_WINNER and (effect is not INCREMENT or self._atomic_counters):
+            return self._new_job(command, keys, effect, is_slow, traits, previous=None)
         require_worker()
-        return self._atomic.run_when_unreserved(keys, change)
+        return atomic.run_when_unreserved(keys, change)
 
-    def _run_reserved(self, command: Callable[[Keyspace], T], keys: Collection[bytes]) -> T:
-        require_worker()
-        note_unacked = self._keyspace.note_unacked
-        try:
-            return self._atomic.run(keys, command, wait=self._wait, on_acks=self._on_acks, on_unacked=note_unacked)
-        except Unconfirmed:
-            note_unacked(keys)  # the writes are stored at this node
-            raise
+    # Jobs
 
-    def _on_acks(self, acks: Acks) -> None:
-        self.atomic_acks = acks
-        self.report_acks(acks)
+    def _new_job(
+        self,
+        command: Callable[[Keyspace], T],
+        keys: Collection[bytes],
+        effect: Effect,
+        is_slow: bool,
+        traits: Traits,
+        previous: Job | None,
+    ) -> Pending[T]:
+        is_atomic = effect >= self._least_atomic
+        has_fallback = not is_atomic or effect < CONDITIONAL
+        job = Job(
+            keys={*filter(is_valid, keys)},
+            command=command,
+            needs_majority=self._wait == "majority",
+            patience=FALLBACK_SECONDS if has_fallback else RESERVE_SECONDS,
+            is_slow=is_slow,
+            is_script=traits.is_script,
+            shows_version=traits.shows_version,
+            previous=previous,
+        )
+        return Pending(job, partial(self._resolve, effect, has_fallback), is_atomic)
+
+    def submit(self, commands: Sequence[Pending[Any]], on_done: Callable[[], object] | None = None) -> None:
+        """Starts the client's new jobs, and returns at once. `on_done` is called for each, on another thread."""
+        for pending in commands:
+            pending.job.on_done = on_done
+        self._atomic.scheduler.submit([pending.job for pending in commands])
+
+    def dismiss(self, pending: Pending[Any]) -> None:
+        """Notes that the client has taken a job's result, or has gone, so that the jobs behind it may run."""
+        self._atomic.scheduler.on_answered(pending.job)
+
+    def _resolve(self, effect: Effect, has_fallback: bool, pending: Pending[Any]) -> object:
+        """Returns the result of a job that is done, or of its fallback. Raises NeedsThread or the command's error."""
+        job = pending.job
+        if job.is_slow:
+            require_worker()
+        may_fall_back = has_fallback or (effect is CONDITIONAL and isinstance(job.error, TooManyKeys))
+        if may_fall_back and not job.has_run and isinstance(job.error, (AtomicFailed, StoreDraining)):
+            require_worker()
+            if pending.is_atomic and isinstance(job.error, AtomicFailed):
+                self._atomic.count_fallback(type(job.error))
+            return job.command(self._keyspace)
+        if pending.is_atomic:
+            self._atomic.count(job, time.monotonic() - pending.started)
+        if job.has_written and job.acks.peers < self._peers.size():
+            self._keyspace.note_unacked(job.keys)
+        if not (job.is_confirmed or has_fallback):
+            raise Unconfirmed
+        if job.error:
+            error, job.error = job.error, None
+            try:
+                raise error
+            finally:
+                del error  # its traceback refers to this frame, a reference cycle
+        return job.result
 
     # Acks
+
+    def acks_of(self, pending: Pending[Any]) -> Acks | None:
+        """Returns the acks of a job that is done; None if the command has not run on a draft, as with a fallback."""
+        job = pending.job
+        if not job.has_run:
+            return None
+        if pending.is_atomic or self._wait in _ONE_WINNER or not job.has_written:
+            return job.acks
+        return job.acks._replace(is_enough=job.acks.peers >= int(self._wait))
 
     def needs_acks(self, is_answered: bool = True) -> bool:
         """Whether the reply to the plain write that the client has just made must wait for acks.

@@ -21,6 +21,11 @@ class _ThreadState(threading.local):
 _thread = _ThreadState()
 
 
+def may_block() -> bool:
+    """Whether the calling thread may wait, or work for more than about a millisecond."""
+    return _thread.may_block
+
+
 def require_worker() -> None:
     """Raises NeedsThread unless the calling thread may block."""
     if not _thread.may_block:

@@ -23,6 +23,7 @@ const FACTS = {
     ['Hit rate', formatHitRate(Number(stats.get('nCacheHits')), Number(stats.get('nCacheMisses')))],
     ['Atomic', count(Number(stats.get('nAtomicCommands')))],
     failureRow('Atomic, failed', stats.get('failedAtomicCommands')),
+    failureRow('Atomic, fell back', stats.get('atomicFallbacks')),
     failureRow('Refused', stats.get('refusedCommands')),
   ],
   'pubsub-facts': (stats) => [

@@ -96,6 +96,14 @@ class Capacity:
         if new_bytes > 0 and size + new_bytes > table.max_bytes:
             raise StoreFull
 
+    def check_sizes(self, sizes: Mapping[bytes, int]) -> None:
+        """Raises StoreFull unless each key may get this many bytes of value and attributes. Takes the lock itself."""
+        growths = [self._table.growth(key, value=None, attributes=b"") for key in sizes]
+        if growths:
+            with self._table.lock:
+                new_bytes = sum(sizes.values()) + sum(size for size, _ in growths)
+                self.check_growth(new_bytes, sum(count for _, count in growths), sizes)
+
     @contextmanager
     def admit(self, sizes: Mapping[bytes, int]) -> Iterator[None]:
         """Checks the capacity for a whole transaction, so that none of this thread's writes in the block is refused.
@@ -103,15 +111,11 @@ class Capacity:
         `sizes` maps each key to the most bytes of value and attributes that the key may get. It must have each value
         that the block makes larger. Raises StoreFull. Takes the lock itself.
         """
-        table, thread = self._table, get_ident()
+        thread = get_ident()
         if thread in self._admitted_threads:  # an outer transaction has checked for this one
             yield
             return
-        growths = [table.growth(key, value=None, attributes=b"") for key in sizes]
-        if growths:
-            with table.lock:
-                new_bytes = sum(sizes.values()) + sum(size for size, _ in growths)
-                self.check_growth(new_bytes, sum(count for _, count in growths), sizes)
+        self.check_sizes(sizes)
         self._admitted_threads.add(thread)
         try:
             yield

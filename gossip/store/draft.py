@@ -1,18 +1,18 @@
-"""A draft: a private view of some keys that collects an atomic command's writes, and stores all of them or none.
+"""A draft: a private view of some keys that collects the writes of atomic commands, and stores all of them or none.
 
 Invariants:
 
-- Snapshot: the command reads each key as it was when the draft began, plus its own writes.
+- Snapshot: the commands read each key as it was when the draft began, plus the draft's writes.
 - One timestamp: each value and tombstone gets the draft's timestamp. A write with a later timestamp wins over it, as if
-  it had been made right after the command.
-- Replay: increments and TTL changes of a key that the command doesn't overwrite are repeated on the store, instead of
-  being stored as a new value. So they lose no concurrent increment, and undo no concurrent delete.
+  it had been made right after the commands.
+- Replay: increments, and TTL changes of a stored value, are repeated on the store instead of being stored as a new
+  value. So increments stay shards, lose no concurrent increment, and undo no concurrent delete.
+- Undo: the changes of the current command can be taken back, without those of the commands before it.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
-from dataclasses import dataclass, field
-from functools import partial
+from typing import NamedTuple
 
 from gossip.clock import UnixMicros
 from gossip.store.attributes import split_attributes
@@ -24,89 +24,125 @@ from gossip.store.store import Condition, Store
 _SHARD_BYTES = 128
 """The most bytes that a new counter adds to the store, without the key."""
 
+_Item = tuple[bytes | None, bytes]
+"""A value and the attributes that clients control. The value None is a delete."""
+_ChangeAttributes = Callable[[Entry], bytes]
 
-@dataclass(slots=True)
-class _Key:
+
+class _Increment(NamedTuple):
+    amount: int
+    attributes: bytes
+
+
+class _Key(NamedTuple):
     """The state of one key in a draft."""
 
     entry: Entry | None
-    """The entry that the command sees now; None if the key has no value."""
+    """The entry that commands see now; None if the key has no value."""
     had_value: bool
+    """Whether the key had a value before `replays`."""
     written_at: UnixMicros
     """The timestamp of the key's last write or delete before the draft began."""
-    is_overwritten: bool = False
-    is_incremented: bool = False
-    written_bytes: int = 0
-    """The length of the last value that the command has written under the key."""
-    replays: list[Callable[[Condition], object]] = field(default_factory=list)
-    """The increments and TTL changes to make on the store. Each takes the condition under which it is made."""
+    item: _Item | None = None
+    """The write or delete that replaces the stored entry; None if the stored entry stays."""
+    replays: tuple[_Increment | _ChangeAttributes, ...] = ()
+    """The increments and TTL changes to make on the store, after `item` is stored."""
+
+    @property
+    def is_changed(self) -> bool:
+        return self.item is not None or bool(self.replays)
+
+    @property
+    def is_incremented(self) -> bool:
+        return _Increment in map(type, self.replays)
 
 
 class Draft:
-    """The keys of one atomic command. Its methods behave like those of `Store`, but change nothing until `apply`."""
+    """The keys of atomic commands. Its methods behave like those of `Store`, but change nothing until `apply`."""
 
     def __init__(self, store: Store, keys: Iterable[bytes], stamp: UnixMicros) -> None:
-        """Takes a snapshot of the keys. `stamp` is the timestamp for the command's writes."""
+        """Takes a snapshot of the keys. `stamp` is the timestamp for the commands' writes."""
         self._store = store
         self._stamp = stamp
         self._now = store.clock.wall()
         self._keys = {key: self._read(key) for key in keys}
         self._written_bytes = 0
-        """Bytes of the values that the command has written. A few commands such as COPY can make many."""
+        """Bytes of the values that the draft holds. A few commands such as COPY can make many."""
+        self._max_new_bytes = self._max_new_entries = 0
+        """Upper bounds for the store's growth through `apply`."""
+        self._before: dict[bytes, _Key] = {}
+        """The state of each key that the current command has used, from before the command."""
         self.other_keys: list[bytes] = []
-        """The keys that the command has used although the snapshot lacked them."""
+        """The keys that the current command has used although the snapshot lacked them."""
+        self.command_has_written = False
+        """Whether the current command has changed any key."""
 
     def _read(self, key: bytes) -> _Key:
         entry = self._store.get(key)
-        # The timestamp is read second, so that a write in between makes the draft outdated instead of going unnoticed.
-        return _Key(entry, had_value=entry is not None, written_at=self._store.written_at(key))
+        # The timestamp is read second, so that a write in between overtakes the draft instead of going unnoticed.
+        return _Key(entry, entry is not None, self._store.written_at(key))
 
     def _use(self, key: bytes, condition: Condition | None = None) -> _Key:
         state = self._keys.get(key)
         if state is None:
             state = self._keys[key] = self._read(key)
             self.other_keys.append(key)
+        self._before.setdefault(key, state)
         if condition and not condition(state.entry):
             raise ConditionFailed
         return state
 
+    def _set(self, key: bytes, state: _Key) -> None:
+        self._written_bytes += _item_bytes(state) - _item_bytes(self._keys[key])
+        self._keys[key], self.command_has_written = state, True
+
+    # Reading
+
     def get(self, key: bytes) -> Entry | None:
-        """Returns the key's entry, with the command's changes; None if the key has no value."""
+        """Returns the key's entry, with the draft's changes; None if the key has no value."""
         return self._use(key).entry
 
     def values_exist(self) -> dict[bytes, bool]:
-        """Returns, for each key that the command has reserved or used, whether it has a value now."""
+        """Returns, for each key that the commands have reserved or used, whether it has a value now."""
         return {key: state.entry is not None for key, state in self._keys.items()}
 
     def is_counter(self, key: bytes) -> bool:
-        """Whether the key is a counter that the command has not overwritten."""
-        return not self._use(key).is_overwritten and key in self._store.counter_keys
+        """Whether the key is a counter, with the draft's changes."""
+        state = self._use(key)
+        return (state.item is None and key in self._store.counter_keys) or state.is_incremented
+
+    def is_changed(self, key: bytes) -> bool:
+        """Whether any command has changed the key on this draft."""
+        return key in self._keys and self._keys[key].is_changed
+
+    # Writing
 
     def write(self, key: bytes, value: bytes, attributes: bytes, condition: Condition | None) -> tuple[Entry, bool]:
         """Writes a value. Returns the new entry, and whether the key had no value before.
 
-        Raises ConditionFailed, or StoreFull if the command's values alone exceed the store's limit.
+        Raises ConditionFailed, or StoreFull if the draft's values alone exceed the store's limit.
         """
         state = self._use(key, condition)
-        written_bytes = self._written_bytes + len(value) - state.written_bytes
-        if written_bytes > self._store.limits.store_bytes:
+        if self._written_bytes + len(value) - _item_bytes(state) > self._store.limits.store_bytes:
             raise StoreFull
-        self._written_bytes, state.written_bytes = written_bytes, len(value)
-        is_new, entry = state.entry is None, Entry(self._stamp, self._store.node_id, value, attributes)
-        self._overwrite(state, entry)
-        return entry, is_new
+        entry = Entry(self._stamp, self._store.node_id, value, attributes)
+        self._overwrite(key, state, entry)
+        return entry, state.entry is None
 
     def delete(self, key: bytes) -> bool:
         """Deletes the key. Returns whether it had a value."""
         state = self._use(key)
         if state.entry is None:
             return False
-        self._overwrite(state, None)
+        self._overwrite(key, state, None)
         return True
 
-    def _overwrite(self, state: _Key, entry: Entry | None) -> None:
-        state.entry, state.is_overwritten = entry if has_value(entry, self._now) else None, True
-        state.replays.clear()
+    def _overwrite(self, key: bytes, state: _Key, entry: Entry | None) -> None:
+        if entry and has_value(entry, self._now):
+            self._set(key, _Key(entry, True, state.written_at, (entry.value, split_attributes(entry.attributes)[0])))
+            self._note_growth(len(key) + len(entry.value or b"") + len(entry.attributes))
+        else:
+            self._set(key, _Key(None, False, state.written_at, (None, b"")))
 
     def add(
         self,
@@ -118,20 +154,22 @@ class Draft:
     ) -> int:
         """Adds to a counter, and returns its new total. Raises ConditionFailed, NotAnInteger or OutOfRange."""
         state = self._use(key, condition)
-        old = state.entry or Entry(self._stamp, self._store.node_id, b"0", attributes)
-        number = integer_of(old.value or b"")
+        number = integer_of(state.entry.value or b"") if state.entry else 0
         if number is None:
             raise NotAnInteger
         if accepts and not accepts(number + amount):
             raise OutOfRange
-        state.entry, state.is_incremented = old._replace(value=b"%d" % (number + amount)), True
-        if not state.is_overwritten:
-            state.replays.append(partial(self._replay_increment, key, amount, attributes))
+        # The total gets a new timestamp, so that a later command's condition on the old version fails.
+        total, kept = b"%d" % (number + amount), state.entry.attributes if state.entry else attributes
+        entry, replays, increment = Entry(self._stamp, self._store.node_id, total, kept), state.replays, amount
+        if replays and isinstance(last := replays[-1], _Increment) and last.attributes == attributes:
+            replays, increment = replays[:-1], last.amount + amount
+        replays += (_Increment(increment, attributes),)
+        self._set(key, _Key(entry, state.had_value, state.written_at, state.item, replays))
+        self._note_growth(len(key) + len(total) + _SHARD_BYTES)
         return number + amount
 
-    def change_attributes(
-        self, key: bytes, change: Callable[[Entry], bytes], condition: Condition | None
-    ) -> Entry | None:
+    def change_attributes(self, key: bytes, change: _ChangeAttributes, condition: Condition | None) -> Entry | None:
         """Gives the key's value the attributes that `change` returns. Returns the new entry; None without a value."""
         state = self._use(key, condition)
         if state.entry is None:
@@ -139,78 +177,119 @@ class Draft:
         # The revision number stays, because the value's version is computed from it.
         current, history = split_attributes(state.entry.attributes)
         changed = state.entry._replace(attributes=change(state.entry._replace(attributes=current)) + history)
-        state.entry = changed if has_value(changed, self._now) else None
-        if not state.is_overwritten:
-            state.replays.append(partial(self._store.change_attributes, key, change))
+        if (state.item and not state.replays) or not has_value(changed, self._now):
+            self._overwrite(key, state, changed)
+        else:
+            self._set(key, state._replace(entry=changed, replays=(*state.replays, change)))
         return changed
+
+    def _note_growth(self, size: int) -> None:
+        self._max_new_bytes += size
+        self._max_new_entries += 1
+
+    # The current command
+
+    def begin_command(self) -> None:
+        """Makes the changes so far final on the draft. The first command needs no such call."""
+        self._before, self.other_keys, self.command_has_written = {}, [], False
+
+    def undo_command(self) -> None:
+        """Takes back the changes of the current command."""
+        for key, state in self._before.items():
+            self._set(key, state)
+        for key in self.other_keys:
+            del self._keys[key]
+        self.command_has_written = False
+
+    @property
+    def used_keys(self) -> Collection[bytes]:
+        """The keys that the current command has read or written."""
+        return self._before.keys()
+
+    def used_bytes(self) -> int:
+        """Returns the bytes of the values that the current command has read or written."""
+        size = 0
+        for key, before in self._before.items():
+            size += max(_value_bytes(before), _value_bytes(self._keys[key]))
+        return size
+
+    @property
+    def command_is_overtaken(self) -> bool:
+        """Whether the current command overwrites a value that is newer than the draft, and so would lose."""
+        return any(self._keys[key].item and before.written_at >= self._stamp for key, before in self._before.items())
+
+    def check_capacity(self) -> None:
+        """Raises StoreFull if the current command has written, and the store can't take the draft's changes now."""
+        if not self.command_has_written:
+            return
+        try:
+            with self._store.lock:
+                self._store.capacity.check_growth(self._max_new_bytes, self._max_new_entries)
+        except StoreFull:  # the exact check reads each written key, so only a nearly full store needs it
+            self._store.capacity.check_sizes(self._sizes())
+
+    # Storing
 
     @property
     def has_writes(self) -> bool:
-        """Whether the command has changed any key."""
-        return any(state.is_overwritten or state.replays for state in self._keys.values())
+        """Whether any command has changed any key."""
+        return any(state.is_changed for state in self._keys.values())
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the command must run again, because `apply` would drop one of its changes.
-
-        That is so if the command overwrites a value that is newer than the draft's timestamp, or if it adds to or
-        renews a value that has vanished since the snapshot.
-        """
+        """Whether the commands must run again, because they add to or renew a value that has vanished since."""
         return any(
-            state.written_at >= self._stamp
-            if state.is_overwritten
-            else state.replays and state.had_value and not self._store.get(key)
+            state.replays and state.had_value and not (state.item or self._store.get(key))
             for key, state in self._keys.items()
         )
 
     def apply(self) -> list[bytes]:
-        """Stores the command's changes, and returns the changed keys. Raises StoreFull or StoreDraining."""
+        """Stores the draft's changes, and returns the changed keys. Raises StoreFull or StoreDraining."""
+        items = {key: state.item for key, state in self._keys.items() if state.item}
         replayed = {key: state for key, state in self._keys.items() if state.replays}
-        items = {key: _item(state.entry) for key, state in self._keys.items() if state.is_overwritten}
-        with self._store.capacity.admit(self._sizes(items, replayed)):
+        with self._store.capacity.admit(self._sizes()):
             self._store.write_at(self._stamp, items)
             for key, state in replayed.items():
                 self._replay(key, state)
-        return [*items, *replayed]
+        return [*(items | replayed)]
 
-    def _sizes(self, items: dict[bytes, tuple[bytes | None, bytes]], replayed: dict[bytes, _Key]) -> dict[bytes, int]:
+    def _sizes(self) -> dict[bytes, int]:
         """Returns the sizes for `Capacity.admit`: of the written values, the deleted values, and the new counters.
 
         TTL changes and further increments take at most a few bytes per key, once, so even a full store admits them.
         """
         sizes = {}
-        for key, (value, attributes) in items.items():
-            if value is not None or ((stored := self._store.get_stored(key)) and stored.value is not None):
-                sizes[key] = len(value or b"") + len(attributes)
-        for key, state in replayed.items():
-            if state.is_incremented and key not in self._store.counter_keys:
-                sizes[key] = len(_item(state.entry)[0] or b"") + _SHARD_BYTES
+        for key, state in self._keys.items():
+            if state.replays and state.is_incremented and (state.item or key not in self._store.counter_keys):
+                sizes[key] = _value_bytes(state) + _SHARD_BYTES
+            elif state.item:
+                value, attributes = state.item
+                if value is not None or ((stored := self._store.get_stored(key)) and stored.value is not None):
+                    sizes[key] = len(value or b"") + len(attributes)
         return sizes
 
     def _replay(self, key: bytes, state: _Key) -> None:
         """Makes a key's increments and TTL changes, unless a write, a delete or its expiry has overtaken them."""
+        store, needs_value = self._store, state.had_value
 
         def is_same_value(entry: Entry | None) -> bool:
-            is_overwritten = self._store.written_at(key) > max(state.written_at, self._stamp)
-            return not is_overwritten and (entry is not None or not state.had_value)
+            is_overwritten = store.written_at(key) > max(state.written_at, self._stamp)
+            return not is_overwritten and (entry is not None or not needs_value)
 
-        first, *rest = state.replays
         with suppress(ConditionFailed, NotAnInteger, OutOfRange):
-            first(is_same_value)
-            for replay in rest:
-                replay(_exists)
-
-    def _replay_increment(self, key: bytes, amount: int, attributes: bytes, condition: Condition) -> None:
-        """Adds to the stored counter if `condition` holds for its entry; otherwise raises as `Store.add` does."""
-        # The counter may expire between the store's check of `condition` and its addition, which would then begin a new
-        # counter without a TTL. `accepts` is called after the addition is planned, so it checks again.
-        self._store.add(key, amount, attributes, condition, accepts=lambda _: condition(self._store.get(key)))
-
-
-def _exists(entry: Entry | None) -> bool:
-    return entry is not None
+            for replay in state.replays:
+                if isinstance(replay, _Increment):
+                    # The counter may expire between the store's check of the condition and its addition, which would
+                    # begin a new counter without a TTL. `accepts` is called after the addition is planned.
+                    store.add(key, *replay, is_same_value, accepts=lambda _: is_same_value(store.get(key)))
+                else:
+                    store.change_attributes(key, replay, is_same_value)
+                needs_value = True
 
 
-def _item(entry: Entry | None) -> tuple[bytes | None, bytes]:
-    """Returns (value, the attributes that clients control) to store for an entry; a delete for None."""
-    return (entry.value, split_attributes(entry.attributes)[0]) if entry else (None, b"")
+def _item_bytes(state: _Key) -> int:
+    return len(state.item[0] or b"") if state.item else 0
+
+
+def _value_bytes(state: _Key) -> int:
+    return len(state.entry.value or b"") if state.entry else 0

@@ -6,7 +6,7 @@ Invariants:
 - No blocking: only connecting and the TLS handshake may block, so each runs on a short-lived thread.
 - Bounded: at most `MAX_LINKS` sockets are open, and a slow peer's queue is limited. Gossip repairs dropped pushes.
   Requests of atomic commands are never dropped, because their coordinator would go on without the peer. Each comes from
-  a client that waits for it, which limits their number.
+  clients that wait for it, which limits their number.
 - Idempotent retries: if a peer closes a link that has worked, the unacked pushes are sent again on a new socket.
 - Deferred acks: while no ack is urgent, arriving acks don't wake the thread. It reads them together within
   `ACK_DELAY_SECONDS`, because a wake-up costs more CPU than an ack. No push times out while its ack is unread.

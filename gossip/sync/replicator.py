@@ -1,16 +1,16 @@
 """The replicator: one thread that sends every write of this node to its peers, on one persistent connection each.
 
 Writes that wait for acks go through `GroupCommit`. Other writes, publications and relayed pushes go through `Pusher`.
-Both send on `Links`, as do the requests of atomic commands. Other threads only queue work and wake this thread, so a
-stuck replicator blocks no client.
+Both send on `Links`, as does the scheduler of atomic commands, which this thread drives, too. Other threads only queue
+work and wake this thread, so a stuck replicator blocks no read and no plain write.
 """
 
 import logging
+import math
 import random
 import threading
 import time
-from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from gossip.address import Address
 from gossip.pubsub.bridge import Bridge
@@ -32,7 +32,14 @@ _PAUSE_AFTER_BUG = 0.01
 """Seconds that the replicator thread sleeps after an unexpected exception, so that a repeating one doesn't take a whole
 CPU."""
 
+Step = Callable[[float], float]
+"""Gets the time, does the work that is due, and returns when to call it again. Times are in monotonic seconds."""
+
 log = logging.getLogger("gossipcar.push")
+
+
+def _nothing_due(_: float) -> float:
+    return math.inf
 
 
 class Replicator:
@@ -51,15 +58,20 @@ class Replicator:
         self._group_commit = GroupCommit(store.outbox, anti_entropy, client.peers, links, fanout)
         broadcaster = Broadcaster(anti_entropy, client.peers, fanout, random.Random())
         self._pusher = Pusher(store, bridge, broadcaster, client.peers, links, self._group_commit, client.metrics)
-        self._direct: deque[tuple[list[Message], dict[Address, OnAck]]] = deque()
-        """Messages that other threads have passed to `send`, with a callback for each peer that is to get them."""
+        self._step_atomic: Step = _nothing_due
+        self.wake = links.wake
+        """Makes the replicator thread take its next step soon."""
         self._drain_is_requested = self._is_stopping = False
         self._stepped = threading.Condition()
         """Notified after each iteration of the replicator's loop during shutdown, so that `drain` sees the progress."""
         self._thread = threading.Thread(target=self._run, name="replicator", daemon=True)
 
-    def start(self) -> None:
-        """Starts the replicator thread, and makes the store queue the keys of new writes for it."""
+    def start(self, step_atomic: Step = _nothing_due) -> None:
+        """Starts the replicator thread, and makes the store queue the keys of new writes for it.
+
+        The thread calls `step_atomic`, the scheduler of atomic commands, each time that it wakes.
+        """
+        self._step_atomic = step_atomic
         if self._fanout:
             self._store.outbox.start(self._on_new_write)
         self._bridge.start(self._on_new_publication)
@@ -75,13 +87,12 @@ class Replicator:
         if self._group_commit.submit(write):
             self._links.wake()
 
-    def send(self, messages: list[Message], peers: dict[Address, OnAck]) -> None:
-        """Sends encoded pushes to these peers, and returns at once.
+    def send(self, address: Address, messages: Sequence[Message], on_ack: OnAck) -> None:
+        """Queues encoded pushes for a peer. Only the replicator thread may call this.
 
-        A peer's callback gets its ack of each message, or None on failure. It runs on the replicator thread.
+        `on_ack` gets the ack of each push, or None on failure, and runs on the replicator thread, too.
         """
-        self._direct.append((messages, peers))
-        self._links.wake()
+        self._links.send(address, messages, ACK_SECONDS, on_ack)
 
     def relay(self, message: Message) -> None:
         """Passes a peer's push on to the next hops of its broadcast tree, if it asks for that. Returns at once."""
@@ -137,16 +148,13 @@ class Replicator:
 
     def _step(self) -> float:
         """Queues the messages that are due for peers. Returns when the next ones are due, in monotonic seconds."""
-        while self._direct:
-            messages, peers = self._direct.popleft()
-            for address, on_ack in peers.items():
-                self._links.send(address, messages, ACK_SECONDS, on_ack)
+        atomic_due = self._step_atomic(time.monotonic())
         now = time.monotonic()
         if not self._drain_is_requested:
-            return min(self._group_commit.step(now), self._pusher.step(now))
+            return min(atomic_due, self._group_commit.step(now), self._pusher.step(now))
         with self._stepped:
             if not self._pusher.is_draining:
                 self._pusher.drain()
                 self._links.read_deferred_acks()
             self._stepped.notify_all()
-            return min(self._group_commit.step(now), self._pusher.step(now))
+            return min(atomic_due, self._group_commit.step(now), self._pusher.step(now))

@@ -11,10 +11,13 @@ from gossip.atomic.errors import KeysBusy, NoMajority
 from gossip.atomic.reservations import Reservations
 from gossip.store.attributes import NO_EVICT
 from gossip.store.draft import Draft
+from gossip.store.errors import ConditionFailed
 from gossip.store.store import Store
 from tests.support.simulator.atomic import World
 
 LISTS = [b"list-a", b"list-b"]
+CLIENTS_PER_NODE = 3
+TRAITS = [{}] * 5 + [{"is_slow": True}, {"is_script": True}, {"shows_version": True}]
 
 
 @pytest.fixture(autouse=True)
@@ -30,6 +33,11 @@ def append(keys, token, draft):
         draft.write(key, (old.value if old else b"") + token + b" ", NO_EVICT, None)
 
 
+def append_and_fail(draft):
+    append(LISTS[:1], b"failed", draft)
+    raise ConditionFailed
+
+
 def set_if_absent(key, draft):
     return draft.get(key) is None and bool(draft.write(key, b"taken", NO_EVICT, None))
 
@@ -39,30 +47,40 @@ def increment(draft):
 
 
 class Clients:
-    """A client at each node. They append tokens to shared lists, draw numbers, and race for each job."""
+    """Several clients at each node. They append tokens to shared lists, draw numbers, and race for each job."""
 
     def __init__(self, world, wait):
         self.world, self.wait = world, wait
-        self.appends, self.numbers, self.races = [], [], []
+        self.appends, self.numbers, self.races, self.pipelines = [], [], [], []
         self.is_running = True
         self._submit()
 
     def _submit(self):
         world, rng = self.world, self.world.rng
         for node in world.nodes.values():
-            if not node.is_idle or rng.random() < 0.3:
-                continue
-            kind = rng.random()
-            if kind < 0.5:
-                keys, token = rng.sample(LISTS, rng.choice((1, 2))), b"%d" % len(self.appends)
-                self.appends.append((keys, token, node.submit(keys, partial(append, keys, token), self.wait)))
-            elif kind < 0.7:
-                self.numbers.append(node.submit([b"counter"], increment, self.wait))
-            else:
-                job = b"job-%d" % world.now
-                self.races.append((job, node.submit([job], partial(set_if_absent, job), self.wait)))
+            for _ in range(rng.randint(0, max(0, CLIENTS_PER_NODE - node.unfinished))):
+                self._submit_one(node)
         if self.is_running:
-            world.later(rng.uniform(0.02, 0.3), self._submit)
+            world.later(rng.uniform(0.05, 0.6), self._submit)
+
+    def _submit_one(self, node):
+        rng = self.world.rng
+        kind, traits = rng.random(), rng.choice(TRAITS)
+        if kind < 0.4:
+            # Some commands don't declare their second key, as scripts may not.
+            keys, token = rng.sample(LISTS, rng.choice((1, 2))), b"%d" % len(self.appends)
+            outcome = node.submit(keys[: rng.choice((1, 2, 2))], partial(append, keys, token), self.wait, **traits)
+            self.appends.append((keys, token, outcome))
+        elif kind < 0.55:
+            self.numbers.append(node.submit([b"counter"], increment, self.wait, **traits))
+        elif kind < 0.65:
+            self.pipelines.append(node.pipeline([([b"counter"], increment)] * 2, self.wait))
+            self.numbers += self.pipelines[-1]
+        elif kind < 0.7:
+            node.submit(LISTS[:1], append_and_fail, self.wait, **traits)
+        else:
+            job = b"job-%d" % self.world.now
+            self.races.append((job, node.submit([job], partial(set_if_absent, job), self.wait, **traits)))
 
     def next_commands(self):
         """Runs the world until some commands are under way, so that a fault hits them at a random step."""
@@ -80,6 +98,13 @@ class Clients:
         winners = Counter(job for job, outcome in self.races if outcome.is_acked and outcome.result)
         numbers = Counter(outcome.result for outcome in self.numbers if outcome.is_acked)
         return [
+            *(f"{node.address} has unfinished commands" for node in self.world.nodes.values() if node.unfinished),
+            *(["a command that failed has written"] if b"failed" in tokens[LISTS[0]] else []),
+            *(
+                f"a pipeline drew {first.result} before {second.result}"
+                for first, second in self.pipelines
+                if first.is_acked and second.is_acked and first.result > second.result
+            ),
             *(f"{job} has {count} winners" for job, count in winners.items() if count > 1),
             *(f"the number {number} was drawn {count} times" for number, count in numbers.items() if count > 1),
             *(
@@ -230,7 +255,7 @@ def slow_append(world, meanwhile):
         world.later(3, meanwhile)
         world.run(10)
 
-    outcome = next(iter(world.nodes.values())).submit([b"list"], command, "all")
+    outcome = next(iter(world.nodes.values())).submit([b"list"], command, "all", is_slow=True)
     world.heal()
     return outcome, world.pick().store.get(b"list").value
 
@@ -325,7 +350,8 @@ PLANTED_BUGS = {
     "misses a lost reservation": (Reservations, "release", then_return(Reservations.release, True)),
     "ignores the entries of peers": (Coordinator, "_merge", always(True)),
     "accepts a minority": (Coordinator, "_is_majority", always(True)),
-    "writes below what it has read": (Draft, "is_outdated", False),
+    "writes below what it has read": (Draft, "command_is_overtaken", False),
+    "keeps the writes of a failed command": (Draft, "undo_command", always(None)),
 }
 
 

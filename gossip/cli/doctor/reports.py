@@ -19,8 +19,9 @@ _ATOMIC_FAILURES = {
     "no_majority": "the node could not reach a majority of the pods: check the peers and the network",
     "unconfirmed": "too few peers acked the write in time: check the peers, their CPU limits and the network",
     "entry_refused": "the node could not store a peer's newer value: compare the pods' clocks and size limits",
+    "too_many_keys": "they had more keys than a reservation holds: name fewer keys in one command or transaction",
 }
-"""The cause and the advice for each outcome in the statistic `failedAtomicCommands`."""
+"""The cause and the advice for each label in the statistics `failedAtomicCommands` and `atomicFallbacks`."""
 
 
 def check_memory(stats: Mapping[str, str], max_store_bytes: int) -> Iterator[Finding]:
@@ -82,13 +83,20 @@ def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
 
 
 def check_atomic_commands(stats: Mapping[str, str]) -> Iterator[Finding]:
-    """Yields a warning for each way in which the running node's atomic commands have failed."""
+    """Yields a warning for each way in which the running node's atomic commands have failed or fallen back."""
     for failure in filter(None, stats.get("failedAtomicCommands", "").split(",")):
         outcome, _, count = failure.partition(":")
         yield warning(
             "atomic",
             f"{count} of {stats['nAtomicCommands']} atomic commands have failed since the node here started, because "
             f"{_ATOMIC_FAILURES.get(outcome, outcome)}",
+        )
+    for fallback in filter(None, stats.get("atomicFallbacks", "").split(",")):
+        reason, _, count = fallback.partition(":")
+        yield warning(
+            "atomic",
+            f"{count} commands such as INCR or DEL were not atomic since the node here started, because "
+            f"{_ATOMIC_FAILURES.get(reason, reason)}",
         )
 
 

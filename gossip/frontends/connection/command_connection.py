@@ -7,6 +7,7 @@ Invariants:
   (`gossip.net.blocking`), the client's earlier writes are sent, and a worker thread dispatches the command again.
 - Parking: a client whose writes wait for acks stays on the event loop, and needs no thread. Its later commands still
   run, and their replies are held in order.
+- Jobs: a client whose commands have become jobs (`jobs.py`) is parked, too. Its later commands wait for their replies.
 - Backpressure: while the socket does not accept the replies, no further command runs, so a slow reader costs little
   memory.
 - Pipelining: many clients send a whole pipeline before they read. If input piles up behind unsent replies, commands run
@@ -29,6 +30,7 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from gossip.address import Address
+from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import Account
 from gossip.frontends.connection.output import Output
@@ -37,6 +39,7 @@ from gossip.frontends.connection.port import Port
 from gossip.frontends.connection.replies import Call, Replies
 from gossip.keyspace.effect import NONE, READ
 from gossip.keyspace.executor import Client
+from gossip.keyspace.pending import Pending
 from gossip.net.blocking import blocking_allowed
 from gossip.net.connection import COALESCE_BYTES, RECEIVE_BYTES, TURN_SECONDS, ClientConnection, Host
 from gossip.net.errors import ClientGone, NeedsThread, Overloaded
@@ -97,6 +100,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._replies = Replies(
             port, self._executor, record, self._output, self._account, self._loop_tally, str(Address(*address[:2]))
         )
+        self._jobs: Jobs[Reply] = Jobs(self._executor)
+        self._after_jobs: Callable[[], object] | None = None
+        """Handles the input that the parser has returned behind the jobs, once these are answered."""
         self._keyspace = self._executor.admit(NONE)
         """The local replica, for the handlers of the commands that the executor has admitted."""
         self._budget = server.memory_budgets.for_client(address)
@@ -136,11 +142,19 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     # Hooks that the Redis and memcached subclasses implement
 
     @abstractmethod
-    def _dispatch(self, request: Request) -> Reply:
+    def _dispatch(self, request: Request) -> Reply | Pending[Reply]:
         """Runs a request, and records its command name and keys in `_call`, for metrics and the access log.
 
-        Returns the reply. Raises WriteRefused if the command fails, or NeedsThread to be called again on a worker
-        thread. The command has then changed nothing.
+        Returns the reply, or the command's job. Raises WriteRefused if the command fails, or NeedsThread to be called
+        again on a worker thread. The command has then changed nothing.
+        """
+
+    @abstractmethod
+    def _dispatch_behind_jobs(self, request: Request) -> Pending[Reply] | None:
+        """Returns the job from `Jobs.follow` for a valid, short command on keys, and fills in `_call`.
+
+        For any other request, returns None or raises WriteRefused, and changes nothing. That request then waits until
+        the jobs are answered, and gets its turn in `_dispatch`.
         """
 
     @abstractmethod
@@ -150,6 +164,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     @abstractmethod
     def _error(self, status: int, message: str) -> Reply:
         """Returns the protocol's error reply for a connection-level failure. `status` is the equivalent HTTP status."""
+
+    @abstractmethod
+    def _encoded_error(self, line: bytes) -> Reply:
+        """Returns the reply that is encoded as this error line."""
 
     @abstractmethod
     def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
@@ -184,7 +202,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     @property
     def is_busy(self) -> bool:
-        return self._parser.is_within_command or bool(self._replies.held)
+        return self._parser.is_within_command or bool(self._replies.held or self._jobs.unanswered)
 
     @property
     def is_timed_out(self) -> bool:
@@ -195,7 +213,13 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     def has_work(self) -> bool:
         if self._replies.can_release:
             return True
+        if self._jobs.unanswered:
+            return self._jobs.can_answer and self._may_run()
         return (self._has_input or self._errors_owed > 0) and not self._is_closing and self._may_run()
+
+    @property
+    def has_pending_replies(self) -> bool:
+        return bool(self._jobs.unanswered) or super().has_pending_replies
 
     def serve_ready(self) -> None:
         if self._is_idle:
@@ -206,7 +230,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._feed(packet)
         elif self._replies.held and self._replies.can_release:
             self._release_acked()
-        else:
+        elif not self._jobs.can_answer or self._is_backed_up:
             self._receive()
         self._run_commands()
         if (self._command_deadline or self._stall_deadline) and self.is_timed_out:
@@ -238,23 +262,35 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             if not self._output.backlog_bytes:
                 return True
             self._is_idle = False
+        if self._jobs.unanswered:
+            self._park_for_jobs()
         if self._replies.held:
             self._park()
         self._send()
         is_waiting = self._has_input or self._parser.is_within_command or self._output.backlog_bytes
         if not (is_waiting or self._is_closing or self._input_has_ended or self.waits_to_write or self.has_work):
             self._command_deadline = self._stall_deadline = 0.0
-            self._is_idle = self._parser.is_idle and not (self._replies.held or self._is_shedding)
+            self._is_idle = self._parser.is_idle and not (
+                self._replies.held or self._jobs.unanswered or self._is_shedding
+            )
             if self._is_idle and self._replies.impatient_until and not self._has_unread_input():
                 self._replies.end_impatience()
             return True  # the connection stays open, with no timeout to set and no epoll registration to change
-        is_over = self._is_closing or (self._input_has_ended and not self._has_input and not self._errors_owed)
+        has_commands = self._has_input or self._errors_owed or self._jobs.unanswered
+        is_over = self._is_closing or (self._input_has_ended and not has_commands)
         is_sent = not self._output.backlog_bytes
         self._set_deadlines()
         self._wait_for(read=is_sent or (self._may_receive() and not is_over), write=not is_sent)
         if not self._may_block and self.has_work:
             self.server.notify(self)
         return not (is_over and is_sent)
+
+    def _park_for_jobs(self) -> None:
+        """Starts the client's jobs. The event loop resumes the client when one is done."""
+        self._submit_jobs()
+        # If the socket is not to be read, the event loop would busy-poll it. So a worker thread waits instead.
+        while self._jobs.unanswered and not (self._may_receive() or self._is_backed_up):
+            self._block(self._answer_oldest_job)
 
     def _park(self) -> None:
         """Sends the client's writes to the peers, and has the event loop resume the client on their acks or timeout."""
@@ -285,6 +321,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             with blocking_allowed(False):
                 self._run_commands()
             if self.server.stopping:  # the event loop has ended, so this thread sends the remaining replies
+                while self._jobs.unanswered:
+                    self._answer_oldest_job()
                 self._await_acks()
                 self._is_closing = True
                 self._wait_to_send(self.server.limits.request_seconds, until=lambda: not self._output.backlog_bytes)
@@ -297,6 +335,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     def on_close(self) -> None:
         self._account.close()
         self._replies.count_in(self.server.requests.of_this_thread)
+        self._jobs.close()
         self._replies.close()
         self._output.discard()
         self._release_input()
@@ -304,8 +343,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._parser.close()
         self._executor.close()
         self._account.detach()
-        # Breaks a reference cycle, which would never be collected once the store has called `gc.freeze`.
-        self._blocking_step = None
+        # Breaks reference cycles, which would never be collected once the store has called `gc.freeze`.
+        self._blocking_step = self._after_jobs = None
 
     def _send_overloaded(self, message: str) -> None:
         self._is_closing = True
@@ -325,7 +364,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             return False
         if not self._has_input:
             return True
-        return self._is_backed_up and self._parser.unread_bytes <= _MAX_UNREAD_BYTES
+        is_stalled = self._is_backed_up or bool(self._jobs.unanswered)
+        return is_stalled and self._parser.unread_bytes <= _MAX_UNREAD_BYTES
 
     def _receive(self) -> None:
         """Passes the bytes that have arrived to the parser, unless backpressure forbids reading. Raises OSError."""
@@ -407,11 +447,18 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._send_messages()
         if self._is_shedding:
             self._send_owed_errors()
-        replies, output = self._replies, self._output
+        replies, output, jobs = self._replies, self._output, self._jobs
         started = now = time.monotonic()
-        while self._has_input and not self._is_closing and (not output.backlog_bytes or self._may_run()):
-            if not self._run_next(now):
+        while not self._is_closing and (not output.backlog_bytes or self._may_run()):
+            if jobs.is_submitted:
+                if not jobs.can_answer:
+                    return
+                self._try_to_answer_job()
+            elif not self._has_input:
+                return
+            elif not self._run_next(now):
                 self._has_input = False
+                jobs.end_pipeline()
                 return
             if output.new_bytes > COALESCE_BYTES:
                 self._send()
@@ -444,37 +491,46 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _run_next(self, now: float) -> bool:
         """Parses and runs the next command. Returns False if no complete command has arrived, or parsing has failed."""
+        if step := self._after_jobs:
+            self._after_jobs = None
+            step()
+            return True
         try:
             request = self._parser.next_request()
         except (ProtocolError, ForeignProtocol) as error:
-            self._fail(error)
-            return False
+            if not self._jobs.unanswered:
+                self._fail(error)
+                return False
+            self._wait_for_jobs(partial(self._fail, error))
+            return True
         if request is None:
             return False
+        if not self._jobs.unanswered:
+            self._run_request(request, now)
+        elif not self._add_job(request, now):
+            self._wait_for_jobs(partial(self._run_request, request, now))
+        return True
+
+    def _run_request(self, request: Request | NeedsMemory, now: float) -> None:
         if isinstance(request, NeedsMemory):
             self._block(partial(self._acquire_input, request.bytes))
-            return True
+            return
         self._call, self._command_deadline = Call(now), 0.0
         if self._is_shedding and self._shed(request):
             self._errors_owed += 1
             self._replies.count_and_log(self._call, 503, (self.backlog_error,))
             self._release_input()
-            return True
+            return
         try:
             self._run_and_reply(self._dispatch, request)
         except NeedsThread:
             pass  # the worker's turn begins outside this handler, so that the first attempt's frames are freed
         else:
-            return True
-        self._block(partial(self._run_blocking, request))
-        return True
+            return
+        self._block(partial(self._run_and_reply, self._dispatch, request))
 
-    def _run_blocking(self, request: Request) -> None:
-        """Runs the current command, which has required a worker thread, and queues its reply."""
-        self._run_and_reply(self._dispatch, request)
-
-    def _run_and_reply(self, run: Callable[..., Reply], *args: object) -> None:
-        """Calls `run(*args)`, which runs the current command, and queues the reply or the error reply."""
+    def _run_and_reply(self, run: Callable[..., Reply | Pending[Reply]], *args: object) -> None:
+        """Calls `run(*args)`, which runs the current command, and queues the reply, the error reply, or the job."""
         try:
             reply = run(*args)
         except WriteRefused as error:
@@ -485,6 +541,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             log.exception("command failed")
             self._is_closing = True
             reply = self._error(500, "the node failed to process the command; see its log")
+        if isinstance(reply, Pending):
+            self._jobs.add(reply, self._call)
+            return
         self._before_reply()
         chunks, status = self._encode(reply)
         self._replies.add(chunks, self._call, status)
@@ -492,6 +551,56 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._acquired_until_acked, self._acquired = self._acquired, 0
         elif self._acquired:
             self._release_input()
+
+    # Jobs
+
+    def _add_job(self, request: Request | NeedsMemory, now: float) -> bool:
+        """Makes a request a job behind the unanswered ones. Returns False if the request must wait for them."""
+        if isinstance(request, NeedsMemory) or self._is_shedding:
+            return False
+        self._call, self._command_deadline = Call(now), 0.0
+        try:
+            pending = self._dispatch_behind_jobs(request)
+        except (WriteRefused, NeedsThread):
+            return False
+        if pending:
+            self._jobs.add(pending, self._call)
+        return pending is not None
+
+    def _wait_for_jobs(self, step: Callable[[], object]) -> None:
+        self._after_jobs = step
+        self._submit_jobs()
+
+    def _submit_jobs(self) -> None:
+        self._send_writes()
+        self._jobs.submit(on_done=partial(self.server.notify, self))
+
+    def _try_to_answer_job(self) -> None:
+        """Queues the reply of the oldest job, which is done. Raises NeedsThread."""
+        with suppress(NeedsThread):
+            self._answer_oldest_job()
+            return
+        self._block(self._answer_oldest_job)
+
+    def _answer_oldest_job(self) -> None:
+        """Queues the reply of the oldest job. Blocks until the job is done."""
+        pending, self._call = self._jobs.unanswered[0]
+        if not pending.job.is_done:
+            self._submit_jobs()
+            self._send()
+            pending.wait()
+        self._run_and_reply(self._reply_of, pending)
+        self._jobs.remove_oldest()
+
+    def _reply_of(self, pending: Pending[Reply]) -> Reply:
+        reply = pending.result()
+        if (acks := self._executor.acks_of(pending)) and not acks.is_enough:
+            self._executor.report_acks(acks)
+            if self._executor.fails_without_acks:
+                return self._encoded_error(self.no_majority_error)
+        return reply
+
+    # Blocking
 
     def _block(self, step: Callable[[], None]) -> None:
         """Calls `step`, which may block. On the event loop, saves it for a worker thread and raises NeedsThread."""
@@ -599,7 +708,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         # The timeout for a partly received command does not run while this node causes the delay: a reply waits for
         # acks, or input waits to be parsed. Unparsed input does time out if it has acquired part of the server's memory
         # budget for large requests, which other clients may need.
-        is_waiting_for_node = self._replies.held or (self._has_input and not self._acquired)
+        is_waiting_for_node = self._replies.held or self._jobs.unanswered or (self._has_input and not self._acquired)
         if not self._parser.is_within_command or is_waiting_for_node or self._is_closing:
             self._command_deadline = 0.0
         elif not self._command_deadline:

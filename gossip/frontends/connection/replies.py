@@ -46,7 +46,9 @@ class Call:
     bytes_sent: int = 0
     """Bytes of a long, streamed reply that were sent while the command still ran, for the access log."""
     wants_acks: bool = True
-    """Whether a write waits for acks; False if the client reads no reply, as with memcached's `noreply`."""
+    """Whether a plain write waits for acks; False if the client reads no reply to a success."""
+    has_reply: bool = True
+    """False if the client reads no reply, not even an error, as with memcached's `noreply`."""
 
 
 class _Held(NamedTuple):

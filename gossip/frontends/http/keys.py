@@ -135,4 +135,6 @@ def delete_prefix(services: ApiServices, request: Request) -> Response:
         last = batch[-1]
         # Yield the GIL between batches, so that other requests are served during a long delete.
         time.sleep(0)
-    return write.respond(json_response({"deleted": deleted, "next": last.decode() if seen == limit else None}))
+    return write.after_plain_write(
+        json_response({"deleted": deleted, "next": last.decode() if seen == limit else None})
+    )

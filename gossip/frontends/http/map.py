@@ -23,7 +23,8 @@ from gossip.frontends.http.parameters import parse_path_key, parse_query, parse_
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.updates import add, renew
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
-from gossip.keyspace.effect import OVERWRITE, READ
+from gossip.keyspace.effect import CHECKED, OVERWRITE, READ
+from gossip.keyspace.executor import SHOWS_VERSION
 from gossip.keyspace.keyspace import Keyspace
 from gossip.net.blocking import require_worker
 from gossip.net.connection import COALESCE_BYTES
@@ -158,10 +159,13 @@ def write_many(services: ApiServices, request: Request) -> Response:
     del body
     if not 1 <= len(items) <= MAX_ITEMS:
         raise HttpError(413 if items else 422, f"write 1 to {MAX_ITEMS} keys in one request, not {len(items)}")
-    created = write.run(lambda keyspace: keyspace.put_all(items, condition), items)
-    # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
-    request.acquire_memory(0)
-    return write.respond(json_response({"created": created, "overwritten": len(items) - created}))
+
+    def respond(created: int) -> Response:
+        # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
+        request.acquire_memory(0)
+        return json_response({"created": created, "overwritten": len(items) - created})
+
+    return write.run(lambda keyspace: keyspace.put_all(items, condition), items, respond)
 
 
 def read_value(services: ApiServices, request: Request) -> Response:
@@ -212,17 +216,22 @@ def _write(
         raise StoreDraining
     value = request.body
     attributes = parse_attributes(store, parameters, content_type)
-    entry, created = write.run(lambda keyspace: keyspace.put(key, value, attributes, condition), (key,))
-    if write.wait:
-        # Release the memory acquired for the request body: the value is stored, and the wait for acks may be long.
-        request.acquire_memory(0)
-    return write.respond(Response(201 if created else 204, headers=(("ETag", etag(entry)),)))
+
+    def respond(written: tuple[Entry, bool]) -> Response:
+        if write.wait:
+            # Release the memory acquired for the request body: the value is stored, and the wait for acks may be long.
+            request.acquire_memory(0)
+        entry, created = written
+        return Response(201 if created else 204, headers=(("ETag", etag(entry)),))
+
+    return write.run(lambda keyspace: keyspace.put(key, value, attributes, condition), (key,), respond, SHOWS_VERSION)
 
 
 def _delete(
     services: ApiServices, request: Request, keys: Collection[bytes], parameters: Mapping[str, str]
 ) -> Response:
     condition = write_condition(request.head.headers)
-    write = Write(services, parameters, OVERWRITE, condition)
-    deleted = write.run(lambda keyspace: keyspace.delete(keys, condition), keys)
-    return write.respond(Response(204)) if deleted else ABSENT
+    write = Write(services, parameters, CHECKED, condition)
+    return write.run(
+        lambda keyspace: keyspace.delete(keys, condition), keys, lambda deleted: Response(204) if deleted else ABSENT
+    )

@@ -80,6 +80,9 @@ def stats(services: ApiServices, request: Request) -> Response:
             for outcome, count in metrics.atomic_commands.totals.items()
             if count and outcome != "ok"
         ),
+        "atomicFallbacks": ",".join(
+            f"{reason}:{count}" for reason, count in metrics.atomic_fallbacks.totals.items() if count
+        ),
         "nUnackedWrites": metrics.unacked_writes.total,
         "refusedCommands": ",".join(
             f"{protocol} {command}:{count}" for (protocol, command), count in metrics.refused_commands.totals.items()

@@ -134,7 +134,7 @@ def import_records(services: ApiServices, request: Request) -> Response:
                 keyspace.add(record.key, 0)
     # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
     request.acquire_memory(0)
-    return write.respond(json_response({"imported": len(live), "expired": len(records) - len(live)}))
+    return write.after_plain_write(json_response({"imported": len(live), "expired": len(records) - len(live)}))
 
 
 def _parse_records(services: ApiServices, body: bytes, first_line: int) -> list[_Record]:

@@ -12,12 +12,13 @@ from gossip.frontends.http.encoding import JSON, etag, value_response
 from gossip.frontends.http.parameters import has_parameter, parse_query, parse_seconds
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
-from gossip.keyspace.effect import CONDITIONAL, IN_PLACE
+from gossip.keyspace.effect import CONDITIONAL, IN_PLACE, INCREMENT
+from gossip.keyspace.executor import SHOWS_VERSION
 from gossip.keyspace.keyspace import Keyspace
 from gossip.net.blocking import require_worker
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import Request
-from gossip.net.http.response import HttpError, Response, text_response
+from gossip.net.http.response import TEXT, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.entry import Entry
 from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
@@ -34,17 +35,17 @@ def is_bulk(head: RequestHead) -> bool:
 def add_to_counter(services: ApiServices, request: Request) -> Response:
     """Adds the query parameter `n`, 1 by default, to a counter. Returns the counter's total at this node as JSON."""
     _refuse_body(request)
-    return add(services, request, "n")._replace(content_type=JSON)
+    return add(services, request, "n", JSON)
 
 
-def add(services: ApiServices, request: Request, parameter: str) -> Response:
+def add(services: ApiServices, request: Request, parameter: str, content_type: str = TEXT) -> Response:
     """Adds the amount in the query parameter named `parameter` to a counter. Returns the counter's total at
     this node.
     """
     store = services.store
     keys, parameters = parse_query(request.head.query)
     condition = write_condition(request.head.headers)
-    write = Write(services, parameters, IN_PLACE, condition)
+    write = Write(services, parameters, INCREMENT, condition)
     if len(keys) != 1 or len(keys[0]) > MAX_COUNTER_KEY_BYTES:
         raise HttpError(
             422,
@@ -54,14 +55,18 @@ def add(services: ApiServices, request: Request, parameter: str) -> Response:
     if not _AMOUNT.fullmatch(amount):
         raise HttpError(422, f"{parameter} must be a whole number of up to 18 digits, for example {parameter}=5")
     attributes = parse_attributes(store, parameters)
-    total = write.run(lambda keyspace: keyspace.add(keys[0], int(amount), attributes, condition), keys)
 
     def with_latest_total(response: Response) -> Response:
         # Peers may have added to the counter during the wait for acks.
         latest = write.replica.peek(keys[0])
         return response._replace(body=(latest.value or b"", b"\n")) if latest else response
 
-    return write.respond(text_response(200, str(total)), after_wait=with_latest_total)
+    return write.run(
+        lambda keyspace: keyspace.add(keys[0], int(amount), attributes, condition),
+        keys,
+        lambda total: Response(200, (b"%d\n" % total,), content_type),
+        after_wait=with_latest_total,
+    )
 
 
 def renew_value(services: ApiServices, request: Request) -> Response:
@@ -79,8 +84,12 @@ def renew(services: ApiServices, request: Request, parameter: str) -> Response:
     if len(keys) != 1:
         raise HttpError(422, f"name one key to renew: POST {_path(request)}?k=<key>&{parameter}=30")
     expiry = expiry_after(store, parse_seconds(parameters.get(parameter, "")), parameter)
-    entry = write.run(lambda keyspace: keyspace.set_expiry(keys[0], expiry, condition), keys)
-    return write.respond(Response(204, headers=(("ETag", etag(entry)),))) if entry else ABSENT
+    return write.run(
+        lambda keyspace: keyspace.set_expiry(keys[0], expiry, condition),
+        keys,
+        lambda entry: Response(204, headers=(("ETag", etag(entry)),)) if entry else ABSENT,
+        SHOWS_VERSION,
+    )
 
 
 def _response_bytes(entry: Entry | None) -> int:
@@ -106,8 +115,12 @@ def take_value(services: ApiServices, request: Request) -> Response:
     if _response_bytes(read()) > SMALL_BODY_BYTES:
         require_worker()
         request.read_within_budget(read, _response_bytes)
-    entry = write.run(lambda keyspace: _take(keyspace, keys[0], condition), keys)
-    return write.respond(value_response(entry)) if entry else ABSENT
+    return write.run(
+        lambda keyspace: _take(keyspace, keys[0], condition),
+        keys,
+        lambda entry: value_response(entry) if entry else ABSENT,
+        SHOWS_VERSION,
+    )
 
 
 def _take(keyspace: Keyspace, key: bytes, condition: Condition | None) -> Entry | None:

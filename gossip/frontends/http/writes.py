@@ -1,12 +1,13 @@
 """The parts that all HTTP writes share: size limits, the TTL, the wait for acks, and the errors of the store.
 
 - One winner: with `wait=all` or `wait=majority`, a write that depends on the old value runs as an atomic command.
-- No false win: an atomic command whose outcome is unknown gets 504, not 202, because clients take each 2xx for success.
+- No false win: a conditional write whose outcome is unknown gets 504, because clients take 202 for success.
 """
 
 import math
 import time
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 from gossip.atomic.errors import AtomicFailed, Unconfirmed
@@ -18,9 +19,10 @@ from gossip.keyspace.attributes import (
     Attributes,
     make_attributes,
 )
-from gossip.keyspace.effect import CONDITIONAL, OVERWRITE, Effect
-from gossip.keyspace.executor import Client, Executor, NotBootstrapped
+from gossip.keyspace.effect import CHECKED, CONDITIONAL, OVERWRITE, Effect
+from gossip.keyspace.executor import PLAIN, Client, Executor, NotBootstrapped, Traits
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
+from gossip.keyspace.pending import Pending
 from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS, WriteRecord
 from gossip.net.http.request import BodyLimit
 from gossip.net.http.response import HttpError, Response, text_response
@@ -31,6 +33,8 @@ from gossip.store.store import Condition, Store
 from gossip.sync.acks import Acks, PendingWrite
 
 T = TypeVar("T")
+
+_AfterWait = Callable[[Response], Response]
 
 ABSENT = text_response(404, "none of the keys asked for is in the map")
 
@@ -119,6 +123,7 @@ class Write:
         `effect` is the one that the write has without a `condition`. The request is admitted here, so that it neither
         holds its body nor begins its TTL during a wait for the bootstrap.
         """
+        self._services = services
         self._executor, self._effect = services.executor, CONDITIONAL if condition else effect
         self.wait = wait = _parse_wait(parameters) if "wait" in parameters else None
         """The acks that the response waits for, if any."""
@@ -126,25 +131,84 @@ class Write:
             self._record, unacked = services.new_write_record(), services.metrics.unacked_writes
             client = Client(wait.wanted, self._record, on_missing_acks=lambda writes, _: unacked.add("http", writes))
             self._executor = services.executor.for_client(client)
+        if self._effect is CHECKED:
+            self._effect = self._executor.effect_of_blind_delete()
         self.replica = self._executor.admit(self._effect)
 
-    def run(self, command: Callable[[Keyspace], T], keys: Collection[bytes]) -> T:
-        """Returns the result of `command`, which writes `keys`."""
-        if self._effect is OVERWRITE:  # admitted already, which is all that it needs
-            return command(self.replica)
-        return self._executor.run(command, keys, self._effect, len(keys) > MAX_SHORT_WRITES)
+    def run(
+        self,
+        command: Callable[[Keyspace], T],
+        keys: Collection[bytes],
+        respond: Callable[[T], Response],
+        traits: Traits = PLAIN,
+        after_wait: _AfterWait | None = None,
+    ) -> Response:
+        """Runs `command`, which writes `keys`, and returns the response that `respond` makes of its result.
 
-    def respond(self, response: Response, after_wait: Callable[[Response], Response] | None = None) -> Response:
-        """Returns the response to the write. With `wait=`, the connection holds it back until peers have acked.
-
-        `after_wait` is called with the response after the wait for acks, and returns the response to send.
+        With `wait=`, the connection holds a successful response back until peers have acked. `after_wait` is called
+        with the response after a plain write's wait for acks, and returns the response to send.
         """
-        if self.wait is None:
+        if self._effect is OVERWRITE:  # admitted already, which is all that it needs
+            return self.after_plain_write(respond(command(self.replica)), after_wait)
+        outcome = self._executor.run(command, keys, self._effect, len(keys) > MAX_SHORT_WRITES, traits)
+        if not isinstance(outcome, Pending):
+            return self.after_plain_write(respond(outcome), after_wait)
+        pending = outcome.then(respond)
+        return Response(202, pending=_JobWait(self._executor, pending, partial(self._after_job, pending, after_wait)))
+
+    def after_plain_write(self, response: Response, after_wait: _AfterWait | None = None) -> Response:
+        """Returns the response to a write on `replica`. With `wait=`, the connection holds it back for the acks."""
+        if self.wait is None or response is ABSENT:
             return response
-        acks = self._executor.atomic_acks
-        if acks is None and self._executor.needs_acks():
+        if self._executor.needs_acks():
             return response._replace(pending=_AckWait(self._executor, self._record, self.wait, after_wait))
-        return _with_acks(response, acks or Acks(peers=0, is_enough=True))
+        return _with_acks(response, Acks(peers=0, is_enough=True))
+
+    def _after_job(self, pending: Pending[Response], after_wait: _AfterWait | None) -> Response:
+        """Returns the final response for a job that is done. Blocks unless its acks are enough."""
+        assert self.wait, "only a write with `wait=` becomes a job"
+        try:
+            response = pending.result()
+        except WriteRefused as error:
+            return refusal_error(self._services.store, error).response
+        acks = self._executor.acks_of(pending)
+        if acks is None:
+            return self.after_plain_write(response, after_wait).completed()
+        if response is ABSENT:
+            return response
+        # A commit gives up on a silent peer sooner than the client may want to.
+        seconds_left = pending.started + self.wait.seconds - time.monotonic()
+        if not acks.is_enough and pending.job.is_confirmed and self._effect < CONDITIONAL and seconds_left > 0:
+            self._record.add(pending.job.keys)
+            acks = self._record.replicate(self.wait.wanted, seconds_left)
+        self._executor.report_acks(acks)
+        return _with_acks(response, acks)
+
+
+class _JobWait:
+    """Holds an HTTP response back until its job is done. Implements `gossip.net.http.response.Pending`."""
+
+    def __init__(self, executor: Executor, pending: Pending[Response], finish: Callable[[], Response]) -> None:
+        self._executor = executor
+        self._pending = pending
+        self._finish = finish
+
+    def start(self, on_done: Callable[[], object] | None = None) -> float:
+        """Submits the job, and returns when a worker thread should take the wait over, in monotonic seconds."""
+        self._executor.submit([self._pending], on_done)
+        return time.monotonic() + MAX_WAIT_SECONDS
+
+    @property
+    def is_done(self) -> bool:
+        """Whether the job is done, and its response needs neither a fallback nor more acks, which would block."""
+        job = self._pending.job
+        return job.is_done and job.has_run and job.acks.is_enough and not job.is_slow
+
+    def complete(self, response: Response) -> Response:
+        """Blocks until the job is done, and returns its response in place of the given one."""
+        if not self._pending.job.is_done:
+            self._pending.wait()
+        return self._finish()
 
 
 class _AckWait:
@@ -152,9 +216,7 @@ class _AckWait:
 
     _write: PendingWrite
 
-    def __init__(
-        self, executor: Executor, record: WriteRecord, wait: _Wait, after_wait: Callable[[Response], Response] | None
-    ) -> None:
+    def __init__(self, executor: Executor, record: WriteRecord, wait: _Wait, after_wait: _AfterWait | None) -> None:
         self._executor = executor
         self._record = record
         self._wait = wait

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from gossip.frontends.memcached import arguments, meta, statistics
 from gossip.frontends.memcached.arguments import Command, CommandError
 from gossip.frontends.memcached.items import EXISTS, NOT_FOUND, STORED, Found, Items, Reply, cas_id
-from gossip.keyspace.effect import CONDITIONAL, IN_PLACE, NONE, OVERWRITE, READ, Effect
+from gossip.keyspace.effect import CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, NONE, OVERWRITE, READ, Effect
 from gossip.keyspace.keyspace import is_absent, is_present
 from gossip.store.store import Condition
 
@@ -164,7 +164,7 @@ def _store_if(run: Handler) -> CommandSpec:
     return _store(run)._replace(effect=CONDITIONAL)
 
 
-def _change(parse: Callable[[list[bytes]], Command], run: Handler, effect: Effect = IN_PLACE) -> CommandSpec:
+def _change(parse: Callable[[list[bytes]], Command], run: Handler, effect: Effect) -> CommandSpec:
     """Returns the command table's entry for a command such as `incr`, which modifies a key and sends no value.
 
     `parse` validates the command line, and `run` is the handler.
@@ -183,10 +183,10 @@ COMMANDS: dict[bytes, CommandSpec] = {
     b"append": _store_if(partial(extend, at_end=True)),
     b"prepend": _store_if(partial(extend, at_end=False)),
     b"cas": _store_if(_counted(cas)),
-    b"incr": _change(arguments.add, partial(add, sign=1)),
-    b"decr": _change(arguments.add, partial(add, sign=-1)),
-    b"touch": _change(arguments.touch, touch),
-    b"delete": _change(arguments.delete, delete, READ),
+    b"incr": _change(arguments.add, partial(add, sign=1), INCREMENT),
+    b"decr": _change(arguments.add, partial(add, sign=-1), INCREMENT),
+    b"touch": _change(arguments.touch, touch, IN_PLACE),
+    b"delete": _change(arguments.delete, delete, CHECKED),
     b"flush_all": CommandSpec(arguments.flush, flush, accepts_noreply=True, is_flush=True, is_slow=_always),
     b"version": CommandSpec(arguments.other, _constant_reply(_VERSION), effect=NONE),
     b"verbosity": CommandSpec(arguments.verbosity, _constant_reply(*_OK_REPLY), accepts_noreply=True, effect=NONE),

@@ -2,7 +2,8 @@
 
 Invariants:
 
-- `noreply`: a command with `noreply` gets no reply, not even an error. A plain write then does not wait for acks.
+- `noreply`: a command with `noreply` gets no reply, not even an error. A plain write, an increment or a delete then
+  does not wait for acks, and is not atomic.
 - One winner: if MEMCACHED_WAIT is `all` or `majority`, a conditional write runs as an atomic command, also with
   `noreply`. Otherwise it could overwrite the value of a client that was told STORED.
 - Streaming: a long reply is sent in portions, each of which ends between two values, as the client reads them.
@@ -20,20 +21,24 @@ from gossip.frontends.connection.command_connection import BACKLOG, NO_MAJORITY,
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.connection.port import Port, open_command_port
-from gossip.frontends.connection.replies import Call
 from gossip.frontends.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, CommandError
 from gossip.frontends.memcached.commands import CHUNKS_PER_VALUE, STORED_REPLY, CommandSpec, values
 from gossip.frontends.memcached.items import MAX_UNSTREAMED_BYTES, TOO_LARGE, Items, Outcomes, Reply, error_reply
 from gossip.frontends.memcached.parser import Line, MemcachedParser, Request, match_get, match_set
 from gossip.frontends.services import Services
-from gossip.keyspace.effect import NONE, OVERWRITE, READ
-from gossip.keyspace.executor import NotBootstrapped
+from gossip.keyspace.effect import CHECKED, IN_PLACE, INCREMENT, NONE, OVERWRITE, READ, Effect
+from gossip.keyspace.executor import PLAIN, SHOWS_VERSION, NotBootstrapped, Traits
+from gossip.keyspace.keyspace import Keyspace
+from gossip.keyspace.pending import Pending
 from gossip.metrics import OTHER_METHOD
 from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.server import Server
 from gossip.security.credentials import Credentials
 from gossip.settings import Settings
 from gossip.store.errors import StoreDraining, WriteRefused
+
+_Result = Reply | Iterator[bytes]
+"""A handler's reply, or the lines of a reply that is streamed."""
 
 
 class MemcachedConnection(CommandConnection[Request, Reply]):
@@ -48,16 +53,13 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         parser = MemcachedParser(port.services.store.limits.value_bytes, login.is_valid)
         super().__init__(port, parser, login, client, address, server)
         self._items = Items(port.services, self._keyspace, outcomes)
-        self._noreply_call: Call | None = None
-        """The latest command that had `noreply`. `_encode` drops the reply if this is the current command, `_call`."""
 
-    def _dispatch(self, request: Request) -> Reply:
+    def _dispatch(self, request: Request) -> Reply | Pending[Reply]:
         line, command, value = request
         call = self._call
         if line.spec:
             call.label = line.args[0].decode()
-        if line.is_noreply:
-            self._noreply_call = call
+        call.has_reply = not line.is_noreply
         if (line.length or 0) > MAX_LENGTH:
             # No client sends 2 GiB, so the value's declared length is wrong, and the start of the next command can't be
             # found.
@@ -73,6 +75,8 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         if value is None:
             self._refuse_oversized(line.spec, command)
         reply = self._run(line.spec, command, value)
+        if isinstance(reply, Pending):
+            return cast(Pending[Reply], reply)  # only reads of several keys stream their replies
         if line.spec.is_flush:
             self._executor.await_acks_of_flush()
         self._is_closing = self._is_closing or line.spec.closes_connection
@@ -80,15 +84,38 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
             return self._stream_reply((line,) for line in reply)
         return self._stream_reply(_split_values(reply)) if _is_large(reply) else reply
 
-    def _run(self, spec: CommandSpec, command: Command, value: bytes) -> Reply | Iterator[bytes]:
+    def _dispatch_behind_jobs(self, request: Request) -> Pending[Reply] | None:
+        line, command, value = request
+        if not line.spec or line.batches or isinstance(command, CommandError) or value is None:
+            return None
+        call = self._call
+        call.label, call.keys, call.has_reply = line.args[0].decode(), command.keys, not line.is_noreply
+        call.wants_acks = not (line.is_noreply or command.is_quiet)
+        effect = self._effect(line.spec, command)
+        # A `set` that the store refuses must delete the old value, which it can't do on a draft.
+        if effect < IN_PLACE or line.spec.is_slow(command) or not self._login.is_valid():
+            return None
+        run = partial(self._call_on, line.spec, command, value)
+        return cast(Pending[Reply] | None, self._jobs.follow(run, command.keys, effect, _traits(command)))
+
+    def _run(
+        self, spec: CommandSpec, command: Command, value: bytes, is_slow: bool = False
+    ) -> _Result | Pending[_Result]:
         """Hands a command to the executor. If an atomic command runs again, `stats` counts its hit or miss again."""
-        items, effect = self._items, spec.effect
+        run, effect = partial(self._call_on, spec, command, value), self._effect(spec, command)
+        return self._executor.run(run, command.keys, effect, is_slow or spec.is_slow(command), _traits(command))
+
+    def _call_on(self, spec: CommandSpec, command: Command, value: bytes, keyspace: Keyspace) -> _Result:
+        return spec.run(self._items.on(keyspace), command, value)
+
+    def _effect(self, spec: CommandSpec, command: Command) -> Effect:
+        effect = spec.effect
         if spec.refine_effect:
             self._executor.admit(effect)  # the effect may depend on the key's value
-            effect = spec.refine_effect(items, command)
-        return self._executor.run(
-            lambda keyspace: spec.run(items.on(keyspace), command, value), command.keys, effect, spec.is_slow(command)
-        )
+            effect = spec.refine_effect(self._items, command)
+        if not self._call.wants_acks and effect in (INCREMENT, CHECKED):
+            return IN_PLACE
+        return effect
 
     def _refuse_oversized(self, spec: CommandSpec, command: Command) -> NoReturn:
         """Raises CommandError for a command whose value the parser has skipped."""
@@ -128,7 +155,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         def value_replies() -> Iterator[Reply]:
             for part in batches():
                 assert part.spec, "a line that was validated has a known command"
-                yield from _split_values(cast(Reply, self._run(part.spec, part.parse(), b"")))
+                yield from _split_values(cast(Reply, self._run(part.spec, part.parse(), b"", is_slow=True)))
 
         # Sending has a time limit, because the long list of keys occupies part of the server's memory budget for large
         # requests until then, and other clients may be waiting for that memory.
@@ -182,13 +209,19 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
     def _error(self, status: int, message: str) -> Reply:
         return (f"SERVER_ERROR {message}\r\n".encode(),)
 
+    def _encoded_error(self, line: bytes) -> Reply:
+        return (line,)
+
     def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
         first = reply[0] if reply else b""
         status = 200
         if first.startswith((b"ERROR", b"CLIENT_ERROR", b"SERVER_ERROR")):
             status = 500 if first.startswith(b"SERVER_ERROR") else 400
-        is_noreply = self._call is self._noreply_call
-        return (() if is_noreply else reply), status
+        return (reply if self._call.has_reply else ()), status
+
+
+def _traits(command: Command) -> Traits:
+    return SHOWS_VERSION if command.name == b"gats" or b"c" in command.options else PLAIN
 
 
 def _is_large(reply: Reply) -> bool:

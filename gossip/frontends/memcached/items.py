@@ -219,10 +219,11 @@ class Items:
 
         return self._update(key, change, NOT_STORED)
 
-    def add(self, key: bytes, amount: int, cas: int | None = None) -> int:
+    def add(self, key: bytes, amount: int, cas: int | None = None, shows_cas: bool = False) -> int:
         """Adds `amount` to a numeric value, and returns the result; with `cas`, only if the value has this CAS ID.
 
-        As in memcached, the result wraps around at 2**64, and does not go below 0.
+        As in memcached, the result wraps around at 2**64, and does not go below 0. `shows_cas` says that the reply has
+        the new CAS ID.
         """
         while True:
             entry = self._keyspace.peek(key)
@@ -234,8 +235,8 @@ class Items:
                 raise CommandError(NOT_A_NUMBER)
             # A counter can be negative after concurrent decrements at several nodes, or a decrement over HTTP.
             new = max(old, old + amount) if old < 0 else max(0, old + amount) & _MAX_NUMBER
-            if cas is not None and self._keyspace.is_draft and new >= 0:
-                # The client may ask for the next CAS ID, which a draft knows for a write, but not for an increment.
+            if shows_cas and self._keyspace.is_draft and new >= 0:
+                # A draft knows the next CAS ID for a write, but not for an increment.
                 self._keyspace.put(key, b"%d" % new, attributes_like(entry, entry.expires_at))
                 return new
             try:

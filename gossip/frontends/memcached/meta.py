@@ -20,7 +20,7 @@ from gossip.frontends.memcached.items import (
     cas_id,
     error_reply,
 )
-from gossip.keyspace.effect import CONDITIONAL, IN_PLACE, OVERWRITE, READ, Effect
+from gossip.keyspace.effect import CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, OVERWRITE, READ, Effect
 from gossip.keyspace.keyspace import is_absent, is_present
 from gossip.store.entry import Entry
 from gossip.store.errors import WriteRefused
@@ -61,13 +61,13 @@ def effect_of_set(_: Items, command: Command) -> Effect:
 
 def effect_of_delete(_: Items, command: Command) -> Effect:
     """Returns the effect of meta delete (`md`), which may compare a CAS ID (C), or mark the value as stale (I)."""
-    return CONDITIONAL if b"C" in command.options or b"I" in command.options else READ
+    return CONDITIONAL if b"C" in command.options or b"I" in command.options else CHECKED
 
 
 def effect_of_arithmetic(items: Items, command: Command) -> Effect:
     """Returns the effect of meta arithmetic (`ma`), which may compare a CAS ID (C), or create its key (N)."""
     is_conditional = b"C" in command.options or (b"N" in command.options and items.find(command.key) is None)
-    return CONDITIONAL if is_conditional else IN_PLACE
+    return CONDITIONAL if is_conditional else INCREMENT
 
 
 def effect_of_get(items: Items, command: Command) -> Effect:
@@ -181,7 +181,8 @@ def _add(items: Items, command: Command, _: bytes) -> Reply:
         raise CommandError(b"CLIENT_ERROR invalid mode for ma M token")
     is_new = False
     try:
-        number = items.add(key, sign * numeric_options.get(b"D", 1), numeric_options.get(b"C"))
+        amount = sign * numeric_options.get(b"D", 1)
+        number = items.add(key, amount, numeric_options.get(b"C"), shows_cas=b"c" in command.options)
         entry = items.find(key)
     except CommandError as error:
         if error.reply != NOT_FOUND or b"N" not in numeric_options:

@@ -15,10 +15,8 @@ from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.connection.output import SHARED_BYTES
 from gossip.frontends.connection.port import Port, open_command_port
-from gossip.frontends.connection.replies import Call
 from gossip.frontends.redis import strings
 from gossip.frontends.redis.arguments import parse_integer
-from gossip.frontends.redis.batch import Batcher
 from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT, keys_of
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.dispatch import CommandRunner
@@ -33,14 +31,14 @@ from gossip.frontends.redis.replies import (
     Unsupported,
     encode_messages,
 )
-from gossip.frontends.redis.scripts.call import run_script
+from gossip.frontends.redis.scripts.call import ScriptRunner
 from gossip.frontends.redis.scripts.engine import ScriptEngine
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.spec import Args, CommandSpec, InTransaction
 from gossip.frontends.redis.subscriber import Subscriber
 from gossip.frontends.redis.unsupported import ENDING_THE_CONNECTION, PROBES, UNSUPPORTED
 from gossip.frontends.services import Services
-from gossip.keyspace.effect import CONDITIONAL
+from gossip.keyspace.pending import Pending
 from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.net.blocking import require_worker
 from gossip.net.connection import COALESCE_BYTES, Host
@@ -89,34 +87,32 @@ class RedisConnection(CommandConnection[Request, Reply]):
         self._session = Session(port, next(client_ids), database, login, self._subscriber, scripts)
         self._runner = CommandRunner(port, self._session, self._executor, self._account)
         self._transactions = TransactionRunner(port, self._session, self._executor, self._runner)
-        self._batcher = Batcher(self._session, self._executor, self._runner, port.services.metrics)
+        self._scripts = ScriptRunner(port, self._session, self._executor, self._runner)
 
     # Dispatching
 
-    def _dispatch(self, request: Request) -> Reply:
+    def _dispatch(self, request: Request) -> Reply | Pending[Reply]:
         command, args = self._admit(request)
         if self._transactions.open and command.in_transaction is not InTransaction.RUNS:
             return self._transactions.queue(command, args)
         if command.run is not None:
-            if command.writes and self._parser.has_upcoming and command.effect(args) >= CONDITIONAL:
-                return self._batcher.run(command, args, self._parser.upcoming())
             return self._runner.run(command, args)
         if command.label in RUNS_SCRIPT:
-            return run_script(self._port, self._session, self._executor, self._runner, command, args)
+            return self._scripts.run(command, args)
         if command.label in _TRANSACTION_COMMANDS:
             return _TRANSACTION_COMMANDS[command.label](self._transactions, *args)
         return _CONNECTION_COMMANDS[command.label](self, *args)
 
-    def _run_blocking(self, request: Request) -> None:
-        """Also answers the pipeline's next commands, if they have run in a batch with this one."""
-        super()._run_blocking(request)
-        if not self._batcher.replies:
-            return
-        for name, *args in itertools.islice(self._parser.upcoming(), len(self._batcher.replies)):
-            self._parser.next_request()
-            command = COMMANDS[name.upper()]
-            self._call = Call(self._call.started, command.label, args[command.keys])
-            self._run_and_reply(self._batcher.next_reply)
+    def _dispatch_behind_jobs(self, request: Request) -> Pending[Reply] | None:
+        command = _COMMANDS_BY_SPELLING.get(request[0]) or COMMANDS.get(request[0].upper())
+        # If EXEC is among the jobs, its transaction is still open, and may select another database.
+        if self._transactions.open or not command:
+            return None
+        if command.label in RUNS_SCRIPT:
+            return self._scripts.follow(self._jobs, *self._admit(request))
+        if command.is_on_database and not command.uses_all_keys:
+            return self._runner.follow(self._jobs, *self._admit(request))
+        return None
 
     def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
         if self._transactions.open or self._subscriber.subscriptions or len(packet) > self._keyspace.max_value_bytes:
@@ -216,6 +212,9 @@ class RedisConnection(CommandConnection[Request, Reply]):
     def _error(self, status: int, message: str) -> Reply:
         return CommandError(f"ERR {message}", status)
 
+    def _encoded_error(self, line: bytes) -> Reply:
+        return CommandError(line[1:-2].decode(), 503)
+
     def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
         # The replies to GET, SET and INCR need no check for errors or size limits.
         if type(reply) is bytes and len(reply) < SHARED_BYTES:
@@ -274,7 +273,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         self._transactions.close()
 
 
-_TRANSACTION_COMMANDS: dict[str, Callable[..., Reply]] = {
+_TRANSACTION_COMMANDS: dict[str, Callable[..., Reply | Pending[Reply]]] = {
     "multi": TransactionRunner.multi,
     "exec": TransactionRunner.exec,
     "discard": TransactionRunner.discard,

@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.memory import Account
 from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.replies import CommandError, OverLimit, Reply, encode, error_for, size_of
@@ -10,6 +11,7 @@ from gossip.frontends.redis.spec import Args, CommandSpec
 from gossip.keyspace.effect import READ
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import Keyspace
+from gossip.keyspace.pending import Pending
 from gossip.net.connection import COALESCE_BYTES
 from gossip.store.errors import WriteRefused
 
@@ -23,8 +25,8 @@ class CommandRunner:
         self._executor = executor
         self._account = account
 
-    def run(self, command: CommandSpec, args: Args) -> Reply:
-        """Runs a single command, and returns its reply. Raises NeedsThread or WriteRefused."""
+    def run(self, command: CommandSpec, args: Args) -> Reply | Pending[Reply]:
+        """Runs a single command, and returns its reply or its job. Raises NeedsThread or WriteRefused."""
         executor, database, effect = self._executor, self._session.database, command.effect(args)
         executor.admit(effect)  # `is_slow` may read the keys
         is_slow = command.is_slow(database, args)
@@ -32,6 +34,14 @@ class CommandRunner:
             executor.admit(effect, is_slow)
             return self.call(command, args)
         return executor.run(partial(self._call_on, command, args), database.keys(args[command.keys]), effect, is_slow)
+
+    def follow(self, jobs: Jobs[Reply], command: CommandSpec, args: Args) -> Pending[Reply] | None:
+        """Returns the job of a command on keys behind the client's `jobs`; None if the command must wait for them."""
+        database, effect = self._session.database, command.effect(args)
+        self._executor.admit(effect)  # `is_slow` may read the keys
+        if command.is_slow(database, args):
+            return None
+        return jobs.follow(partial(self._call_on, command, args), database.keys(args[command.keys]), effect)
 
     def call(self, command: CommandSpec, args: Args) -> Reply:
         """Calls a command's handler with the session, or with the selected database on the local replica."""

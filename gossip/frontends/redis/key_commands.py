@@ -22,7 +22,7 @@ from gossip.frontends.redis.spec import (
     more_args_than,
     no_sizes,
 )
-from gossip.keyspace.effect import ATOMIC, CONDITIONAL, IN_PLACE, OVERWRITE, READ, Effect
+from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, OVERWRITE, READ, Effect
 from gossip.keyspace.keyspace import MAX_SHORT_READS
 from gossip.store.collection import encoded_bytes
 
@@ -57,15 +57,15 @@ def _all_keys(run: Handler, min_args: int, max_args: int, writes: bool = False) 
 def _write(
     run: Handler, min_args: int, max_args: int, sizes: Sizes = no_sizes, names: slice = FIRST_ARG
 ) -> CommandSpec:
-    """Returns the row of a command such as DEL, whose reply depends on existing values."""
+    """Returns the row of a command such as DEL or PERSIST, whose reply tells what it has found."""
     return CommandSpec(
-        run, min_args, max_args, is_on_database=True, keys=names, sizes=sizes, effect=having(READ), writes=True
+        run, min_args, max_args, is_on_database=True, keys=names, sizes=sizes, effect=having(CHECKED), writes=True
     )
 
 
-def _in_place(run: Handler, min_args: int, max_args: int, sizes: Sizes = no_sizes) -> CommandSpec:
-    """Returns the row of a command such as INCR or EXPIRE, which changes a value without replacing it."""
-    return _write(run, min_args, max_args, sizes)._replace(effect=having(IN_PLACE))
+def _increment(run: Handler, args: int) -> CommandSpec:
+    """Returns the row of a command such as INCR, which takes exactly so many arguments."""
+    return _write(run, args, args, _shard)._replace(effect=having(INCREMENT))
 
 
 def _overwrite(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
@@ -122,6 +122,18 @@ def _combine_and_store(operation: sets.Operation) -> CommandSpec:
 
 def _effect_of_set(args: Args) -> Effect:
     return OVERWRITE if _OPTIONS_THAT_READ.isdisjoint(map(bytes.upper, args[2:])) else CONDITIONAL
+
+
+def _effect_of_expire(args: Args) -> Effect:
+    """EXPIRE and PEXPIRE are conditional with an option such as NX, and delete the key unless the TTL is positive."""
+    return IN_PLACE if len(args) == 2 and b"1" <= args[1][:1] <= b"9" else CHECKED
+
+
+def _effect_of_getex(args: Args) -> Effect:
+    """GETEX with PERSIST, or with a Unix time that may have passed, has the effect of PERSIST or of EXPIREAT."""
+    if len(args) == 1:
+        return READ
+    return IN_PLACE if args[1].upper() in (b"EX", b"PX") else CHECKED
 
 
 # Upper bounds for the sizes of written values. `stored` returns the bytes of a key's value before the command.
@@ -192,18 +204,18 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"PTTL": _read(expiry.pttl, 1, 1),
     b"EXPIRETIME": _read(expiry.expiretime, 1, 1),
     b"PEXPIRETIME": _read(expiry.pexpiretime, 1, 1),
-    b"EXPIRE": _in_place(expiry.expire, 2, ANY_NUMBER),
-    b"PEXPIRE": _in_place(partial(expiry.expire, unit=b"PX"), 2, ANY_NUMBER),
-    b"EXPIREAT": _in_place(partial(expiry.expire, unit=b"EXAT"), 2, ANY_NUMBER),
-    b"PEXPIREAT": _in_place(partial(expiry.expire, unit=b"PXAT"), 2, ANY_NUMBER),
-    b"PERSIST": _in_place(expiry.persist, 1, 1),
+    b"EXPIRE": _write(expiry.expire, 2, ANY_NUMBER)._replace(effect=_effect_of_expire),
+    b"PEXPIRE": _write(partial(expiry.expire, unit=b"PX"), 2, ANY_NUMBER)._replace(effect=_effect_of_expire),
+    b"EXPIREAT": _write(partial(expiry.expire, unit=b"EXAT"), 2, ANY_NUMBER),
+    b"PEXPIREAT": _write(partial(expiry.expire, unit=b"PXAT"), 2, ANY_NUMBER),
+    b"PERSIST": _write(expiry.persist, 1, 1),
     b"TIME": CommandSpec(expiry.time, 0, 0, is_on_database=True),
     # Strings
     b"GET": _read(strings.get, 1, 1),
     b"MGET": _read(strings.mget, 1, ANY_NUMBER, ALL_ARGS),
     b"STRLEN": _read(strings.strlen, 1, 1),
     b"GETRANGE": _read(strings.getrange, 3, 3),
-    b"GETEX": _in_place(strings.getex, 1, ANY_NUMBER),
+    b"GETEX": _write(strings.getex, 1, ANY_NUMBER)._replace(effect=_effect_of_getex),
     b"GETDEL": _atomic(strings.getdel, 1, 1),
     b"SET": _write(strings.set_, 2, ANY_NUMBER, _argument(1))._replace(effect=_effect_of_set),
     b"SETEX": _overwrite(strings.setex, 3, 3, _argument(2)),
@@ -214,10 +226,10 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"GETSET": _conditional(strings.getset, 2, 2, _argument(1)),
     b"APPEND": _conditional(strings.append, 2, 2, _appended),
     b"SETRANGE": _atomic(strings.setrange, 3, 3, _overwritten_range),
-    b"INCR": _in_place(partial(strings.add, amount=1), 1, 1, _shard),
-    b"DECR": _in_place(partial(strings.add, amount=-1), 1, 1, _shard),
-    b"INCRBY": _in_place(strings.incrby, 2, 2, _shard),
-    b"DECRBY": _in_place(strings.decrby, 2, 2, _shard),
+    b"INCR": _increment(partial(strings.add, amount=1), 1),
+    b"DECR": _increment(partial(strings.add, amount=-1), 1),
+    b"INCRBY": _increment(strings.incrby, 2),
+    b"DECRBY": _increment(strings.decrby, 2),
     b"INCRBYFLOAT": _atomic(strings.incrbyfloat, 2, 2, _at_most(MAX_FLOAT_BYTES)),
     # Hashes
     b"HGET": _read(hashes.hget, 2, 2),

@@ -10,6 +10,7 @@ Invariants:
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from copy import copy
 from functools import partial
 
 from gossip.frontends.connection.output import coalesce
@@ -32,9 +33,11 @@ from gossip.frontends.redis.scripts.limits import Budget, ScriptStopped
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.spec import Args, CommandSpec, InTransaction
 from gossip.frontends.redis.transaction import Plan, Transaction
+from gossip.frontends.redis.watch import WatchedKeys
 from gossip.keyspace.effect import READ
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES, Keyspace
+from gossip.keyspace.pending import Pending, then
 from gossip.store.errors import WriteRefused
 
 _QUEUED = SimpleString(b"QUEUED")
@@ -117,7 +120,7 @@ class TransactionRunner:
         self.close()
         return OK
 
-    def exec(self) -> Reply:
+    def exec(self) -> Reply | Pending[Reply]:
         """EXEC: runs the queued commands, and returns the array of their replies; null if a watched key has changed.
 
         Runs no command if the store lacks capacity or a key is invalid. Otherwise, as in Redis, a command that fails
@@ -131,8 +134,9 @@ class TransactionRunner:
         if transaction.is_aborted:
             raise CommandError("EXECABORT Transaction discarded because of previous errors.")
         plan = self._plan(transaction)
-        finish = self._executor.run(partial(self._run_on, transaction, plan), plan.keys, plan.effect, plan.is_slow)
-        return finish()
+        # The copy keeps the watched keys if the client disconnects while the transaction waits for its keys.
+        run = partial(self._run_on, transaction, plan, copy(self._watched))
+        return then(self._executor.run(run, plan.keys, plan.effect, plan.is_slow), lambda finish: finish())
 
     # Running a transaction
 
@@ -145,9 +149,9 @@ class TransactionRunner:
                 f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True
             ) from None
 
-    def _run_on(self, transaction: Transaction, plan: Plan, keyspace: Keyspace) -> _Step:
+    def _run_on(self, transaction: Transaction, plan: Plan, watched: WatchedKeys, keyspace: Keyspace) -> _Step:
         """Runs a transaction on a draft or on the local replica. Returns the step that makes the reply of EXEC."""
-        if self._watched.have_changed(keyspace):
+        if watched.have_changed(keyspace):
             return self._conflict
         if keyspace.is_draft:
             return partial(self._finish, transaction, [*self._run_on_draft(transaction, keyspace)])

@@ -4,9 +4,7 @@ Invariant: an oversized request is skipped to its end by its length prefixes, so
 """
 
 import re
-from collections.abc import Callable, Generator, Iterator
-from copy import copy
-from operator import length_hint
+from collections.abc import Callable, Generator
 from typing import NamedTuple
 
 from gossip.frontends.connection.cross_protocol import is_request_line
@@ -81,16 +79,6 @@ class RedisParser(Parser[Request]):
         self._max_value_bytes = max_value_bytes
         self._max_command_bytes = max_command_bytes
         self._is_authenticated = is_authenticated
-        self._upcoming: Iterator[list[bytes]] = iter([])
-
-    @property
-    def has_upcoming(self) -> bool:
-        """Whether `upcoming` would return any command."""
-        return length_hint(self._upcoming) > 0
-
-    def upcoming(self) -> Iterator[list[bytes]]:
-        """Returns the commands that are parsed already, without consuming them. `next_request` returns these next."""
-        return copy(self._upcoming)
 
     def _parse(self) -> Generator[Request | NeedsMemory | None, None, None]:
         max_lines = _MAX_SPLIT_LINES
@@ -99,8 +87,7 @@ class RedisParser(Parser[Request]):
                 yield None
             if commands := self._split_commands(max_lines):
                 self.is_within_command, max_lines = False, _MAX_SPLIT_LINES
-                self._upcoming = iter(commands)
-                yield from self._upcoming
+                yield from commands
                 del commands  # so that an idle connection does not keep its last arguments in memory
                 continue
             request = yield from self._read_request()

@@ -1,4 +1,4 @@
-"""A deterministic simulation of atomic commands: the real protocol code and wire format, on a simulated network.
+"""A deterministic simulation of atomic commands: the real scheduler, protocol and wire format, on a simulated network.
 
 One thread runs a queue of timed events, and one seed decides everything. The network is worse than TCP: it may lose,
 delay, duplicate and reorder messages. Nodes may pause, crash, join and leave, and their clocks and views differ.
@@ -6,6 +6,7 @@ delay, duplicate and reorder messages. Nodes may pause, crash, join and leave, a
 
 import heapq
 import itertools
+import math
 import random
 from collections import deque
 from contextlib import nullcontext
@@ -14,16 +15,18 @@ from functools import partial
 from types import SimpleNamespace
 
 from gossip.address import Address
-from gossip.atomic.coordinator import Ask, Coordinator, LocalNode, Sleep
-from gossip.atomic.errors import AtomicFailed
+from gossip.atomic.coordinator import LocalNode
+from gossip.atomic.errors import Unconfirmed
+from gossip.atomic.job import Job
 from gossip.atomic.participant import Participant
 from gossip.atomic.reservations import Reservations
-from gossip.atomic.runner import messages_for, reply_from
+from gossip.atomic.scheduler import Environment, Scheduler
+from gossip.atomic.turns import Turns
 from gossip.clock import MICROS, HybridClock
 from gossip.keyspace.atomic import RESERVE_SECONDS
 from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
-from gossip.store.errors import StoreDraining
+from gossip.store.errors import WriteRefused
 from gossip.store.store import Store
 from gossip.sync.group_commit import ACK_SECONDS
 from gossip.sync.membership import Membership
@@ -43,6 +46,7 @@ class Outcome:
     result: object = None
     error: Exception | None = None
     is_done: bool = False
+    seconds: float = 0.0
 
     @property
     def is_acked(self):
@@ -138,7 +142,7 @@ class World:
 
 
 class Node:
-    """One process. Commands run one at a time, which is stricter than the real queue per key."""
+    """One process."""
 
     def __init__(self, world, address):
         self.world, self.address = world, address
@@ -151,20 +155,32 @@ class Node:
         self.peers = Membership(lambda: self.listed, {address}, world.rng, self.now, PORT)
         self.anti_entropy = make_anti_entropy(self.store, now=self.now)
         self.client = PeerClient(self.peers, None, FaultReporter(), Metrics(), self.now)
-        reservations = Reservations(self.now)
-        participant = Participant(self.store, reservations, self.anti_entropy, mutex=nullcontext())
+        reservations, turns = Reservations(self.now), Turns(self.store.node_id, self.now)
+        participant = Participant(self.store, reservations, turns, self.anti_entropy, nullcontext(), self._on_release)
         bootstrap, replicator = SimpleNamespace(is_ready=True), SimpleNamespace(relay=lambda message: None)
         self.receiver = Receiver(self.anti_entropy, self.client, bootstrap, replicator, participant.answer)
-        self._local = LocalNode(
+        local = LocalNode(
             store=self.store,
             peers=self.peers,
             reservations=reservations,
+            turns=turns,
             participant=participant,
             isolate=lambda keys: nullcontext(),
             now=self.now,
             rng=world.rng,
         )
-        self._commands = deque()
+        environment = Environment(
+            send=self._send_request,
+            wake=self._wake,
+            start_thread=lambda work: self._after(world.rng.uniform(0, 0.001), work),
+            keys_are_locked=lambda: False,
+            view=lambda draft: draft,
+            on_group=self._count_group,
+        )
+        self._scheduler = Scheduler(local, self.anti_entropy, environment)
+        self._step_at = math.inf
+        """The world's time of the scheduler's next step."""
+        self.groups = self.unfinished = 0
         self._after(world.rng.random(), self._gossip)
 
     def now(self):
@@ -224,66 +240,61 @@ class Node:
 
     # Commands
 
-    def submit(self, keys, command, wait):
+    def submit(self, keys, command, wait, **traits):
         """Starts a client's atomic command, which gets a draft. Returns the outcome, which is filled in later."""
-        outcome = Outcome()
-        self._commands.append((keys, command, wait, outcome))
-        if len(self._commands) == 1:
-            self._after(0, self._start_next)
-        return outcome
+        return self.pipeline([(keys, command)], wait, **traits)[0]
 
-    @property
-    def is_idle(self):
-        return not self._commands
+    def pipeline(self, commands, wait, **traits):
+        """Starts several (keys, command) of one client, which must run in this order. Returns their outcomes."""
+        jobs, outcomes = [], [Outcome() for _ in commands]
+        for (keys, command), outcome in zip(commands, outcomes, strict=True):
+            previous = jobs[-1] if jobs else None
+            job = Job(
+                keys={*keys},
+                command=command,
+                needs_majority=wait == "majority",
+                patience=RESERVE_SECONDS,
+                previous=previous,
+                **traits,
+            )
+            job.on_done = partial(self._answer, job, outcome, self.world.now)
+            jobs.append(job)
+        self.unfinished += len(jobs)
+        self._scheduler.submit(jobs)
+        return outcomes
 
-    def _start_next(self):
-        keys, command, wait, outcome = self._commands[0]
-        coordinator = Coordinator(self._local, keys, command, wait == "majority", self.now() + RESERVE_SECONDS)
-        self._resume(coordinator.run(), outcome, None)
+    def _answer(self, job, outcome, started):
+        if job.error and not isinstance(job.error, WriteRefused):
+            raise job.error
+        outcome.error = job.error if job.is_confirmed else Unconfirmed()
+        outcome.result = None if outcome.error else job.result
+        outcome.is_done, outcome.seconds = True, self.world.now - started
+        self.unfinished -= 1
+        self._scheduler.on_answered(job)
 
-    def _resume(self, steps, outcome, replies):
-        try:
-            action = steps.send(replies)
-        except StopIteration as stop:
-            outcome.result, _ = stop.value
-        except (AtomicFailed, StoreDraining) as error:
-            outcome.error = error
-        else:
-            self._perform(action, partial(self._resume, steps, outcome))
-            return
-        outcome.is_done = True
-        self._commands.popleft()
-        if self._commands:
-            self._after(0, self._start_next)
+    def _count_group(self):
+        self.groups += 1
 
-    def _perform(self, action, resume):
-        if isinstance(action, Ask):
-            # The delay lets a pause fall between a command's decision and its commit.
-            self._after(self.world.rng.uniform(0, 0.002), partial(self._ask, action, resume))
-        elif isinstance(action, Sleep):
-            self._after(action.seconds, partial(resume, {}))
-        elif self._local.reservations.seconds_until_free(action.keys) > 0 and self.now() < action.deadline:
-            self._after(0.005, partial(self._perform, action, resume))
-        else:
-            resume({})
+    def _on_release(self, keys):
+        self._scheduler.on_release(keys)
 
-    def _ask(self, ask, resume):
-        (message,) = messages_for(ask, self.anti_entropy)
-        replies, is_over = {}, False
+    def _wake(self, seconds=0.0):
+        at = self.world.now + seconds
+        if at < self._step_at:
+            self._step_at = at
+            self._after(seconds, partial(self._step, at))
 
-        def finish():
-            nonlocal is_over
-            if not is_over:
-                is_over = True
-                resume(dict(replies))
+    def _step(self, at):
+        if at == self._step_at:
+            self._step_at = math.inf
+            # A microsecond more, or rounding could leave the scheduler waiting for a time that never comes.
+            self._wake(max(0.0, self._scheduler.step(self.now()) - self.now()) + 1e-6)
 
-        def on_ack(address, ack):
-            replies[address] = reply_from(ask, [ack])
-            if len(replies) == len(ask.awaited):
-                finish()
+    def _send_request(self, address, messages, on_ack):
+        def on_ack_then_step(ack):
+            on_ack(ack)
+            self._wake()
 
-        for address in sorted(ask.others):
-            self._send(address, message, lambda ack: None)
-        for address in sorted(ask.awaited):
-            self._send(address, message, partial(on_ack, address))
-        self._after(max(0.0, ask.deadline - self.now()) if ask.awaited else 0, finish)
+        # The delay lets a pause fall between a command's decision and its commit.
+        (message,) = messages
+        self._after(self.world.rng.uniform(0, 0.002), partial(self._send, address, message, on_ack_then_step))

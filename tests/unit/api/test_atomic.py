@@ -4,7 +4,7 @@ import pytest
 
 from gossip.atomic.messages import Step
 from gossip.clock import MICROS
-from gossip.keyspace import atomic
+from gossip.keyspace import executor
 from gossip.keyspace.attributes import volatile_attributes
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON
@@ -30,6 +30,10 @@ def cluster() -> Cluster:
         ("POST", "/renew?k=a&ttl=9&wait=all", None, ANY, 204),
         ("POST", "/add?k=a&wait=all", None, ANY, 200),
         ("POST", "/take?k=a&wait=all", None, {}, 200),
+        ("POST", "/add?k=a&wait=all", None, {}, 200),
+        ("POST", "/map?k=a&add=1&wait=majority", None, {}, 200),
+        ("DELETE", "/map/a?wait=all", None, {}, 204),
+        ("DELETE", "/map?k=a&k=b&wait=majority", None, {}, 204),
     ],
 )
 def test_conditional_write_reserves_its_key_and_waits_once(cluster, method, target, body, headers, status) -> None:
@@ -44,12 +48,12 @@ def test_other_requests_reserve_nothing(cluster) -> None:
     responses = [
         api.get("/map/a?wait=all", **ANY),
         api.put("/map/a?wait=all", b"1"),
-        api.post("/add?k=a&wait=all"),
+        api.post("/add?k=a&wait=2"),
         api.post("/renew?k=b&ttl=9&wait=all"),
         api.put("/map/a", **ANY),
         api.put("/map/a?wait=2", **ANY),
         api.post("/take?k=a"),
-        api.delete("/map/a?wait=majority"),
+        api.delete("/map/a?wait=1"),
     ]
     assert [response.status for response in responses] == [200, 204, 200, 404, 204, 204, 200, 404]
     assert cluster.reservations == 0
@@ -64,7 +68,7 @@ def test_win_without_all_acks_is_202(cluster) -> None:
 @pytest.mark.parametrize(("lost_step", "status", "retry_after"), [(Step.RESERVE, 503, "1"), (Step.RELEASE, 504, None)])
 def test_missed_majority_is_no_success(cluster, lost_step, status, retry_after, monkeypatch) -> None:
     if lost_step is Step.RESERVE:
-        monkeypatch.setattr(atomic, "RESERVE_SECONDS", 0.1)
+        monkeypatch.setattr(executor, "RESERVE_SECONDS", 0.1)
     cluster.is_lost = lambda node_id, step: step is lost_step
     response = cluster.first.put("/map/b?wait=majority", If_None_Match="*")
     assert (response.status, dict(response.headers).get("Retry-After")) == (status, retry_after)
@@ -72,10 +76,10 @@ def test_missed_majority_is_no_success(cluster, lost_step, status, retry_after, 
 
 def test_busy_key_is_no_success(cluster, monkeypatch) -> None:
     def put_while_reserved(_):
-        monkeypatch.setattr(atomic, "RESERVE_SECONDS", 0.1)
+        monkeypatch.setattr(executor, "RESERVE_SECONDS", 0.1)
         return cluster.first.put("/map/b?wait=majority", If_None_Match="*")
 
-    response = cluster.last.atomic.run([b"b"], put_while_reserved, wait="all")
+    response = cluster.last.run_atomic([b"b"], put_while_reserved)
     assert (response.status, dict(response.headers).get("Retry-After")) == (503, "1")
     assert cluster.values(b"b") == [None] * 3
 

@@ -1,14 +1,11 @@
 """`AtomicCommands` on one node. `tests/simulation/test_atomic.py` has the races between nodes."""
 
 import itertools
-import threading
-import time
 
 import pytest
 
 from gossip.address import Address
-from gossip.atomic.errors import KeysBusy, TooManyKeys
-from gossip.atomic.local_queue import LocalQueue
+from gossip.atomic.errors import TooManyKeys
 from gossip.atomic.reservations import MAX_RESERVED_KEYS, Holder, Reservations
 from gossip.clock import MICROS
 from gossip.store.attributes import NO_EVICT, encode_attributes, expiry_of, replace_expiry
@@ -16,12 +13,12 @@ from gossip.store.entry import Entry
 from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeMonotonicClock, items_of
-from tests.support.nodes import wait_until
 from tests.unit.api.api import Api
+from tests.unit.redis.serving import serving
 
 
 def run(api, keys, command):
-    return api.atomic.run(keys, command, wait="all")
+    return api.run_atomic(keys, command)
 
 
 def test_command_that_raises_writes_nothing_and_frees_its_keys():
@@ -129,26 +126,6 @@ def test_counter_keeps_a_ttl_whenever_it_expires_during_the_commit(readings):
     assert api.store.get(b"hits") is None
 
 
-def test_commands_on_a_key_take_turns_in_order_and_others_pass():
-    queue, order, far = LocalQueue(), [], time.monotonic() + 20
-
-    def command(name, keys):
-        with queue.turn(keys, far):
-            order.append(name)
-
-    threads = [threading.Thread(target=command, args=case) for case in [("1st", [b"a", b"b"]), ("2nd", [b"b"])]]
-    with queue.turn([b"a"], far):
-        for count, thread in enumerate(threads, 1):
-            thread.start()
-            wait_until(lambda count=count: len(queue._queues.get(b"b", ())) == count, pause=0.001)
-        command("other key", [b"c"])
-        with pytest.raises(KeysBusy), queue.turn([b"a"], deadline=0):
-            order.append("too late")
-    for thread in threads:
-        thread.join()
-    assert (order, queue.is_empty) == (["other key", "1st", "2nd"], True)
-
-
 def test_reservations_of_dead_coordinators_end_and_take_bounded_memory():
     clock = FakeMonotonicClock()
     reservations, dead, other = Reservations(clock), Holder(1, 1, ballot=500), Holder(2, 1, ballot=400)
@@ -175,7 +152,6 @@ def test_draft_holds_no_more_than_the_store():
 
 def test_wait_sends_an_atomic_write_that_a_peer_has_not_acked():
     api = Api(peers=[Address("10.0.0.2", 1)])
-    record = api.services.new_write_record()
-    keyspace = api.keyspace.recording(record)
-    api.atomic.run([b"a"], lambda draft: draft.put(b"a", b"1"), wait="all", on_unacked=keyspace.note_unacked)
-    assert (record.replicate_all(peers=1, seconds=0.1), api.waits[0][0]) == (0, [b"a"])
+    api.bootstrap.serves_reads = True
+    with serving(api=api, wait="all") as redis, redis.client() as client:
+        assert (client.ask("SADD", "a", "m"), client.ask("WAIT", 1, 100), api.waits[0][0]) == (1, 0, [b"a"])

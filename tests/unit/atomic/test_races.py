@@ -7,9 +7,8 @@ from functools import partial
 import pytest
 
 from gossip.address import Address
-from gossip.atomic.errors import EntriesRefused, KeysBusy
-from gossip.atomic.messages import Step, decode_request
-from gossip.keyspace import atomic
+from gossip.atomic.errors import EntriesRefused
+from gossip.atomic.messages import decode_request
 from gossip.sync.wire import codec
 from tests.unit.api.api import Api
 from tests.unit.redis.serving import serving
@@ -23,20 +22,20 @@ class Pair:
     def __init__(self, is_known=True) -> None:
         self.coordinator = Api(node_id=1, peers=[SECOND])
         self.peer = Api(node_id=2, peers=[FIRST] if is_known else [])
-        self.peer.bootstrap.serves_reads = True
+        self.coordinator.bootstrap.serves_reads = self.peer.bootstrap.serves_reads = True
         self.coordinator.services.peers.succeeded(SECOND, 2)
-        self.coordinator.atomic._runner._send = self._send
+        self.coordinator.send_request = self._send
         self.transmit = lambda step, deliver: deliver()
         """Returns the ack of a request, or None. Each call of `deliver` passes the request to the peer."""
 
-    def _send(self, messages, callbacks) -> None:
+    def _send(self, address, messages, on_ack) -> None:
         for message in messages:
             deliver = partial(self.peer.services.receiver.answer, message.encoded, "127.0.0.1")
             ack = self.transmit(decode_request(messages[-1].atomic).step, deliver)
-            callbacks[SECOND](ack and codec.decode(ack))
+            on_ack(ack and codec.decode(ack))
 
     def run(self, command, keys=(b"k",)):
-        return self.coordinator.atomic.run(keys, command, wait="all")
+        return self.coordinator.run_atomic(keys, command)
 
 
 def overwrite(draft):
@@ -117,26 +116,3 @@ def test_peer_gets_a_second_chance_after_the_probe_that_follows_a_timeout():
 
     pair.transmit = transmit
     assert pair.run(lambda draft: draft.get(b"k")).value == b"taken"
-
-
-def test_command_at_the_end_of_a_long_queue_fails_before_it_disturbs_the_peers(monkeypatch):
-    """Otherwise, under overload, each command would get its turn with too little time left, and none would succeed."""
-    monkeypatch.setattr(atomic, "RESERVE_SECONDS", 20)
-    monkeypatch.setattr(atomic, "MIN_TURN_SECONDS", 20)
-    pair, steps, errors = Pair(), [], []
-
-    def second():
-        try:
-            pair.run(overwrite)
-        except KeysBusy as error:
-            errors.append(error)
-
-    def first(draft):
-        thread = threading.Thread(target=second)
-        thread.start()
-        thread.join(10)
-        return thread
-
-    pair.transmit = lambda step, deliver: steps.append(step) or deliver()
-    pair.run(first).join()
-    assert (len(errors), steps) == (1, [Step.RESERVE, Step.RELEASE])

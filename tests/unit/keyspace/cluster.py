@@ -3,28 +3,31 @@
 from collections.abc import Callable
 
 from gossip.address import Address
-from gossip.atomic.messages import Step, decode_request
+from gossip.atomic.messages import Request, Step, decode_request
 from gossip.store.table import StoreLimits
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import NodeMeta, SyncResult
 from tests.unit.api.api import Api
 
+STRANGER = 99
+"""The ID of a node outside the cluster."""
+
 
 class Cluster:
     """Bootstrapped nodes with the IDs 1, 2 and so on. A write reaches the peers only if its client waits for them."""
 
-    def __init__(self, size: int, limits: StoreLimits | None = None, is_bootstrapped: bool = True) -> None:
+    def __init__(self, size: int, limits: StoreLimits | None = None, is_bootstrapped: bool = True, **options) -> None:
         self._addresses = {node_id: Address(f"10.0.0.{node_id}", 46747) for node_id in range(1, size + 1)}
         self.is_lost: Callable[[int, Step | None], bool] = lambda node_id, step: False
         """Whether a request to a node gets lost. The step is that of an atomic command; None for a plain write."""
-        self.nodes = [self._node(node_id, limits) for node_id in self._addresses]
+        self.nodes = [self._node(node_id, limits=limits, **options) for node_id in self._addresses]
         self.first, self.last = self.nodes[0], self.nodes[-1]
         if is_bootstrapped:
             self.bootstrap()
 
-    def _node(self, own_id: int, limits: StoreLimits | None) -> Api:
+    def _node(self, own_id: int, **options) -> Api:
         peers = {node_id: address for node_id, address in self._addresses.items() if node_id != own_id}
-        node = Api(node_id=own_id, limits=limits, peers=[*peers.values()], send=self._send)
+        node = Api(node_id=own_id, peers=[*peers.values()], send=self._send, **options)
         for node_id, address in peers.items():
             node.services.peers.succeeded(address, node_id)
 
@@ -49,22 +52,32 @@ class Cluster:
                 node.bootstrap.on_joined(node.bootstrap.peers_to_join())
             assert node.bootstrap.read_delay_reason() is None
 
-    def _send(self, messages, callbacks) -> None:
-        step = decode_request(messages[-1].atomic).step
-        for node_id, address in self._addresses.items():
-            for message in messages if address in callbacks else ():
-                if self.is_lost(node_id, step):
-                    callbacks[address](None)
-                    continue
-                host = self._addresses[message.sender.node_id].host
-                ack = self.nodes[node_id - 1].services.receiver.answer(message.encoded, host)
-                callbacks[address](codec.decode(ack))
+    def _send(self, address, messages, on_ack) -> None:
+        node_id, step = int(address.host.split(".")[-1]), decode_request(messages[-1].atomic).step
+        for message in messages:
+            if self.is_lost(node_id, step):
+                on_ack(None)
+                continue
+            host = self._addresses[message.sender.node_id].host
+            on_ack(codec.decode(self.nodes[node_id - 1].services.receiver.answer(message.encoded, host)))
 
     def write(self, key: bytes, value: bytes, attributes: bytes = b"") -> None:
         """Stores a value at all nodes."""
         entry, _ = self.first.store.write(key, value, attributes)
         for node in self.nodes[1:]:
             node.store.merge([(key, entry)])
+
+    def hold(self, key: bytes, step: Step = Step.RESERVE) -> None:
+        """Reserves a key at all nodes for a coordinator that then stalls; with `Step.RELEASE`, releases the key."""
+        for node in self.nodes:
+            node.atomic.participant.vote(STRANGER, Request(step, 1, 1, [key], [0]))
+
+    def steal(self, key: bytes, node_id: int) -> None:
+        """Makes a node forget the first node's reservation of a key, as if its lease had ended."""
+        for step in (Step.RESERVE, Step.RELEASE):
+            self.nodes[node_id - 1].atomic.participant.vote(
+                1, Request(step, 1, self.first.store.clock.latest, [key], [0])
+            )
 
     def values(self, key: bytes) -> list[bytes | None]:
         """Returns the key's value at each node."""

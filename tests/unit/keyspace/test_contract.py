@@ -10,7 +10,7 @@ import pytest
 
 from gossip.atomic.messages import Step
 from gossip.clock import MICROS
-from gossip.keyspace import atomic
+from gossip.keyspace import executor
 from gossip.store.attributes import encode_attributes
 from gossip.store.table import StoreLimits
 from gossip.sync import bootstrap
@@ -18,6 +18,7 @@ from tests.support.fakes import NOON
 from tests.support.resp import encode
 from tests.unit.keyspace.cluster import Cluster
 from tests.unit.keyspace.protocols import FULL, INVALID, LOADING, MISSING, NO_MAJORITY, OK, PROTOCOLS, client_of
+from tests.unit.logged import logged
 from tests.unit.memcached.serving import Memcached
 from tests.unit.redis.serving import Redis
 
@@ -36,13 +37,15 @@ WRITES = {
 }
 ATOMIC_WRITES = ("set", "set with a TTL", "increment", "delete")
 """The writes that have an atomic form in every protocol."""
+RESERVING_WRITES = ("increment", "delete")
+"""The writes whose plain form is atomic, too, if it waits for `all` or `majority`."""
 
 CACHED = encode_attributes(NOON + 600 * MICROS, flags=0)
 """The attributes of a value that SETEX has stored."""
 
 
-def cluster_with_value(size: int = 3) -> Cluster:
-    cluster = Cluster(size)
+def cluster_with_value(size: int = 3, **options) -> Cluster:
+    cluster = Cluster(size, **options)
     cluster.write(b"k", b"1", CACHED)
     return cluster
 
@@ -53,10 +56,11 @@ def cluster_with_value(size: int = 3) -> Cluster:
 @pytest.mark.parametrize("write", WRITES)
 def test_plain_write_waits_once_for_peers(protocol: str, write: str) -> None:
     cluster = cluster_with_value()
-    with client_of(protocol, cluster.first, wait="all") as client:
+    wait = "2" if write in RESERVING_WRITES else "all"
+    with client_of(protocol, cluster.first, wait) as client:
         assert WRITES[write](client) == OK
     ((keys, wanted, seconds),) = cluster.first.waits
-    assert (wanted, seconds, cluster.reservations) == ("all", 1.0, 0)
+    assert (wanted, seconds, cluster.reservations) == (wait, 1.0, 0)
     is_flush_without_tombstones = (protocol, write) == ("memcached", "flush")
     assert keys[:1] == [b"\0!" if is_flush_without_tombstones else b"k"]  # the announcement of the flush, or the key
 
@@ -73,8 +77,8 @@ def test_acked_write_is_at_every_node(protocol: str, size: int, is_atomic: bool,
         assert cluster.reservations == (1 if size > 1 else 0)
 
 
-def test_increment_sends_the_shard_that_it_has_changed(protocol: str) -> None:
-    cluster = cluster_with_value()
+def test_local_increment_sends_the_shard_that_it_has_changed(protocol: str) -> None:
+    cluster = cluster_with_value(atomic_counters=False)
     with client_of(protocol, cluster.first, wait="all") as client:
         client.increment(b"k")
     assert cluster.first.waits == [([b"k", b"\0+0000000000000001:k"], "all", 1.0)]
@@ -90,7 +94,8 @@ def test_reads_and_writes_that_change_nothing_do_not_wait(protocol: str, size: i
 
 
 @pytest.mark.parametrize("write", WRITES)
-def test_plain_write_without_a_majority_is_no_success(protocol: str, write: str) -> None:
+def test_plain_write_without_a_majority_is_no_success(protocol: str, write: str, monkeypatch) -> None:
+    monkeypatch.setattr(executor, "FALLBACK_SECONDS", 0.1)
     cluster = cluster_with_value()
     cluster.is_lost = lambda node_id, step: True
     with client_of(protocol, cluster.first, wait="majority") as client:
@@ -102,7 +107,7 @@ def test_plain_write_without_a_majority_is_no_success(protocol: str, write: str)
 @pytest.mark.parametrize("write", ATOMIC_WRITES)
 def test_atomic_write_without_a_majority_is_no_success(protocol: str, write: str, lost_step: Step, monkeypatch) -> None:
     if lost_step is Step.RESERVE:
-        monkeypatch.setattr(atomic, "RESERVE_SECONDS", 0.1)
+        monkeypatch.setattr(executor, "RESERVE_SECONDS", 0.1)
     cluster = cluster_with_value()
     cluster.is_lost = lambda node_id, step: step is lost_step
     with client_of(protocol, cluster.first, "majority", is_atomic=True) as client:
@@ -118,6 +123,64 @@ def test_other_missed_waits_are_counted(protocol: str, wanted: str, is_atomic: b
         assert client.set(b"k", b"2") == (NO_MAJORITY if protocol == "http" else OK), "HTTP has 202 for any wait"
     assert cluster.values(b"k") == [b"2", b"2", b"1"]
     assert cluster.first.services.metrics.unacked_writes.totals[protocol] == 1
+
+
+# Increments and deletes
+
+
+@pytest.mark.parametrize("wanted", ["all", "majority"])
+def test_increment_and_delete_see_a_write_that_their_node_has_missed(protocol: str, wanted: str) -> None:
+    cluster = Cluster(3)
+    for key in (b"n", b"session"):
+        cluster.last.store.write(key, b"5", CACHED)
+    with client_of(protocol, cluster.first, wanted) as client:
+        assert (client.increment(b"n"), client.delete(b"session")) == (OK, OK)
+    assert (cluster.values(b"n"), cluster.values(b"session")) == ([b"6"] * 3, [None] * 3)
+
+
+def test_atomic_increments_on_both_sides_of_a_partition_add_up(protocol: str) -> None:
+    cluster = cluster_with_value(size=2)
+    cluster.is_lost = lambda node_id, step: True
+    for node in cluster.nodes:
+        with client_of(protocol, node, wait="all") as client:
+            client.increment(b"k")
+    cluster.first.store.merge([*cluster.last.store.items()])
+    assert (cluster.reservations, cluster.values(b"k")) == (1, [b"3", b"2"])
+
+
+@pytest.mark.parametrize(("write", "value"), [("increment", b"2"), ("delete", None)])
+def test_write_that_cannot_reserve_its_key_runs_on_the_replica(protocol, write, value, monkeypatch, caplog) -> None:
+    monkeypatch.setattr(executor, "FALLBACK_SECONDS", 0.05)
+    cluster = cluster_with_value()
+    cluster.hold(b"k")
+    with client_of(protocol, cluster.first, wait="all") as client:
+        assert WRITES[write](client) == OK
+    assert cluster.values(b"k") == [value] * 3
+    assert (cluster.reservations, cluster.first.services.metrics.atomic_fallbacks.totals["busy"]) == (0, 1)
+    assert 'msg="a command ran without reserving its keys, and so was not atomic" reason=busy' in logged(caplog)[0]
+
+
+@pytest.mark.parametrize(("write", "value"), [("increment", b"2"), ("delete", None)])
+def test_write_falls_back_if_the_node_cannot_store_a_peers_value(protocol: str, write: str, value) -> None:
+    cluster = cluster_with_value()
+    cluster.last.wall.now += 10**12
+    cluster.last.store.put(b"k", b"7")
+    with client_of(protocol, cluster.first, wait="majority") as client:
+        assert WRITES[write](client) == OK
+    assert cluster.values(b"k")[0] == value
+    assert cluster.first.services.metrics.atomic_fallbacks.totals["entry_refused"] == 1
+
+
+@pytest.mark.parametrize("wanted", ["all", "majority"])
+def test_unconfirmed_increment_gets_the_reply_of_a_plain_write_and_counts_once(protocol: str, wanted: str) -> None:
+    cluster = cluster_with_value()
+    cluster.is_lost = lambda node_id, step: step is Step.RELEASE and cluster.steal(b"k", node_id)
+    with client_of(protocol, cluster.first, wanted) as client:
+        assert client.increment(b"k") == (OK if wanted == "all" and protocol != "http" else NO_MAJORITY)
+    metrics = cluster.first.services.metrics
+    assert cluster.values(b"k") == [b"2"] * 3
+    assert (metrics.atomic_commands.totals["unconfirmed"], metrics.atomic_fallbacks.total) == (1, 0)
+    assert metrics.unacked_writes.totals[protocol] == 1
 
 
 # The bootstrap
@@ -272,7 +335,7 @@ def test_atomic_command_undoes_no_acked_increment_or_ttl_change(
                 wait(changes, timeout=0.1)  # gives a change that fails to wait for this command the time to run
             draft.put(b"k", b"100", CACHED)
 
-        cluster.first.atomic.run([b"k"], overwrite, wait="all")
+        cluster.first.run_atomic([b"k"], overwrite)
         assert changes[0].result() == OK
     cluster.advance((seconds_to_live - 1) * MICROS)
     assert cluster.values(b"k") == [value] * size
@@ -305,7 +368,7 @@ def test_no_reader_sees_half_of_a_write_of_many_keys(protocol: str, size: int, i
     def write_all(value: int) -> None:
         items = dict.fromkeys(keys, (b"%d" % value, b""))
         if is_atomic:
-            api.atomic.run(keys, lambda draft: draft.put_all(items), wait="all")
+            api.run_atomic(keys, lambda draft: draft.put_all(items))
         else:
             api.keyspace.put_all(items)
 

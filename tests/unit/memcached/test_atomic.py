@@ -32,20 +32,21 @@ def node_whose_commits_get_lost() -> Api:
         *("cas a 0 0 1 7|x", "add b 0 0 1 noreply|x"),
         *(f"ms a 1 {flag}|x" for flag in ("ME", "MR", "MA", "MP q", "C7")),
         *("md a C7", "md a I", "ma a C7", "ma b N0", "mg b N30", "mg stale v", "mg a R90", "mg a T5 R30"),
+        *("incr a 1", "decr a 1", "delete a", "md a", "ma a N0"),
     ],
 )
-def test_conditional_write_is_atomic(command) -> None:
+def test_conditional_write_increment_and_delete_are_atomic(command) -> None:
     assert reserves(command)
 
 
 @pytest.mark.parametrize(
     "command",
     [
-        *("get a", "gat 9 a", "set a 0 0 1|x", "incr a 1", "touch a 9", "delete a"),
-        *("ms a 1|x", "md a", "ma a N0", "mg b v", "mg a N30 R30", "mg a R30 T5", "mg leased N30 R90"),
+        *("get a", "gat 9 a", "set a 0 0 1|x", "incr a 1 noreply", "touch a 9", "delete a noreply"),
+        *("ms a 1|x", "md a q", "ma a q", "mg b v", "mg a N30 R30", "mg a R30 T5", "mg leased N30 R90"),
     ],
 )
-def test_read_plain_write_and_counter_stay_local(command) -> None:
+def test_read_plain_write_and_write_without_a_reply_stay_local(command) -> None:
     assert not reserves(command)
 
 
@@ -72,6 +73,20 @@ def test_win_without_all_acks_is_stored_and_counted() -> None:
     api, cluster.is_lost = cluster.first, lambda node_id, step: node_id == 3
     assert replies_to([b"add a 0 0 1\r\nx\r\n"], api=api, wait="all") == b"STORED\r\n"
     assert api.services.metrics.unacked_writes.total == 1
+
+
+def test_each_write_of_a_pipeline_gets_its_own_cas_id() -> None:
+    api = Cluster(3).first
+    replies = replies_to([b"ms k 1 ME c\r\n1\r\nms k 1 MA c\r\n2\r\nma k c\r\nmg k c\r\n"], api=api, wait="all")
+    added, appended, incremented, final = replies.split()[1::2]
+    assert (len({added, appended, incremented}), final) == (3, incremented)
+
+
+def test_cas_behind_an_increment_in_the_same_group_fails() -> None:
+    api = Cluster(3).first
+    cas = replies_to([b"ms n 1 c\r\n1\r\n"], api=api, wait="all").split()[1][1:]
+    replies = replies_to([b"incr n 1\r\ncas n 0 0 1 %b\r\n9\r\n" % cas], api=api, wait="all")
+    assert (replies, api.services.metrics.atomic_groups.total) == (b"2\r\nEXISTS\r\n", 1)
 
 
 @pytest.mark.parametrize("size", [1, 3])

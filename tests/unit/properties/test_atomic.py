@@ -75,5 +75,5 @@ def test_command_does_the_same_on_a_draft_as_on_the_map(before, command):
     direct, drafted = Api(), Api()
     play(direct.keyspace, before)
     play(drafted.keyspace, before)
-    assert drafted.atomic.run(KEYS, lambda draft: play(draft, command), wait="all") == play(direct.keyspace, command)
+    assert drafted.run_atomic(KEYS, lambda draft: play(draft, command)) == play(direct.keyspace, command)
     assert contents(drafted.keyspace) == contents(direct.keyspace)

@@ -1,124 +1,119 @@
 """Which commands and transactions reserve their keys at all nodes, and what a client sees if that fails."""
 
-import threading
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
-
 import pytest
 
-from gossip.atomic.errors import KeysBusy, NoMajority, TooManyKeys, Unconfirmed
-from gossip.keyspace.atomic import AtomicCommands
+from gossip.atomic.messages import Step
+from gossip.keyspace import executor
 from tests.support.resp import encode
+from tests.unit.keyspace.cluster import Cluster
 from tests.unit.logged import logged
-from tests.unit.redis.serving import Redis, serving
+from tests.unit.redis.serving import serving
 
-BUSY = b"-TRYAGAIN other commands have kept the key busy for too long; nothing was written, so try again\r\n"
-
-
-@pytest.fixture(autouse=True)
-def _has_peers(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(AtomicCommands, "is_alone", False)
-
-
-@contextmanager
-def failing(error: Exception, wait: str = "all") -> Iterator[Redis]:
-    """Yields a node at which each reservation fails with this error."""
-
-    def run(*_: object, **__: object) -> None:
-        raise error
-
-    with serving(wait=wait) as redis:
-        redis.api.atomic.run = run
-        yield redis
+ONE_WINNER, ALWAYS = ["all", "majority"], ["0", "all", "majority"]
 
 
 def commands(text: str) -> bytes:
     return b"".join(encode(*command.split()) for command in text.split(","))
 
 
+def reserves(text: str, wait: str, **options) -> bool:
+    cluster = Cluster(3, **options)
+    with serving(api=cluster.first, wait=wait) as redis:
+        assert b"-" not in redis.talk(commands(text))[:1]
+    return cluster.reservations > 0
+
+
 @pytest.mark.parametrize(
     ("text", "reserves_with_wait"),
     [
-        ("GET k, SET k v, SET k v EX 9, DEL k, INCR k, HGET h f", []),
-        ("MULTI, SET k v, DEL k, SET k w, EXEC", []),
+        ("GET k, SET k v, SET k v EX 9, EXPIRE k 9, PEXPIRE k 900, GETEX k, GETEX k EX 9, HGET h f", []),
+        ("MULTI, SET k v, EXPIRE k 9, SET k w, EXEC", []),
         ("MULTI, GET k, GET other, EXEC", []),
-        ("MULTI, INCR k, GET other, EXEC", []),
-        ("SET k v NX", ["all", "majority"]),
-        ("SET k v NX GET", ["all", "majority"]),
-        ("MULTI, SETNX k v, EXEC", ["all", "majority"]),
-        ("MULTI, GET k, DEL k, EXEC", ["all", "majority"]),
-        ("MULTI, INCR k, EXPIRE k 9, EXEC", ["all", "majority"]),
-        ("HSET h f v", ["0", "all", "majority"]),
-        ("MULTI, SADD s m, EXEC", ["0", "all", "majority"]),
-        ("WATCH k, MULTI, SET k v, EXEC", ["0", "all", "majority"]),
+        *((text, ONE_WINNER) for text in ("INCR k", "DECRBY k 2", "DEL k", "UNLINK k l", "PERSIST k")),
+        *((text, ONE_WINNER) for text in ("EXPIRE k 9 NX", "EXPIRE k 0", "PEXPIRE k -1", "EXPIREAT k 1")),
+        *((text, ONE_WINNER) for text in ("GETEX k PERSIST", "GETEX k PXAT 1", "SET k v NX", "SET k v NX GET")),
+        ("MULTI, SET k v, DEL k, SET k w, EXEC", ONE_WINNER),
+        ("MULTI, INCR k, GET other, EXEC", ONE_WINNER),
+        ("MULTI, SETNX k v, EXEC", ONE_WINNER),
+        ("MULTI, GET k, DEL k, EXEC", ONE_WINNER),
+        ("MULTI, INCR k, EXPIRE k 9, EXEC", ONE_WINNER),
+        ("HSET h f v", ALWAYS),
+        ("MULTI, SADD s m, EXEC", ALWAYS),
+        ("WATCH k, MULTI, SET k v, EXEC", ALWAYS),
     ],
 )
 def test_only_commands_that_need_a_reservation_take_one(text: str, reserves_with_wait: list[str]) -> None:
-    def reserves(wait: str) -> bool:
-        with failing(KeysBusy(), wait) as redis:
-            return BUSY in redis.talk(commands(text))
-
-    assert [*filter(reserves, ("0", "all", "majority"))] == reserves_with_wait
-
-
-def test_conditional_set_does_not_take_the_fast_path() -> None:
-    with failing(KeysBusy()) as redis, redis.client() as client:
-        for _ in range(3):
-            assert client.ask("PING") == "+PONG"
-            assert str(client.ask("SET", "k", "v", "NX", "GET")).startswith("-TRYAGAIN ")
+    assert [wait for wait in ALWAYS if reserves(text, wait)] == reserves_with_wait
 
 
 @pytest.mark.parametrize(
-    ("error", "code"),
-    [
-        (KeysBusy(), "TRYAGAIN"),
-        (NoMajority(), "NOREPLICAS"),
-        (Unconfirmed(), "NOREPLICAS"),
-        (TooManyKeys("x"), "UNSUPPORTED"),
-    ],
+    ("text", "is_atomic"),
+    [("INCR k", False), ("MULTI, INCR k, EXEC", False), ("DEL k", True), ("MULTI, INCR k, EXPIRE k 9, EXEC", True)],
 )
-def test_failure_has_a_code_that_clients_raise_and_is_reported(
-    error: Exception, code: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    with failing(error) as redis:
-        replies = redis.talk(commands("SET a 1, SADD k v, GET a, MULTI, GETDEL a, EXEC, GET a")).decode().splitlines()
+def test_setting_keeps_only_lone_increments_local(text: str, is_atomic: bool) -> None:
+    assert reserves(text, "all", atomic_counters=False) == is_atomic
+
+
+def test_conditional_set_does_not_take_the_fast_path() -> None:
+    cluster = Cluster(3)
+    with serving(api=cluster.first, wait="all") as redis, redis.client() as client:
+        for _ in range(3):
+            assert client.ask("PING") == "+PONG"
+            client.ask("SET", "k", "v", "NX", "GET")
+    assert cluster.reservations == 3
+
+
+FAULTS = {
+    "busy": lambda cluster: (cluster.hold(b"a"), cluster.hold(b"k")),
+    "no majority": lambda cluster: setattr(cluster, "is_lost", lambda _, step: step is Step.RESERVE),
+    "unconfirmed": lambda cluster: setattr(cluster, "is_lost", lambda _, step: step is Step.RELEASE),
+}
+
+
+@pytest.mark.parametrize(
+    ("fault", "code"), [("busy", "TRYAGAIN"), ("no majority", "NOREPLICAS"), ("unconfirmed", "NOREPLICAS")]
+)
+def test_failure_has_a_code_that_clients_raise_and_is_logged(fault: str, code: str, caplog, monkeypatch) -> None:
+    if fault != "unconfirmed":
+        monkeypatch.setattr(executor, "RESERVE_SECONDS", 0.05)
+    cluster = Cluster(3)
+    FAULTS[fault](cluster)
+    with serving(api=cluster.first, wait="majority") as redis:
+        replies = redis.talk(commands("SET a 1, SADD k v, GET a, MULTI, GETDEL a, EXEC, PING")).decode().splitlines()
         assert [line.split()[0] for line in replies] == [
-            "+OK", f"-{code}", "$1", "1", "+OK", "+QUEUED", f"-{code}", "$1", "1",
+            "+OK", f"-{code}", "$1", "1", "+OK", "+QUEUED", f"-{code}", "+PONG",
         ]  # fmt: skip
-        is_refusal = code == "UNSUPPORTED"  # the other failures have their own metric and alert
-        counted = {("redis", "sadd"): 1, ("redis", "exec"): 1} if is_refusal else {}
-        assert redis.metrics.refused_commands.totals == counted
-    message = "command refused" if is_refusal else "atomic command failed"
-    assert f'msg="{message}" protocol=redis command=sadd error="{code} ' in logged(caplog)[0]
+        assert redis.metrics.refused_commands.totals == {}, "these failures have their own metric and alert"
+    assert f'msg="atomic command failed" protocol=redis command=sadd error="{code} ' in logged(caplog)[0]
 
 
-def test_slow_pipeline_gets_replies_before_its_end() -> None:
-    """Otherwise a client's read timeout ends a long pipeline, and the client's retry runs the commands twice."""
-    with serving() as redis, redis.client() as client:
-        atomic, run, has_read = redis.api.atomic, redis.api.atomic.run, threading.Event()
-        was_in_time = []
+def test_error_of_an_unconfirmed_command_says_that_a_part_may_last() -> None:
+    cluster = Cluster(3)
+    cluster.write(b"a", b"1")
+    FAULTS["unconfirmed"](cluster)
+    with serving(api=cluster.first, wait="majority") as redis, redis.client() as client:
+        assert "all of it, a part or nothing may last" in client.ask("RENAME", "a", "b")
 
-        def slow_run(keys, command, **options):
-            time.sleep(0.003)
-            if b"last" in keys:
-                was_in_time.append(has_read.wait(5))
-            return run(keys, command, **options)
 
-        atomic.run = slow_run
-        client.send([*[("SADD", "first", member) for member in range(300)], ("SADD", "last", "member")])
-        assert client.read() == 1
-        has_read.set()
-        assert [client.read() for _ in range(300)] == [1] * 300
-        assert was_in_time == [True]
+def test_too_many_keys_are_refused_for_an_atomic_command_but_not_for_a_delete() -> None:
+    cluster, names = Cluster(3), [f"k{number}" for number in range(10_001)]
+    cluster.write(b"k7", b"1")
+    with serving(api=cluster.first, wait="all") as redis, redis.client() as client:
+        assert client.ask("SUNIONSTORE", *names).startswith("-UNSUPPORTED an atomic command may use at most 10000 keys")
+        assert client.ask("DEL", *names) == 1
+        assert redis.metrics.refused_commands.totals == {("redis", "sunionstore"): 1}
+        assert redis.metrics.atomic_fallbacks.totals["too_many_keys"] == 1
+    assert cluster.values(b"k7") == [None] * 3
 
 
 def test_transaction_that_runs_again_publishes_and_selects_once() -> None:
-    with serving() as redis, redis.client() as client, redis.client() as subscriber:
-        atomic, run = redis.api.atomic, redis.api.atomic.run
-        atomic.run = lambda _, command, **options: run([], command, **options)  # undeclared keys cause a second run
+    cluster = Cluster(3)
+    cluster.write(b"source", b"v")
+    with serving(api=cluster.first) as redis, redis.client() as client, redis.client() as subscriber:
         subscriber.ask("SUBSCRIBE", "c")
-        queued = [("HINCRBY", "h", "n", 1), ("PUBLISH", "c", "once"), ("SELECT", 1), ("HINCRBY", "h", "n", 5)]
-        assert client.pipeline([("MULTI",), *queued, ("EXEC",), ("HGET", "h", "n")])[-2:] == [[1, 1, "+OK", 5], b"5"]
+        copy = ("COPY", "source", "copy", "DB", 2)  # uses a key that it doesn't name, which causes a second run
+        queued = [copy, ("HINCRBY", "h", "n", 1), ("PUBLISH", "c", "once"), ("SELECT", 1), ("HINCRBY", "h", "n", 5)]
+        replies = client.pipeline([("MULTI",), *queued, ("EXEC",), ("HGET", "h", "n")])
+        assert (replies[-2:], redis.metrics.atomic_groups.total) == ([[1, 1, 1, "+OK", 5], b"5"], 2)
         client.ask("PUBLISH", "c", "end")
         assert [subscriber.read()[2], subscriber.read()[2]] == [b"once", b"end"]

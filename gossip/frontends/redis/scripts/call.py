@@ -4,10 +4,14 @@ Invariants:
 
 - As in Redis, the writes that a script has made before an error stay. A script that exceeds a limit writes nothing.
 - A script may run again on a new draft. So it publishes its messages, and reports its refusals, only after the commit.
+- A script that shares its group with other jobs must be *brief* (`limits.py`). Otherwise it is stopped, and runs again
+  in a group of its own.
 """
 
 from collections.abc import Sequence
+from functools import partial
 
+from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.arguments import parse_integer
 from gossip.frontends.redis.command_table import COMMANDS, SELECT, keys_of
@@ -15,30 +19,53 @@ from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.parser import ARG_OVERHEAD_BYTES
 from gossip.frontends.redis.replies import OK, CommandError, EncodedReply, Reply, Unsupported, error_for
-from gossip.frontends.redis.scripts.limits import Budget, ScriptStopped
+from gossip.frontends.redis.scripts.limits import MAX_BRIEF_BYTES, Budget, ScriptStopped
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.spec import Args, CommandSpec
 from gossip.frontends.redis.unsupported import UNSUPPORTED
 from gossip.keyspace.effect import ATOMIC
-from gossip.keyspace.executor import Executor
-from gossip.keyspace.keyspace import Keyspace
+from gossip.keyspace.executor import SCRIPT, Executor
+from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
+from gossip.keyspace.pending import Pending, then
+from gossip.net.blocking import may_block, require_worker
+from gossip.net.errors import NeedsThread
 from gossip.store.errors import WriteRefused
 
 _WITHOUT_EFFECT = ("ping", "echo", "info")
 """The commands that use no keys, but that scripts may call because they change nothing."""
 
 
-def run_script(
-    port: Port, session: Session, executor: Executor, runner: CommandRunner, command: CommandSpec, args: Args
-) -> Reply:
-    """Handles EVAL, EVALSHA, EVAL_RO or EVALSHA_RO outside a transaction."""
+class ScriptRunner:
+    """Handles EVAL, EVALSHA, EVAL_RO and EVALSHA_RO outside a transaction, for one connection."""
 
-    def run_on(draft: Keyspace) -> ScriptCall:
-        call = ScriptCall(port, session, runner, session.database.on(draft), Budget())
+    def __init__(self, port: Port, session: Session, executor: Executor, runner: CommandRunner) -> None:
+        self._port = port
+        self._session = session
+        self._executor = executor
+        self._runner = runner
+
+    def run(self, command: CommandSpec, args: Args) -> Reply | Pending[Reply]:
+        """Returns the script's job."""
+        run_on, keys = partial(self._run_on, command, args), self._session.database.keys(keys_of(command, args))
+        return then(self._executor.run(run_on, keys, ATOMIC, self._is_slow(command, args), SCRIPT), ScriptCall.finish)
+
+    def follow(self, jobs: Jobs[Reply], command: CommandSpec, args: Args) -> Pending[Reply] | None:
+        """Returns the script's job behind the client's `jobs`; None if the script must wait for them."""
+        if self._is_slow(command, args):
+            return None
+        run_on, keys = partial(self._run_on, command, args), self._session.database.keys(keys_of(command, args))
+        pending = jobs.follow(run_on, keys, ATOMIC, SCRIPT)
+        return pending.then(ScriptCall.finish) if pending else None
+
+    def _is_slow(self, command: CommandSpec, args: Args) -> bool:
+        if len(args) > MAX_SHORT_WRITES or sum(map(len, args)) > MAX_BRIEF_BYTES:
+            return True
+        return self._session.scripts.was_slow(args[0], is_sha=command.label.startswith("evalsha"))
+
+    def _run_on(self, command: CommandSpec, args: Args, draft: Keyspace) -> "ScriptCall":
+        call = ScriptCall(self._port, self._session, self._runner, self._session.database.on(draft), Budget())
         call.run(command, args)
         return call
-
-    return executor.run(run_on, session.database.keys(keys_of(command, args)), ATOMIC, is_slow=True).finish()
 
 
 class ScriptCall:
@@ -66,17 +93,19 @@ class ScriptCall:
             raise CommandError("ERR Number of keys can't be greater than number of args")
         script = engine.find(args[0]) if command.label.startswith("evalsha") else engine.load(args[0])
         self._is_read_only = script.is_read_only or not command.writes
-        with engine.interpreter(self._budget.turn_deadline) as interpreter:
+        with engine.interpreter(self._budget.turn_deadline) as interpreter, engine.timing(script):
             deadline = self._budget.begin_script()
             keys_and_args = keys, args[2 + len(keys) :]
             self._encoded_reply = interpreter.run(
                 script, keys_and_args, self._reply_to, self._session.is_resp3, deadline
             )
+            self._budget.spend_bytes(len(self._encoded_reply))
         self._budget.end_script(deadline)
-        self._budget.spend_bytes(len(self._encoded_reply))
 
     def finish(self) -> Reply:
-        """Publishes the script's messages after the commit, and returns the script's reply. Blocks."""
+        """Publishes the script's messages after the commit, and returns the script's reply. Raises NeedsThread."""
+        if self._publications:
+            require_worker()  # the broker may apply backpressure
         for channel, data in self._publications:
             try:
                 self._broker.publish(channel, data)
@@ -125,6 +154,8 @@ class ScriptCall:
             self._budget.spend_bytes(sum(map(len, args)) + ARG_OVERHEAD_BYTES * len(args))
         if command.label == "publish":
             return self._publish_later(*args)
+        if not may_block() and command.is_slow(self._database, args):
+            raise NeedsThread
         assert command.run
         return command.run(self._database, *args)
 

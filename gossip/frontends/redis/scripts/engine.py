@@ -9,14 +9,20 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from gossip.bounded import BoundedDict
+from gossip.clock import MonotonicSeconds
 from gossip.frontends.redis.replies import OK, CommandError, OverLimit, Reply, Unsupported
-from gossip.frontends.redis.scripts.cache import Script, ScriptCache, parse_script
+from gossip.frontends.redis.scripts.cache import MAX_CACHED_SCRIPTS, Script, ScriptCache, parse_script, sha1hex
 from gossip.frontends.redis.scripts.limits import (
+    MAX_BRIEF_SECONDS,
     MAX_RUNNING_SCRIPTS,
     MAX_SCRIPT_SECONDS,
     MAX_SOURCE_BYTES,
+    SLOW_FOR_SECONDS,
     TooManyScripts,
 )
+from gossip.net.blocking import may_block
+from gossip.net.errors import NeedsThread
 from gossip.settings import SCRIPTS_NEED_LUPA
 
 if TYPE_CHECKING:
@@ -30,6 +36,8 @@ class ScriptEngine:
         """`refusal` tells clients why this node runs no scripts; it is empty if the node does."""
         self._refusal = refusal
         self._cache = ScriptCache()
+        self._slow_until: BoundedDict[bytes, MonotonicSeconds] = BoundedDict(MAX_CACHED_SCRIPTS)
+        """For each script whose latest run was not brief, by SHA-1: until when it counts as slow."""
         self._idle: queue.LifoQueue[Interpreter | None] = queue.LifoQueue()
         """The interpreters that run no script now, with None for each that is not created yet."""
         for _ in range(MAX_RUNNING_SCRIPTS):
@@ -76,13 +84,35 @@ class ScriptEngine:
             self._cache.add(script)
         return script
 
+    def was_slow(self, script: bytes, is_sha: bool) -> bool:
+        """Whether a script, given by its text or its SHA-1, has lately had a run that was not brief."""
+        if not self._slow_until:
+            return False
+        return self._slow_until.get(script.lower() if is_sha else sha1hex(script), 0.0) > time.monotonic()
+
+    @contextmanager
+    def timing(self, script: Script) -> Iterator[None]:
+        """Notes for `was_slow` whether the script's run in the `with` block is brief."""
+        started, was_stopped = time.thread_time(), False
+        try:
+            yield
+        except NeedsThread:
+            was_stopped = True
+            raise
+        finally:
+            if was_stopped or time.thread_time() - started > MAX_BRIEF_SECONDS:
+                self._slow_until[script.sha] = time.monotonic() + SLOW_FOR_SECONDS
+
     @contextmanager
     def interpreter(self, deadline: float) -> Iterator["Interpreter"]:
-        """Lends out an interpreter. Raises TooManyScripts if none is idle by `deadline`, a monotonic time."""
+        """Lends out an interpreter. Raises TooManyScripts if none is idle by `deadline`, a monotonic time.
+
+        Raises NeedsThread if none is idle now, and this thread may not wait.
+        """
         try:
-            interpreter = self._idle.get(timeout=max(0, deadline - time.monotonic()))
+            interpreter = self._idle.get(may_block(), timeout=max(0, deadline - time.monotonic()))
         except queue.Empty:
-            raise TooManyScripts from None
+            raise TooManyScripts if may_block() else NeedsThread from None
         try:
             interpreter = interpreter or _new_interpreter()
             yield interpreter

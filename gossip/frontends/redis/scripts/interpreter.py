@@ -9,6 +9,7 @@ Invariants:
 """
 
 import logging
+import math
 import random
 import time
 from collections.abc import Callable, Sequence
@@ -22,7 +23,9 @@ from gossip.clock import MonotonicSeconds
 from gossip.frontends.redis.info import VERSION
 from gossip.frontends.redis.replies import CommandError, Reply, encode
 from gossip.frontends.redis.scripts.cache import Script, sha1hex
-from gossip.frontends.redis.scripts.limits import MAX_SCRIPT_MEMORY_BYTES, OutOfMemory, TimedOut
+from gossip.frontends.redis.scripts.limits import MAX_BRIEF_SECONDS, MAX_SCRIPT_MEMORY_BYTES, OutOfMemory, TimedOut
+from gossip.net.blocking import may_block
+from gossip.net.errors import NeedsThread
 
 _MAX_KEPT_BYTES = 2 * 2**20
 """An interpreter that holds more bytes of garbage and compiled scripts than this is not used again."""
@@ -39,12 +42,15 @@ class _Host:
     def __init__(self) -> None:
         self._run_command: RunCommand | None = None
         self._deadline = 0.0
+        self._brief_until = math.inf
+        """The thread's CPU time at which a script that must be brief is stopped; infinite for other scripts."""
         self._failure: BaseException | None = None
         """The reason why Python has stopped the script."""
 
     def begin_script(self, run_command: RunCommand, deadline: MonotonicSeconds) -> None:
         """Lets the next script call commands through `run_command`, until `deadline`."""
         self._run_command, self._deadline = run_command, deadline
+        self._brief_until = math.inf if may_block() else time.thread_time() + MAX_BRIEF_SECONDS
 
     def end_script(self) -> None:
         """Drops the reference to the script's caller, so that an idle interpreter does not keep its draft alive."""
@@ -64,9 +70,11 @@ class _Host:
             self._failure = error
             return None
 
-    def is_late(self) -> bool:
-        """Whether the script has used up its time, and must stop."""
-        if time.monotonic() > self._deadline:
+    def is_late(self, would_be_slow: bool = False) -> bool:
+        """Whether the script must stop: it has used up its time, or must be brief and its next step `would_be_slow`."""
+        if self._brief_until < math.inf and (would_be_slow or time.thread_time() > self._brief_until):
+            self._failure = NeedsThread()
+        elif time.monotonic() > self._deadline:
             self._failure = TimedOut()
         return self._failure is not None
 
@@ -112,12 +120,14 @@ class Interpreter:
     ) -> bytes:
         """Runs a script, and returns its result or its error as RESP. `deadline` is a monotonic time in seconds.
 
-        Raises ScriptStopped if the script exceeds a limit, and passes on the exceptions of `run_command`.
+        Raises ScriptStopped if the script exceeds a limit, and passes on the exceptions of `run_command`. On a thread
+        that may not block, raises NeedsThread unless the script is brief.
         """
         self._host.begin_script(run_command, deadline)
         try:
             encoded = _encode(keys_and_args, is_resp3=False, max_bytes=MAX_SCRIPT_MEMORY_BYTES)
-            reply: bytes = self._enter(self._run, script.sha, script.source, encoded, is_resp3, random.getrandbits(30))
+            options = is_resp3, random.getrandbits(30), not may_block()
+            reply: bytes = self._enter(self._run, script.sha, script.source, encoded, *options)
         finally:
             self._host.end_script()
         if time.monotonic() > deadline:  # the hook can't stop a script inside a C function

@@ -7,12 +7,18 @@ import time
 
 from gossip.clock import MonotonicSeconds
 from gossip.frontends.redis.replies import CommandError
+from gossip.net.blocking import require_worker
 
 MAX_SCRIPT_SECONDS = 0.5
 """Wall-clock time for a script, or for all scripts of a transaction. It must be well below a reservation's lease."""
 MAX_SCRIPT_MEMORY_BYTES = 16 * 2**20
 """Lua memory that a script may have in use when it calls a command. Between commands, with garbage, it may use twice as
 much. Its writes, its pub/sub messages and its reply together may take this many bytes, too."""
+MAX_BRIEF_SECONDS, MAX_BRIEF_BYTES = 0.01, 64 * 1024
+"""A script is *brief*, and may share a group with other jobs, up to this much CPU time, and this many bytes of
+arguments or of writes and reply."""
+SLOW_FOR_SECONDS = 1.0
+"""Seconds after a run that was not brief for which the same script gets a group of its own from the start."""
 MAX_SOURCE_BYTES = 2**20
 """The most bytes in a script's text."""
 MAX_RUNNING_SCRIPTS = 4
@@ -65,7 +71,9 @@ class Budget:
         self._seconds = deadline - time.monotonic()
 
     def spend_bytes(self, size: int) -> None:
-        """Counts bytes that the node holds until the commit. Raises OutOfMemory."""
+        """Counts bytes that the node holds until the commit. Raises OutOfMemory or NeedsThread."""
         self._bytes -= size
+        if MAX_SCRIPT_MEMORY_BYTES - self._bytes > MAX_BRIEF_BYTES:
+            require_worker()
         if self._bytes < 0:
             raise OutOfMemory

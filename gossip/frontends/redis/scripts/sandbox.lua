@@ -17,13 +17,14 @@ local rep, sort, getinfo, sethook, cpu_seconds = string.rep, table.sort, debug.g
 
 local SOURCE = "@user_script"
 local OUT_OF_MEMORY = "not enough memory" -- Lua's own message
-local HOOK_INSTRUCTIONS = 500
+local HOOK_INSTRUCTIONS, BRIEF_HOOK_INSTRUCTIONS = 500, 50 -- a few instructions can make a slow library call
 local CHECK_CPU_SECONDS = 0.005 -- CPU time between two calls of `is_late`, which has to wait for the GIL
 local MAX_STACK_KIB = 48 -- for nested calls of pcall, gsub and sort; a thread's stack has at least 128 KiB
 local MAX_PATTERN_OPERATORS = 200
+local MAX_BRIEF_PATTERN_STEPS = 1e7 -- the hook can't stop a pattern that backtracks
 
 -- The state of the current run
-local is_stopped, is_resp3, next_check, stack_kib, random_state
+local is_stopped, must_be_brief, is_resp3, next_check, stack_kib, random_state
 
 -- Errors
 
@@ -115,6 +116,11 @@ local function bound_pattern(action)
     if type(pattern) == "string" and #pattern > MAX_PATTERN_OPERATORS and not (action == find and select(2, ...)) then
       local _, operators = gsub(pattern, "[()?*+-]", "")
       if operators > MAX_PATTERN_OPERATORS then raise("pattern too complex") end
+    end
+    if must_be_brief and type(pattern) == "string" and not (action == find and select(2, ...)) then
+      local _, repetitions = gsub(pattern, "[?*+-]", "")
+      local length = type(text) == "string" and #text or 32
+      if (length + 2) ^ (repetitions + 1) * #pattern > MAX_BRIEF_PATTERN_STEPS and is_late(true) then stop() end
     end
     return action(text, pattern, ...)
   end
@@ -270,7 +276,8 @@ local function compile(sha, source)
   return problem
 end
 
-local function run(sha, source, keys_and_args, is_client_resp3, seed)
+local function run(sha, source, keys_and_args, is_client_resp3, seed, is_brief)
+  must_be_brief = is_brief
   is_resp3, stack_kib, next_check = false, 0, cpu_seconds() + CHECK_CPU_SECONDS
   randomseed(seed)
   if not compiled[sha] then compile(sha, source) end
@@ -289,7 +296,7 @@ local function run(sha, source, keys_and_args, is_client_resp3, seed)
     return { err = format("%s script: %s, on %s:%s.", sub(problem, 1, 10000), sha, SOURCE, script_line()) }
   end
 
-  sethook(check_time, "", HOOK_INSTRUCTIONS)
+  sethook(check_time, "", must_be_brief and BRIEF_HOOK_INSTRUCTIONS or HOOK_INSTRUCTIONS)
   local is_ok, result = xpcall(script, describe)
   if is_stopped or not is_ok and type(result) ~= "table" then stop() end
   local reply = resp.encode(result, is_client_resp3, is_resp3)

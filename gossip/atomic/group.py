@@ -1,0 +1,114 @@
+"""A group: the jobs that share one reservation and one commit, and run one after the other on one draft.
+
+Invariants:
+
+- Not a transaction: each job has its own result or error. A job that fails leaves nothing on the draft.
+- Put off, never dropped: a job that can't run in this group, for example because it uses a key that is not reserved,
+  leaves nothing on the draft either, and waits for a later group. So do the jobs behind it in its pipeline.
+- Own version: all values of a group have one timestamp, and thus one version. So once a reply has shown the version of
+  a changed key, further jobs on that key are put off.
+- Bounded: the limits below bound the time for which a group holds its keys and its thread, and the size of its commit.
+"""
+
+from collections.abc import Callable
+
+from gossip.atomic.job import Job
+from gossip.net.blocking import blocking_allowed
+from gossip.net.errors import NeedsThread
+from gossip.store.draft import Draft
+from gossip.store.errors import WriteRefused
+
+MAX_JOBS, MAX_GROUP_KEYS, MAX_GROUP_KEYS_BYTES = 128, 256, 64 * 1024
+"""The most jobs, keys, and bytes of keys in a group. A single job may have more keys."""
+
+MAX_RUN_SECONDS, MAX_VALUE_BYTES = 0.02, 2 * 2**20
+"""A group puts its remaining jobs off once it has run for this long, or has used values of this many bytes."""
+
+MAX_SHARED_REFUSALS = 2
+"""After this many refusals, a job is reserved with its own keys only, because a vote doesn't say which key is busy."""
+
+
+class Group:
+    """The jobs of one reservation. One thread at a time uses it."""
+
+    def __init__(self, first: Job) -> None:
+        self.jobs = [first]
+        self.keys = {*first.keys}
+        self.needs_majority = first.needs_majority
+        self.is_slow = first.is_slow
+        self.has_script = first.is_script
+        self.takes_more_keys = _may_share(first)
+        """Whether jobs with other keys than those of the first job may join."""
+        self._key_bytes = sum(map(len, first.keys))
+
+    def add(self, job: Job) -> bool:
+        """Adds a job if it fits. Returns whether it did."""
+        if self.is_slow or job.is_slow or job.needs_majority != self.needs_majority or len(self.jobs) >= MAX_JOBS:
+            return False
+        if new_keys := job.keys - self.keys:
+            key_bytes = self._key_bytes + sum(map(len, new_keys))
+            fits = len(self.keys) + len(new_keys) <= MAX_GROUP_KEYS and key_bytes <= MAX_GROUP_KEYS_BYTES
+            if not (fits and self.takes_more_keys and _may_share(job)):
+                return False
+            self.keys |= new_keys
+            self._key_bytes = key_bytes
+        self.jobs.append(job)
+        self.has_script = self.has_script or job.is_script
+        return True
+
+    def run(self, draft: Draft, view: object, now: Callable[[], float]) -> None:
+        """Runs the jobs on the draft, and notes each job's outcome in the job. `view` is the commands' argument.
+
+        A further call, with a new draft, replaces the outcomes.
+        """
+        self.forget_outcomes()
+        ends_at, value_bytes = now() + MAX_RUN_SECONDS, 0
+        shown: set[bytes] = set()
+        # A command that could keep other jobs waiting raises NeedsThread, and gets a group of its own next time.
+        with blocking_allowed(self.is_slow or (self.has_script and len(self.jobs) == 1)):
+            for job in self.jobs:
+                if job.previous and not (job.previous.has_run or job.previous.is_done):
+                    continue
+                draft.begin_command()
+                job.has_run = _try(job, draft, view) and shown.isdisjoint(draft.used_keys)
+                used_bytes = draft.used_bytes()
+                job.pipeline_bytes = used_bytes + (job.previous.pipeline_bytes if job.previous else 0)
+                if not job.has_run or job.error:
+                    draft.undo_command()
+                job.has_written = draft.command_has_written
+                if job.has_run and job.shows_version:
+                    shown.update(filter(draft.is_changed, draft.used_keys))
+                value_bytes += used_bytes
+                if value_bytes >= MAX_VALUE_BYTES or now() >= ends_at:
+                    return
+
+    def forget_outcomes(self) -> None:
+        """Marks all jobs as not run, because the draft is dropped."""
+        for job in self.jobs:
+            job.has_run = job.has_written = False
+            job.result = job.error = None
+
+
+def _may_share(job: Job) -> bool:
+    return not job.is_slow and job.refusals < MAX_SHARED_REFUSALS
+
+
+def _try(job: Job, draft: Draft, view: object) -> bool:
+    """Calls a job's command, and stores its result or error in the job. Returns False if the job must be put off."""
+    try:
+        job.result = job.command(view)
+        draft.check_capacity()
+    except NeedsThread:
+        job.is_slow = True
+        return False
+    except WriteRefused as error:
+        job.error = error.with_traceback(None)  # the traceback's frames refer to the job, a reference cycle
+    except Exception as error:
+        job.error = error
+    # This also hides an error of the command, which may come from the outdated value of an unreserved key.
+    if draft.other_keys:
+        job.keys = job.keys.union(draft.other_keys)
+        job.key_extensions += 1
+        job.is_slow = job.is_slow or len(job.keys) > MAX_GROUP_KEYS
+        return False
+    return job.error is not None or not draft.command_is_overtaken

@@ -1,0 +1,80 @@
+"""A job: one client's atomic command, as the client's thread hands it to the scheduler and gets it back."""
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from gossip.atomic.errors import AtomicFailed, KeysBusy
+from gossip.clock import MonotonicSeconds
+from gossip.sync.acks import Acks
+
+MAX_UNANSWERED_BYTES = 2 * 2**20
+"""Once a pipeline's jobs have used values of this many bytes, its next jobs wait until the client has the replies."""
+
+
+@dataclass(eq=False, slots=True, kw_only=True)
+class Job:
+    """One atomic command. From `Scheduler.submit` until `is_done`, only the scheduler changes it."""
+
+    keys: set[bytes]
+    """The keys to reserve. The scheduler adds each further key that the command turns out to use."""
+    command: Callable[[Any], object]
+    """Gets a view of a draft. It may be called several times, so it must change nothing else."""
+    needs_majority: bool
+    patience: float
+    """Seconds for which the job may wait for its keys."""
+    is_slow: bool = False
+    """Whether the command may take more than about a millisecond. It then gets a group and a thread of its own."""
+    is_script: bool = False
+    """Whether the command runs a client's code, which must not run on the scheduler's thread."""
+    shows_version: bool = False
+    """Whether the reply may have the version of a value: an ETag or a CAS ID."""
+    previous: "Job | None" = None
+    """The job before this one in the client's pipeline, which must take effect first."""
+    on_done: Callable[[], object] | None = None
+    """Is called on the scheduler's thread when the job is done, and must not block."""
+
+    # The state of the job while it waits
+
+    deadline: MonotonicSeconds = math.inf
+    """When the job's patience ends. It begins once `previous` no longer keeps the job waiting."""
+    failure: type[AtomicFailed] = KeysBusy
+    """The error that the job gets at its deadline."""
+    refusals: int = 0
+    """How often a participant has refused the keys of the job's group."""
+    retry_at: MonotonicSeconds = 0.0
+    """When the backoff after the latest refusal ends."""
+    key_extensions: int = 0
+    """How often the command has used keys that were not reserved."""
+
+    # The outcome
+
+    is_done: bool = False
+    result: object = None
+    error: Exception | None = None
+    """The command's own exception, or the reason why it has not run. The job has written nothing then."""
+    has_run: bool = False
+    """Whether `result` or `error` comes from the command itself."""
+    has_written: bool = False
+    is_confirmed: bool = True
+    """False if the job's writes were sent after their reservation had ended, or reached no required majority."""
+    acks: Acks = Acks(0, is_enough=True)  # noqa: RUF009 - immutable
+    """The peers' acks of the job's writes."""
+    pipeline_bytes: int = 0
+    """Bytes of the values that this job and the jobs before it in the pipeline have used."""
+    is_answered: bool = False
+    """Whether the client has taken the outcome, or has gone. Only the client's thread sets this."""
+
+    @property
+    def waits_for_client(self) -> bool:
+        """Whether the pipeline's next job must wait until this job `is_answered`.
+
+        The client may run a failed job's command by itself, and large replies must not pile up.
+        """
+        return not self.has_run or self.is_slow or self.pipeline_bytes > MAX_UNANSWERED_BYTES
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the pipeline's next job may run."""
+        return self.is_done and (self.is_answered or not self.waits_for_client)

@@ -1,0 +1,272 @@
+"""Group commit for atomic commands: starts groups of the waiting jobs, and drives their coordinators.
+
+The replicator's thread calls `step`, so a job needs no thread while it waits for its keys or for the peers. Invariants:
+
+- Batching: while one group talks to the peers, the next jobs queue up, and then form one group.
+- Non-blocking: a step of a coordinator that may block or take long runs on a thread of its own.
+- At most once: a job is queued again only if its group has stored nothing of it.
+- Always an outcome: each submitted job ends with a result or an error.
+"""
+
+import math
+from collections import deque
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass
+from functools import partial
+
+from gossip.atomic.coordinator import (
+    MAX_BACKOFF_SECONDS,
+    MIN_BACKOFF_SECONDS,
+    Ask,
+    BeforeRun,
+    Commit,
+    Coordinator,
+    KeysRefused,
+    LocalNode,
+    Replies,
+    Sleep,
+    Steps,
+)
+from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority
+from gossip.atomic.group import MAX_SHARED_REFUSALS, Group
+from gossip.atomic.job import Job
+from gossip.atomic.job_queue import JobQueue
+from gossip.atomic.round_trip import RoundTrip, Send
+from gossip.clock import MonotonicSeconds
+from gossip.store.draft import Draft
+from gossip.store.errors import StoreDraining, StoreFull
+from gossip.sync.anti_entropy import AntiEntropy
+from gossip.sync.group_commit import GATHER_SECONDS
+
+MIN_ATTEMPT_SECONDS = 0.5
+"""Seconds that a group has at least to reserve its keys, even if a job's patience ends earlier. Otherwise, under
+overload, the oldest job would end each attempt, and none would succeed."""
+
+_Progress = RoundTrip | Sleep | BeforeRun | Commit | Exception
+"""The next action of a coordinator, or the way in which it has ended."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Environment:
+    """The threads and links that a scheduler uses, which a simulation replaces."""
+
+    send: Send
+    """Is called within `Scheduler.step`. Its callbacks must run on the same thread, and be followed by a step."""
+    wake: Callable[[], object]
+    """Makes the scheduler's thread call `Scheduler.step` soon. Thread-safe."""
+    start_thread: Callable[[Callable[[], None]], object]
+    """Calls a function on another thread."""
+    keys_are_locked: Callable[[], bool]
+    """Whether `LocalNode.isolate` may block now."""
+    view: Callable[[Draft], object]
+    """Returns the argument for the commands that run on a draft."""
+    on_group: Callable[[], object]
+    """Is called for each group that starts."""
+
+
+@dataclass(slots=True, eq=False)
+class _Running:
+    """A group whose coordinator has started, and the event that the coordinator waits for."""
+
+    group: Group
+    steps: Steps[Commit]
+    round_trip: RoundTrip | None = None
+    resume_at: MonotonicSeconds = math.inf
+    """When the coordinator's sleep or round trip ends at the latest; infinite while the coordinator works."""
+
+
+class Scheduler:
+    """Runs the atomic commands of this node's clients. Only one thread calls `step`; other methods are thread-safe."""
+
+    def __init__(self, node: LocalNode, anti_entropy: AntiEntropy, environment: Environment) -> None:
+        self._node = node
+        self._anti_entropy = anti_entropy
+        self._environment = environment
+        self._submitted: deque[Job] = deque()
+        self._queue = JobQueue(node, self._fail)
+        self._running: dict[_Running, None] = {}
+        self._from_threads: deque[tuple[_Running, _Progress]] = deque()
+        """The progress that coordinators have made on other threads."""
+        self._done: list[Job] = []
+        """The jobs that the current step has finished. Their clients are woken together at its end."""
+        self._latest: _Running | None = None
+        """The running group behind which new jobs gather, until `_gather_until`."""
+        self._gather_until: MonotonicSeconds = 0.0
+        self._has_changed = False
+        """Whether jobs wait, and some have arrived or a group has ended since groups were last formed."""
+        self._is_urgent = False
+        """Whether to form groups without gathering, because a job would otherwise miss its turn."""
+
+    def submit(self, jobs: Iterable[Job]) -> None:
+        """Queues jobs, and returns at once."""
+        self._submitted.extend(jobs)
+        if self._latest is None or not self._has_changed:
+            self._environment.wake()
+
+    def on_answered(self, job: Job) -> None:
+        """Notes that a job's client has taken its outcome, or has gone."""
+        job.is_answered = True
+        if job.waits_for_client:
+            self._wake_urgently()
+
+    def on_release(self, keys: Collection[bytes]) -> None:
+        """Notes that a reservation of these keys has ended at this node."""
+        if self._queue.awaits(keys):
+            self._wake_urgently()
+
+    def _wake_urgently(self) -> None:
+        self._is_urgent = True
+        self._environment.wake()
+
+    def step(self, now: MonotonicSeconds) -> MonotonicSeconds:
+        """Resumes the groups that can go on, and starts new ones. Returns when to call this again at the latest."""
+        queue = self._queue
+        if not (self._submitted or self._running or queue.jobs):
+            return math.inf
+        while self._from_threads:
+            self._proceed(*self._from_threads.popleft())
+        for running in [*self._running]:
+            round_trip = running.round_trip
+            if now >= running.resume_at or (round_trip and not round_trip.missing_acks):
+                self._resume(running, round_trip.replies() if round_trip else {})
+        self._start_groups(now)
+        self._wake_clients()
+        due_at = min([queue.due_at, *[running.resume_at for running in self._running]])
+        if self._submitted or self._has_changed:
+            return min(due_at, self._gather_until if self._latest else now)
+        return due_at
+
+    # Starting
+
+    def _start_groups(self, now: MonotonicSeconds) -> None:
+        queue = self._queue
+        while self._submitted:
+            queue.jobs.append(self._submitted.popleft())
+            self._has_changed = True
+        is_gathering = self._latest is not None and now < self._gather_until
+        if not (self._is_urgent or now >= queue.due_at or (self._has_changed and not is_gathering)):
+            return
+        self._has_changed = self._is_urgent = False
+        for group in queue.take_groups(now):
+            self._start(group, now)
+
+    def _start(self, group: Group, now: MonotonicSeconds) -> None:
+        node = self._node
+        deadline = max(min([job.deadline for job in group.jobs]), now + MIN_ATTEMPT_SECONDS)
+        is_contended = node.turns.is_contended(group.keys)
+        run = partial(self._run, group)
+        coordinator = Coordinator(node, sorted(group.keys), run, group.needs_majority, deadline, is_contended)
+        running = _Running(group, coordinator.run())
+        self._running[running] = None
+        if not group.is_slow:
+            self._latest, self._gather_until = running, now + GATHER_SECONDS
+        self._environment.on_group()
+        self._resume(running, None)
+
+    def _run(self, group: Group, draft: Draft) -> None:
+        group.run(draft, self._environment.view(draft), self._node.now)
+
+    # Driving a coordinator
+
+    def _resume(self, running: _Running, replies: Replies | None, runs_script: bool = False) -> None:
+        """Passes the result of its last action to a coordinator, or None to start it, and begins its next action."""
+        running.round_trip, running.resume_at = None, math.inf
+        if runs_script or running.group.is_slow or self._environment.keys_are_locked():
+            self._environment.start_thread(partial(self._advance_on_thread, running, replies))
+        else:
+            self._proceed(running, self._advance(running, replies))
+
+    def _advance_on_thread(self, running: _Running, replies: Replies | None) -> None:
+        progress = self._advance(running, replies)
+        if isinstance(progress, BeforeRun):
+            progress = self._advance(running, {})
+        self._from_threads.append((running, progress))
+        self._environment.wake()
+
+    def _advance(self, running: _Running, replies: Replies | None) -> _Progress:
+        try:
+            action = next(running.steps) if replies is None else running.steps.send(replies)
+            return RoundTrip(action, self._anti_entropy) if isinstance(action, Ask) else action
+        except StopIteration as stop:
+            commit: Commit = stop.value
+            return commit
+        except Exception as error:
+            return error
+
+    def _proceed(self, running: _Running, progress: _Progress) -> None:
+        if isinstance(progress, RoundTrip):
+            progress.start(self._environment.send)
+            running.round_trip, running.resume_at = progress, progress.deadline
+            if not progress.missing_acks:
+                self._resume(running, progress.replies())
+        elif isinstance(progress, BeforeRun):
+            self._resume(running, {}, runs_script=running.group.has_script)
+        elif isinstance(progress, Sleep):
+            running.resume_at = self._node.now() + progress.seconds
+        else:
+            self._end(running, progress)
+
+    # Ending
+
+    def _end(self, running: _Running, outcome: Commit | Exception) -> None:
+        group = running.group
+        if isinstance(outcome, Commit):
+            self._on_commit(group, outcome)
+        else:
+            self._on_failure(group, outcome)
+        del self._running[running]
+        if running is self._latest:
+            self._latest = None
+        self._queue.end_group(group, unfinished=[job for job in group.jobs if not job.is_done])
+        self._has_changed = bool(self._queue.jobs)
+        # On a contended key, this node's place in the line has changed.
+        self._is_urgent = self._is_urgent or self._node.turns.is_contended(group.keys)
+
+    def _on_commit(self, group: Group, commit: Commit) -> None:
+        for job in group.jobs:
+            if job.has_written:
+                job.acks, job.is_confirmed = commit
+            else:
+                job.acks = commit.acks._replace(is_enough=True)
+            if job.has_run:
+                self._finish(job)
+
+    def _on_failure(self, group: Group, error: Exception) -> None:
+        """Decides for each job of a group that has stored nothing whether the job fails, or waits for another group."""
+        node = self._node
+        group.forget_outcomes()
+        if isinstance(error, KeysRefused):
+            node.turns.note_waiting(group.keys, node.store.node_id)
+            share = node.rng.random()
+            for job in group.jobs:
+                longest = min(MIN_BACKOFF_SECONDS * 2 ** min(job.refusals, 10), MAX_BACKOFF_SECONDS)
+                job.retry_at = node.now() + share * longest
+                job.failure, job.refusals = KeysBusy, job.refusals + 1
+        elif isinstance(error, (KeysBusy, NoMajority)):
+            for job in group.jobs:
+                job.failure = type(error)
+        elif isinstance(error, EntriesRefused):
+            # Any key may be the cause, so each job tries again with its own keys.
+            for job in group.jobs:
+                job.failure, job.refusals = EntriesRefused, MAX_SHARED_REFUSALS
+            if group.jobs[0].keys == group.keys:
+                self._fail(group.jobs[0], EntriesRefused())
+        # After these two, the next attempt gives each job its own error.
+        elif not isinstance(error, (StoreFull, StoreDraining)):
+            for job in group.jobs:
+                self._fail(job, error)
+
+    def _fail(self, job: Job, error: Exception) -> None:
+        job.error = error
+        self._finish(job)
+
+    def _finish(self, job: Job) -> None:
+        job.previous, job.is_done = None, True
+        self._done.append(job)
+
+    def _wake_clients(self) -> None:
+        done, self._done = self._done, []
+        for job in done:
+            if on_done := job.on_done:
+                job.on_done = None  # refers to the client's connection, which refers to the job
+                on_done()
