@@ -13,7 +13,7 @@ DEFAULT = "headline"
 
 SUBCOMMANDS = {
     "headline": "throughput, latency and CPU of three nodes, beside Redis with two replicas (the default)",
-    "atomic": "cost of atomic commands: beside a waiting write, on a hot key, and by the size of a hash",
+    "atomic": "cost of atomic commands: uncontended, on a hot key, beside a slow pod, and by the size of a hash",
     "compare": "CPU and throughput of this checkout, relative to another git revision or folder",
     "plain-writes": "CPU of plain HTTP writes on eight nodes, relative to release 0.5 or another version",
     "scale": "latency, CPU and new connections of a write that waits for up to 64 nodes",

@@ -1,25 +1,55 @@
-"""Measures atomic commands on nodes with default settings. Each figure is a median of the runs.
+"""Measures atomic commands on nodes with default settings.
 
 - uncontended: commands on different keys at one of three nodes, taking turns with a `SETEX` that waits for all pods.
-  Keys and values are those of the headline benchmark. The script needs the extra `lupa`.
-- hot-key: one client at each node increments the same field of a hash. The field must count each success.
+  `INCR` and `DEL` should cost no more CPU than `SET NX`. Keys and values are those of the headline benchmark.
+- hot-key: 1 or 8 clients at each node increment the same field of a hash. The field must count each success. If nodes
+  take fair turns, their shares of the successes are equal.
+- slow-pod: one of three nodes is stopped for 80 of each 100 ms, while all three get 60 requests/s in total for one key.
+  Latencies are those of the two healthy nodes' clients; errors are those of all clients.
+- counters: 200 `INCR`/s in total for one key, over 3 and 8 nodes, with and without atomic counters.
 - hashes: one client writes or reads one field of a hash, by the number of fields.
 
-CPU per operation is summed over all nodes.
+The parts slow-pod and counters are open loops: requests arrive at random times, and a slow reply delays no later
+request. Their runs last four times `--seconds`, and their percentiles cover the replies of all runs, errors included.
+In the other parts, latency, throughput and CPU are medians of the runs. CPU per operation is summed over all nodes.
+Scripts need the extra `lupa`.
 """
 
 import itertools
 import random
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from functools import partial
+from statistics import median
 
 from bench import servers, workloads
-from bench.common import add_run_options, argument_parser, machine, print_cells, print_table_head, verdict
+from bench.common import (
+    add_run_options,
+    argument_parser,
+    machine,
+    percentile_99,
+    print_cells,
+    print_table_head,
+    verdict,
+)
 from bench.load import BadReply, Workload
-from bench.measurement import Figures, Load, measure_interleaved
+from bench.measurement import WARM_UP_SECONDS, Figures, Load, measure_interleaved
+from tests.support.nodes import RunningNode
+from tests.support.open_loop import Reply, run_open_loop
 from tests.support.resp import connected, encode
+from tests.support.slow_pod import rate_limit_request, run_beside_slow_pod
 
 NODES = 3
-MAX_CPU_RATIO = 2.5
-"""Target for the CPU of an uncontended atomic command, as a multiple of the CPU of a waiting `SETEX`."""
+SETEX = "`SETEX`, waits for all pods"
+SET_NX = "`SET NX EX`"
+NO_DEARER_THAN_SET_NX = ("`INCR`", "`DEL`")
+"""The commands whose target is the CPU of `SET NX`."""
+MAX_SLOW_POD_RATIO = 3
+"""Target for the median latency beside a slow pod, as a multiple of the median of a waiting `SETEX`."""
+OPEN_LOOP_FACTOR = 4
+"""Duration of an open-loop run, as a multiple of `--seconds`. A backlog takes seconds to build up."""
+INCREMENTS_PER_SECOND = 200
+LOCAL_COUNTERS_FLAG = "--atomic-counters=off"
 HASH_FIELDS = (10, 1_000, 10_000)
 FIELD_VALUE_BYTES = 20
 
@@ -33,63 +63,145 @@ def figure_cells(figures: Figures) -> list[str]:
 
 
 def runs_scripts() -> bool:
-    """Returns whether a node with default settings runs Lua scripts."""
+    """Returns whether a node with default settings runs Lua scripts. If not, prints a note."""
     with servers.cluster(1) as cluster, connected(cluster.nodes[0].redis_port) as client:
-        return client.ask("EVAL", "return 1", 0) == 1
+        if client.ask("EVAL", "return 1", 0) == 1:
+            return True
+    print("The nodes refuse scripts (they need the extra `lupa`), so the table has no rows for scripts.")
+    return False
 
 
 def measure_uncontended(runs: int, seconds: float) -> None:
-    """Prints the figures of uncontended atomic commands, and their CPU relative to a waiting `SETEX`."""
+    """Prints the figures of uncontended atomic commands, and their CPU relative to `SET NX`."""
     commands = {
-        "`SETEX`, waits for all pods": workloads.redis_setex(),
-        "`SET NX EX`": workloads.redis_set_nx(),
+        SETEX: workloads.redis_setex(),
+        SET_NX: workloads.redis_set_nx(),
         "`HSET`": workloads.redis_hset(),
+        "`INCR`": workloads.redis_incr_many_keys(),
+        "`DEL`": workloads.redis_del(),
     }
     if runs_scripts():
         commands["`EVAL` that releases a lock"] = workloads.redis_release_lock()
-    else:
-        print("The nodes refuse scripts (they need the extra `lupa`), so the table has no rows for scripts.")
-    print_table_head(["command"], ["clients", *FIGURE_COLUMNS, "CPU ratio", f"at most {MAX_CPU_RATIO:g}"])
+    print_table_head(["command"], ["clients", *FIGURE_COLUMNS, "CPU ratio to `SET NX`", "at most 1"])
     for clients in (1, 8):
         with servers.cluster(NODES) as cluster:
             subjects = [(cluster, workload) for workload in commands.values()]
-            results = measure_interleaved(subjects, Load(clients), runs, seconds)
-        for label, figures in zip(commands, results, strict=True):
-            ratio = figures.cpu_micros / results[0].cpu_micros
-            print_cells(label, clients, *figure_cells(figures), f"{ratio:.2f}", verdict(ratio <= MAX_CPU_RATIO))
+            results = dict(zip(commands, measure_interleaved(subjects, Load(clients), runs, seconds), strict=True))
+        for label, figures in results.items():
+            ratio = figures.cpu_micros / results[SET_NX].cpu_micros
+            target = verdict(ratio <= 1) if label in NO_DEARER_THAN_SET_NX else ""
+            print_cells(label, clients, *figure_cells(figures), f"{ratio:.2f}", target)
 
 
-class ReplyCounts:
-    """Counts the replies to increments, where an error is a result instead of an invalid run."""
+class SuccessCount:
+    """Counts the successful increments of all runs, including the warm-up."""
 
     def __init__(self) -> None:
         self.successes = 0
-        self.failures = 0
 
     def is_complete(self, reply: bytes) -> bool:
-        """Returns whether the bytes are a whole reply, and if so counts it."""
-        if not reply.endswith(b"\r\n"):
-            return False
-        if reply.startswith(b":"):
+        """Returns whether the bytes are a whole reply, and counts the reply if it is an integer."""
+        is_complete = workloads.integer_or_error_reply(reply)
+        if is_complete and reply.startswith(b":"):
             self.successes += 1
-        else:
-            self.failures += 1
-        return True
+        return is_complete
 
 
 def measure_hot_key(runs: int, seconds: float) -> None:
     """Prints the figures of `HINCRBY` on one key from all nodes. Raises `BadReply` if an increment is lost."""
-    print_table_head([], ["nodes that increment one key", *FIGURE_COLUMNS, "failures", "of commands"])
+    load_columns = "nodes that increment one key", "clients at each"
+    print_table_head([], [*load_columns, *FIGURE_COLUMNS, "errors", "of commands", "successes by node, %"])
     for size in (NODES, 8):
-        counts = ReplyCounts()
-        requests = itertools.repeat(encode("HINCRBY", "hot", "count", 1))
-        workload = Workload("redis", requests, counts.is_complete, is_write=True)
-        with servers.cluster(size) as cluster, connected(cluster.nodes[0].redis_port) as client:
-            (figures,) = measure_interleaved([(cluster, workload)], Load(at_all_processes=True), runs, seconds)
-            total = client.ask("HINCRBY", "hot", "count", 0)
-        if not isinstance(total, int) or total < counts.successes:
-            raise BadReply(f"{counts.successes} increments succeeded, but the field is {total!r}")
-        print_cells(size, *figure_cells(figures), counts.failures, f"{counts.successes + counts.failures:,}")
+        count = SuccessCount()
+        workload = workloads.redis_hot_key()._replace(is_complete=count.is_complete)
+        with servers.cluster(size) as cluster:
+            for clients in (1, 8):
+                load = Load(clients, at_all_processes=True)
+                (figures,) = measure_interleaved([(cluster, workload)], load, runs, seconds)
+                with connected(cluster.nodes[0].redis_port) as client:
+                    total = client.ask("HINCRBY", "hot", "count", 0)
+                if not isinstance(total, int) or total < count.successes:
+                    raise BadReply(f"{count.successes} increments succeeded, but the field is {total!r}")
+                successes = sum(figures.operations_by_port)
+                shares = " ".join(f"{100 * operations / successes:.0f}" for operations in figures.operations_by_port)
+                commands = f"{successes + figures.errors:,}"
+                print_cells(size, clients, *figure_cells(figures), figures.errors, commands, shares)
+
+
+def open_loops_interleaved(
+    loops: dict[str, Callable[[float, int], list[Reply]]], runs: int, seconds: float
+) -> dict[str, list[Reply]]:
+    """Returns the replies of all runs of each open loop, by label. A loop is a function of (seconds, seed).
+
+    After a warm-up, the loops take turns in alternating order, and get the same times of arrival.
+    """
+    replies: dict[str, list[Reply]] = {label: [] for label in loops}
+    turns = list(loops.items())
+    for _, loop in turns:
+        loop(min(seconds, WARM_UP_SECONDS), 0)
+    for seed in range(1, runs + 1):
+        for label, loop in turns:
+            replies[label] += loop(OPEN_LOOP_FACTOR * seconds, seed)
+        turns.reverse()
+    return replies
+
+
+def median_ms(replies: Sequence[Reply]) -> float:
+    """Returns the median latency of the replies."""
+    return median(reply.seconds for reply in replies) * 1e3
+
+
+def latency_cells(replies: Sequence[Reply]) -> list[str]:
+    """Returns the cells for the median and the p99 of the replies' latencies, in milliseconds."""
+    return [f"{median_ms(replies):,.1f}", f"{percentile_99([reply.seconds for reply in replies]) * 1e3:,.1f}"]
+
+
+def measure_slow_pod(runs: int, seconds: float) -> None:
+    """Prints latencies and errors of commands on one key beside a slow pod, and each median relative to `SETEX`."""
+    requests = {SETEX: encode("SETEX", "session", workloads.TTL_SECONDS, "v" * workloads.VALUE_BYTES)}
+    if runs_scripts():
+        requests["`EVAL` of a rate limiter"] = rate_limit_request("limit")
+    requests["`INCR`"] = encode("INCR", "counter")
+    target_columns = "median ratio to `SETEX`", f"at most {MAX_SLOW_POD_RATIO}, no errors"
+    print_table_head(["command beside a slow pod"], ["median, ms", "p99, ms", "errors", "of commands", *target_columns])
+    with servers.cluster(NODES) as cluster:
+        loops = {label: partial(run_beside_slow_pod, cluster.nodes, request) for label, request in requests.items()}
+        results = open_loops_interleaved(loops, runs, seconds)
+    slow_port = cluster.nodes[-1].redis_port
+    healthy = {label: [reply for reply in replies if reply.port != slow_port] for label, replies in results.items()}
+    for label, replies in results.items():
+        errors = sum(reply.is_error for reply in replies)
+        ratio = median_ms(healthy[label]) / median_ms(healthy[SETEX])
+        target = "" if label == SETEX else verdict(ratio <= MAX_SLOW_POD_RATIO and not errors)
+        print_cells(label, *latency_cells(healthy[label]), errors, f"{len(replies):,}", f"{ratio:.2f}", target)
+
+
+def starts_with(flag: str) -> bool:
+    """Returns whether a node starts with this flag. If not, prints a note."""
+    try:
+        RunningNode(flag).kill()
+    except AssertionError:
+        print(f"The nodes don't start with `{flag}`, so the table has no rows for it.")
+        return False
+    return True
+
+
+def measure_counters(runs: int, seconds: float) -> None:
+    """Prints the latencies of `INCR` on one key from all nodes, with atomic counters and with local counters."""
+    settings: dict[str, list[str]] = {"default": []}
+    if starts_with(LOCAL_COUNTERS_FLAG):
+        settings[f"`{LOCAL_COUNTERS_FLAG}`"] = [LOCAL_COUNTERS_FLAG]
+    print_table_head(["settings for `INCR` of one key"], ["nodes", "median, ms", "p99, ms", "errors", "of commands"])
+    for size in (NODES, 8):
+        with ExitStack() as stack:
+            loops = {}
+            for label, flags in settings.items():
+                ports = stack.enter_context(servers.cluster(size, *flags)).ports["redis"]
+                loops[label] = partial(run_open_loop, ports, encode("INCR", "counter"), INCREMENTS_PER_SECOND)
+            results = open_loops_interleaved(loops, runs, seconds)
+        for label, replies in results.items():
+            errors = sum(reply.is_error for reply in replies)
+            print_cells(label, size, *latency_cells(replies), errors, f"{len(replies):,}")
 
 
 def create_hash(port: int, field_count: int) -> dict[str, Workload]:
@@ -128,7 +240,13 @@ def measure_hashes(runs: int, seconds: float) -> None:
         print_cells(label, f"{field_count:,}", *figure_cells(figures))
 
 
-PARTS = {"uncontended": measure_uncontended, "hot-key": measure_hot_key, "hashes": measure_hashes}
+PARTS = {
+    "uncontended": measure_uncontended,
+    "hot-key": measure_hot_key,
+    "slow-pod": measure_slow_pod,
+    "counters": measure_counters,
+    "hashes": measure_hashes,
+}
 
 
 def main(arguments: list[str]) -> None:

@@ -2,10 +2,14 @@
 
 Both versions run at the same time, and get the load in turns, in alternating order. Each figure is a median of the
 runs. Each ratio is this checkout's figure divided by the other version's, so a lower CPU ratio is better. CPU is summed
-over all nodes of the measured cluster, and includes replication. The workloads are those of the headline benchmark.
+over all nodes of the measured cluster, and includes replication. Keys and values are those of the headline benchmark.
 
-Closed-loop clients connect to one node. Paced writes, such as "80/s", go to all nodes in turn. A row whose requests
-fail shows the error, and makes the exit status 1. With the defaults, the comparison takes about seven minutes.
+Closed-loop clients connect to one node, unless the row says "at each node". Paced writes, such as "80/s", go to all
+nodes in turn. `--only atomic` selects the atomic commands, and the non-atomic `SETEX` and `GET` as their controls. The
+script needs the extra `lupa`.
+
+A row whose requests fail shows the error, and makes the exit status 1. The exception is the hot key: its errors are
+summed over the runs, and are not operations. With the defaults, the comparison takes about ten minutes.
 """
 
 import secrets
@@ -23,6 +27,7 @@ from bench.measurement import Load, measure_interleaved
 from tests.support.nodes import ROOT
 
 CLOSED_LOOP = (Load(clients=1), Load(clients=8))
+EIGHT_CLIENTS = (Load(clients=8),)
 PACED = (Load(per_second=80), Load(per_second=1000))
 
 
@@ -55,14 +60,20 @@ class Row(NamedTuple):
 
 
 def all_rows() -> Iterator[Row]:
-    """Yields the rows. Within a setup, Redis rows precede HTTP rows, so that each protocol needs only one preload."""
+    """Yields the rows. Atomic rows come last in their setup, because they add and delete keys."""
     waiting_put = partial(workloads.http_put, wait_for_all=True)
     for operation, make_workload, setup, loads in (
-        ("waiting SETEX", workloads.redis_setex, Setup(3), CLOSED_LOOP),
-        ("Redis GET", workloads.redis_get, Setup(3), CLOSED_LOOP),
+        ("non-atomic waiting SETEX", workloads.redis_setex, Setup(3), CLOSED_LOOP),
+        ("non-atomic Redis GET", workloads.redis_get, Setup(3), CLOSED_LOOP),
         ("HTTP PUT wait=all", waiting_put, Setup(3), CLOSED_LOOP),
         ("HTTP PUT no wait", workloads.http_put, Setup(3), CLOSED_LOOP),
         ("HTTP GET", workloads.http_get, Setup(3), CLOSED_LOOP),
+        ("atomic SET NX", workloads.redis_set_nx, Setup(3), (*CLOSED_LOOP, Load(clients=50))),
+        ("atomic INCR", workloads.redis_incr_many_keys, Setup(3), EIGHT_CLIENTS),
+        ("atomic DEL", workloads.redis_del, Setup(3), EIGHT_CLIENTS),
+        ("atomic HSET", workloads.redis_hset, Setup(3), EIGHT_CLIENTS),
+        ("atomic EVAL of a rate limiter", workloads.redis_rate_limit, Setup(3), CLOSED_LOOP),
+        ("atomic HINCRBY of a hot key", workloads.redis_hot_key, Setup(3), (Load(clients=8, at_all_processes=True),)),
         ("waiting SETEX", workloads.redis_setex, Setup(8), CLOSED_LOOP),
         ("HTTP PUT wait=all", waiting_put, Setup(8), CLOSED_LOOP),
         ("HTTP PUT no wait", workloads.http_put, Setup(8), PACED),
@@ -86,7 +97,7 @@ def compare_row(row: Row, clusters: list[servers.Cluster], runs: int, seconds: f
         return False
     cpu = f"{this.cpu_micros:,.1f}", f"{other.cpu_micros:,.1f}", f"{this.cpu_micros / other.cpu_micros:.2f}"
     throughput = f"{this.per_second:,.0f}", f"{other.per_second:,.0f}", f"{this.per_second / other.per_second:.2f}"
-    print_cells(row.name, *cpu, *throughput)
+    print_cells(row.name, *cpu, *throughput, this.errors, other.errors)
     return True
 
 
@@ -111,9 +122,8 @@ def main(arguments: list[str]) -> None:
         secret_file = Path(scratch) / "secret"
         secret_file.write_text(secrets.token_hex(32))
         print(f"{machine()}; this checkout beside {options.other}")
-        print_table_head(
-            ["workload"], ["CPU per operation, µs", "other", "CPU ratio", "operations/s", "other", "throughput ratio"]
-        )
+        cpu_columns = "CPU per operation, µs", "other", "CPU ratio"
+        print_table_head(["workload"], [*cpu_columns, "operations/s", "other", "throughput ratio", "errors", "other"])
         for setup, rows in rows_by_setup.items():
             with ExitStack() as stack:
                 flags = setup.flags(secret_file)

@@ -2,7 +2,8 @@
 
 Invariants:
 - Cheap: the generator shares its cores with the servers, so it uses one thread, raw sockets and prepared requests.
-- Checked: a reply that is wrong or missing raises `BadReply`, so that no failure counts as a fast success.
+- Checked: a reply that is wrong or missing raises `BadReply`, so that no failure counts as a fast success. If a
+  workload tolerates errors, they are counted apart from its operations.
 """
 
 import itertools
@@ -10,6 +11,7 @@ import math
 import select
 import socket
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import NamedTuple
@@ -33,15 +35,20 @@ class Workload(NamedTuple):
     is_write: bool = False
     deletable_keys: int | None = None
     """If each request deletes a preloaded key: the number of these keys, and so the most requests in one run."""
+    tolerates_errors: bool = False
+    """Whether a closed loop counts Redis errors and goes on. `is_complete` must then accept errors."""
 
 
 class Run(NamedTuple):
     """The timing of one run of the load generator."""
 
     latencies: list[float]
-    """Seconds from sending each request to receiving its whole reply."""
+    """Seconds from sending each successful request to receiving its whole reply."""
     seconds: float
     """Duration of the run, up to the last reply."""
+    successes_by_port: Counter[int]
+    errors: int = 0
+    """Number of error replies, if the workload tolerates errors."""
 
 
 class Connection:
@@ -50,6 +57,7 @@ class Connection:
     def __init__(self, port: int, workload: Workload) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.port = port
         self._workload = workload
         self._reply = b""
         self._sent_at = 0.0
@@ -75,6 +83,10 @@ class Connection:
         self._reply += chunk
         return time.perf_counter() - self._sent_at if self._workload.is_complete(self._reply) else None
 
+    def got_error(self) -> bool:
+        """Returns whether the last reply is a Redis error."""
+        return self._reply.startswith(b"-")
+
     def round_trip(self) -> float:
         """Sends the workload's next request, waits for the whole reply, and returns the latency in seconds."""
         self.send()
@@ -88,6 +100,8 @@ class Connection:
 def run_closed_loop(ports: Sequence[int], workload: Workload, seconds: float) -> Run:
     """Runs one client for each item of `ports`. Each sends its next request as soon as it has the previous reply."""
     latencies = []
+    successes_by_port = Counter[int]()
+    errors = 0
     max_requests = workload.deletable_keys or math.inf
     with ExitStack() as stack:
         connections = [stack.enter_context(Connection(port, workload)) for port in ports]
@@ -105,23 +119,30 @@ def run_closed_loop(ports: Sequence[int], workload: Workload, seconds: float) ->
                 connection = in_flight[descriptor]
                 if (latency := connection.receive()) is None:
                     continue
-                latencies.append(latency)
+                if workload.tolerates_errors and connection.got_error():
+                    errors += 1
+                else:
+                    latencies.append(latency)
+                    successes_by_port[connection.port] += 1
                 if time.perf_counter() - start < seconds and len(latencies) + len(in_flight) <= max_requests:
                     connection.send()
                 else:
                     poller.unregister(descriptor)
                     del in_flight[descriptor]
-        return Run(latencies, time.perf_counter() - start)
+        return Run(latencies, time.perf_counter() - start, successes_by_port, errors)
 
 
 def run_paced(ports: Sequence[int], workload: Workload, per_second: float, seconds: float) -> Run:
     """Sends `per_second` evenly spaced requests per second, to the ports in turn. A slow reply delays the next one."""
     latencies: list[float] = []
+    successes_by_port = Counter[int]()
     with ExitStack() as stack:
         connections = itertools.cycle([stack.enter_context(Connection(port, workload)) for port in ports])
         start = time.perf_counter()
         while not latencies or time.perf_counter() - start < seconds:
-            latencies.append(next(connections).round_trip())
+            connection = next(connections)
+            latencies.append(connection.round_trip())
+            successes_by_port[connection.port] += 1
             next_due = start + len(latencies) / per_second
             time.sleep(max(0.0, next_due - time.perf_counter()))
-        return Run(latencies, time.perf_counter() - start)
+        return Run(latencies, time.perf_counter() - start, successes_by_port)

@@ -33,6 +33,10 @@ class Figures(NamedTuple):
     first_cpu_micros: float
     """Microseconds of CPU time per operation in the first process, to which closed-loop clients connect."""
     operations: float
+    errors: int
+    """Number of tolerated errors, which are not operations. Summed over the runs."""
+    operations_by_port: tuple[int, ...]
+    """Number of operations at each of the service's ports. Summed over the runs."""
 
 
 class Load(NamedTuple):
@@ -48,7 +52,8 @@ class Load(NamedTuple):
     def __str__(self) -> str:
         if self.per_second:
             return f"{self.per_second:,}/s"
-        return "1 client" if self.clients == 1 else f"{self.clients} clients"
+        clients = "1 client" if self.clients == 1 else f"{self.clients} clients"
+        return f"{clients} at each node" if self.at_all_processes else clients
 
 
 def cpu_seconds(pid: int) -> float:
@@ -62,7 +67,10 @@ def cpu_seconds(pid: int) -> float:
 
 
 def measure(service: Service, workload: Workload, load: Load, seconds: float) -> Figures:
-    """Returns the figures of one run. Raises `BadReply` if a request failed or a waiting write got too few acks."""
+    """Returns the figures of one run. Raises `BadReply` if a request failed or a waiting write got too few acks.
+
+    A workload that tolerates errors needs only one successful request. The CPU time of its errors counts.
+    """
     ports = service.ports[workload.protocol]
     if workload.deletable_keys:
         service.preload(workload.protocol, again=True)
@@ -75,9 +83,11 @@ def measure(service: Service, workload: Workload, load: Load, seconds: float) ->
     if workload.is_write:
         service.wait_until_replicated()
     cpu = [cpu_seconds(pid) - before for pid, before in zip(service.pids, cpu_before, strict=True)]
-    if unacked := service.unacked_writes() - unacked_before:
+    if not workload.tolerates_errors and (unacked := service.unacked_writes() - unacked_before):
         raise BadReply(f"{unacked:.0f} writes got too few acks in time")
     operations = len(run.latencies)
+    if not operations:
+        raise BadReply(f"all {run.errors} requests failed")
     return Figures(
         per_second=operations / run.seconds,
         median_ms=median(run.latencies) * 1e3,
@@ -85,6 +95,8 @@ def measure(service: Service, workload: Workload, load: Load, seconds: float) ->
         cpu_micros=sum(cpu) / operations * 1e6,
         first_cpu_micros=cpu[0] / operations * 1e6,
         operations=operations,
+        errors=run.errors,
+        operations_by_port=tuple(run.successes_by_port[port] for port in ports),
     )
 
 
@@ -107,8 +119,9 @@ def warm_up(service: Service, workload: Workload, load: Load, seconds: float) ->
 
 
 def medians(runs: Sequence[Figures]) -> Figures:
-    """Returns the median of each figure over the runs."""
-    return Figures(*(median(column) for column in zip(*runs, strict=True)))
+    """Returns the median of each figure over the runs, but the sums of `errors` and `operations_by_port`."""
+    *columns, errors, operations_by_port = zip(*runs, strict=True)
+    return Figures(*map(median, columns), sum(errors), tuple(map(sum, zip(*operations_by_port, strict=True))))
 
 
 def measure_interleaved(

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from bench.load import BadReply, Workload
 from tests.support.resp import encode
+from tests.support.slow_pod import rate_limit_request
 
 KEY_COUNT = 10_000
 VALUE_BYTES = 300
@@ -19,6 +20,8 @@ TTL_SECONDS = 3600
 """Longer than any benchmark, so that no read misses and no expiry adds CPU time."""
 BATCH = 100
 """Number of keys in a pipeline or in a read of several keys."""
+INCREMENTS_PER_KEY = 10
+"""Number of increments after which a workload of many counters replaces a key by a new one."""
 
 _random = random.Random(1)
 ITEMS = [
@@ -150,6 +153,45 @@ def redis_incr() -> Workload:
     """Returns `INCR` of `BATCH` different counters, one in each request."""
     requests = [encode("INCR", f"counter:{number}") for number in range(BATCH)]
     return Workload("redis", itertools.cycle(requests), integer_reply, is_write=True)
+
+
+def _counter_keys() -> Iterator[bytes]:
+    """Yields keys without end, from `BATCH` counters in turn, so that concurrent requests have different keys.
+
+    One in `INCREMENTS_PER_KEY` keys is new. A fixed set of keys would give the faster of two versions a smaller share
+    of new keys.
+    """
+    series = next(_serial_numbers)
+    for turn in itertools.count():
+        for slot in range(BATCH):
+            yield b"count:%d:%d:%d" % (series, slot, (turn + slot) // INCREMENTS_PER_KEY)
+
+
+def redis_incr_many_keys() -> Workload:
+    """Returns `INCR` of many counters, some of them new."""
+    return Workload("redis", (encode("INCR", key) for key in _counter_keys()), integer_reply, is_write=True)
+
+
+def redis_rate_limit() -> Workload:
+    """Returns `EVAL` of a rate limiter on many keys: `INCR`, and `PEXPIRE` if the key is new."""
+    return Workload("redis", map(rate_limit_request, _counter_keys()), integer_reply, is_write=True)
+
+
+def integer_or_error_reply(reply: bytes) -> bool:
+    """The check for a Redis reply that is any integer or any error."""
+    return reply.endswith(b"\r\n") if reply.startswith(b"-") else integer_reply(reply)
+
+
+def redis_hot_key() -> Workload:
+    """Returns `HINCRBY` of the field `count` of the hash `hot`. Tolerates errors, which contention can cause."""
+    requests = itertools.repeat(encode("HINCRBY", "hot", "count", 1))
+    return Workload("redis", requests, integer_or_error_reply, is_write=True, tolerates_errors=True)
+
+
+def redis_del() -> Workload:
+    """Returns `DEL` of preloaded keys, which are written again before each run. Deleting nothing is a failure."""
+    requests = itertools.cycle([encode("DEL", key) for key, _ in ITEMS])
+    return Workload("redis", requests, fixed_reply(b":1\r\n"), is_write=True, deletable_keys=KEY_COUNT)
 
 
 def _set_nx_requests() -> Iterator[bytes]:

@@ -15,7 +15,13 @@ TINY = ("--runs=1", "--seconds=0.02")
 TINY_RUNS = {
     "headline": [*TINY, "--clients=1"],
     "atomic": TINY,
-    "compare": [str(ROOT), *TINY, "--only=GET, 3 nodes, 1 client", "--only=SETEX no wait, 8 nodes, 80/s"],
+    "compare": [
+        str(ROOT),
+        *TINY,
+        "--only=GET, 3 nodes, 1 client",
+        "--only=SETEX no wait, 8 nodes, 80/s",
+        "--only=hot key",
+    ],
     "plain-writes": [str(ROOT), "--nodes=2", "--rates=80", *TINY],
     "scale": ["--nodes=2", *TINY],
     "cpu": ["--nodes=2", "--rates", "0", "10", *TINY],
@@ -106,7 +112,7 @@ def test_subcommand_runs_at_a_tiny_size(tried_subcommand, tmp_path):
     assert bench(tried_subcommand, *options) or [*tmp_path.iterdir()]
 
 
-def test_atomic_commands_are_compared_with_a_waiting_write():
+def test_atomic_commands_are_compared_with_set_nx():
     headings, rows = table(bench("atomic", "--only=uncontended", *TINY))
-    assert [row[0] for row in rows[:3]] == ["`SETEX`, waits for all pods", "`SET NX EX`", "`HSET`"]
-    assert rows[0][headings.index("CPU ratio")] == "1.00"
+    assert [row[0] for row in rows[:5]] == ["`SETEX`, waits for all pods", "`SET NX EX`", "`HSET`", "`INCR`", "`DEL`"]
+    assert rows[1][headings.index("CPU ratio to `SET NX`")] == "1.00"
