@@ -30,7 +30,9 @@ from gossip.sync.wire import codec
 from gossip.sync.wire.messages import NO_RELAY, Message
 
 ACK_SECONDS = 1.0
-"""Seconds that a peer has to ack a small group of writes. After that, the peer counts as suspect."""
+"""Seconds that a peer has to ack a small group of writes. After that, the peer counts as suspect, and atomic commands
+skip it. No request to a healthy peer may time out sooner, because the peer notices only pauses of nearly this length
+(`gossip.sync.pauses`)."""
 
 GATHER_SECONDS = 0.01
 """Maximum seconds that writes queue behind an earlier group of writes whose acks are slow, as from a distant peer."""

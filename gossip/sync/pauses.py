@@ -17,18 +17,19 @@ import time
 from collections.abc import Callable
 
 from gossip.clock import MICROS, wall_micros
+from gossip.sync.group_commit import ACK_SECONDS
 
-HEARTBEAT_SECONDS = 0.5
+HEARTBEAT_SECONDS = 0.5 * ACK_SECONDS
 """Seconds between the heartbeats that the pause detector's own thread records, so that an idle process doesn't look
 paused."""
 
-_RECORD_SECONDS = 0.1
+_RECORD_SECONDS = 0.1 * ACK_SECONDS
 """Minimum seconds between two heartbeats: the clock readings that `PauseDetector.check` stores, and whose gaps show
 that the process was frozen. A call within this interval returns without taking the lock."""
 
-MIN_PAUSE_SECONDS = 1.25
-"""A longer gap between two heartbeats counts as a process pause. By then, peers may have stopped waiting for this
-node's acks, so it may have missed writes (see `gossip.sync.membership`)."""
+MIN_PAUSE_SECONDS = 0.8 * ACK_SECONDS
+"""A longer gap between two heartbeats counts as a process pause. Peers answer their clients without this node once its
+ack is `ACK_SECONDS` late. After a shorter pause, the node has the rest of that time to ack."""
 
 log = logging.getLogger("gossipcar.gossip")
 

@@ -3,7 +3,7 @@
 import threading
 
 from gossip.clock import MICROS
-from gossip.sync.pauses import PauseDetector
+from gossip.sync.pauses import HEARTBEAT_SECONDS, PauseDetector
 from tests.support.fakes import FakeMonotonicClock, FakeWallClock
 from tests.support.nodes import wait_until
 
@@ -30,8 +30,22 @@ def test_pause_is_reported_once() -> None:
 
 def test_slow_event_loop_without_the_heartbeat_thread_is_no_pause() -> None:
     process = Process()
-    for seconds in (0.125, 1, 1.25, 0.125) * 10:
+    for seconds in (0.125, 0.5, 0.75, 0.125) * 10:
         process.check_after(seconds)
+    assert process.pauses == []
+
+
+def test_pause_is_reported_before_peers_stop_waiting_for_acks() -> None:
+    process = Process()
+    process.check_after(0.875)
+    assert process.pauses == [0.875]
+
+
+def test_idle_node_that_a_cpu_limit_throttles_is_not_paused() -> None:
+    process = Process()
+    for _ in range(10):
+        process.check_after(0.09)  # a request, too soon after a heartbeat to be recorded
+        process.check_after(HEARTBEAT_SECONDS + 0.1)
     assert process.pauses == []
 
 
