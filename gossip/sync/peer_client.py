@@ -27,8 +27,8 @@ from gossip.sync.wire.messages import (
 )
 from gossip.sync.wire.transport import Transport
 
-PUSH_TIMEOUT = 0.3
-"""Seconds that a peer has to ack a small push, or to answer a ping."""
+PING_TIMEOUT = 0.3
+"""Seconds that a peer has to answer a ping, unless the caller allows more."""
 
 PING_THREADS = 16
 """Number of threads that ping peers concurrently, so that slow or dead peers don't delay the other pings."""
@@ -144,7 +144,7 @@ class PeerClient:
         else:
             self.peers.succeeded(address, peer.node_id)
 
-    def ping(self, address: Address, ping_message: Message, timeout: float = PUSH_TIMEOUT) -> bool:
+    def ping(self, address: Address, ping_message: Message, timeout: float = PING_TIMEOUT) -> bool:
         """Pings a peer with a message that carries only this node's metadata. Returns whether the peer answered."""
         try:
             self.send(address, ping_message, timeout, fail_fast=True)
@@ -154,7 +154,7 @@ class PeerClient:
         return True
 
     def ping_all(
-        self, addresses: Collection[Address], ping_message: Message, deadline: float, timeout: float = PUSH_TIMEOUT
+        self, addresses: Collection[Address], ping_message: Message, deadline: float, timeout: float = PING_TIMEOUT
     ) -> list[Address]:
         """Pings several peers concurrently, and returns the addresses that answered.
 

@@ -28,10 +28,10 @@ from gossip.store.entry import entry_size
 from gossip.store.outbox import BATCH_KEYS, BULK_KEYS
 from gossip.store.store import Store
 from gossip.sync.broadcast import Broadcaster, Delivery
-from gossip.sync.group_commit import GroupCommit
+from gossip.sync.group_commit import ACK_SECONDS, GroupCommit
 from gossip.sync.links import ACK_DELAY_SECONDS, MAX_LINKS, Links
+from gossip.sync.member import Member
 from gossip.sync.membership import Membership
-from gossip.sync.peer_client import PUSH_TIMEOUT
 from gossip.sync.wire.codec import ENTRY_BYTES
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NO_RELAY, SMALL_MESSAGE_BYTES, Message
 
@@ -48,6 +48,10 @@ occupies one of a fixed number of internal map keys for a while, so more frequen
 
 ALONE_PAUSE = 0.1
 """Seconds between two checks for writes to push while there are no peers. Each takes the GIL from the event loop."""
+
+FAILING_PEER_SECONDS = 0.3
+"""Seconds that a peer whose latest request has failed gets to ack a small push. A peer that hangs then doesn't hold up
+the pushes to other peers again after each backoff."""
 
 RETRY_PAUSE = 0.5
 """Seconds before writes that no peer has acked are pushed again. This is done only if some peer is suspect: it accepts
@@ -89,6 +93,11 @@ class _Broadcast:
     is_acked: bool = False
     """Whether any peer has acked any message of this broadcast."""
     ended_at: MonotonicSeconds = math.inf
+
+
+def push_timeout(peer: Member) -> float:
+    """Returns the seconds that a peer has to ack a small push."""
+    return FAILING_PEER_SECONDS if peer.failures else ACK_SECONDS
 
 
 def _has_capacity(in_flight: set[_Broadcast]) -> bool:
@@ -328,7 +337,8 @@ class Pusher:
         self._defers_acks_until = 0.0 if is_urgent else self._now() + ACK_DELAY_SECONDS
         for delivery in broadcast.deliveries:
             on_ack = partial(self._on_ack, broadcast, delivery)
-            self._links.send(delivery.address, [delivery.message], PUSH_TIMEOUT, on_ack, is_urgent)
+            timeout = push_timeout(self._peers[delivery.address])
+            self._links.send(delivery.address, [delivery.message], timeout, on_ack, is_urgent)
 
     def _needs_acks_at_once(self, broadcast: _Broadcast) -> bool:
         """Returns whether further pushes may depend on the acks of a broadcast's current deliveries.

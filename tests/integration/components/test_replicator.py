@@ -321,7 +321,7 @@ def test_acks_of_plain_writes_are_counted_although_no_further_write_follows():
 def node_with_a_deferred_ack(monkeypatch):
     """Yields a node that would not read its peer's ack for an hour, and the peer's store."""
     monkeypatch.setattr(links, "ACK_DELAY_SECONDS", 3600)
-    monkeypatch.setattr("gossip.sync.pusher.PUSH_TIMEOUT", 3600)
+    monkeypatch.setattr("gossip.sync.pusher.ACK_SECONDS", 3600)
     monkeypatch.setattr("gossip.sync.group_commit.ACK_SECONDS", 3600)
     with peer_ports(1) as (addresses, [store]), Writer(addresses) as node:
         assert node.push_once() == (1, True)
@@ -355,7 +355,7 @@ def test_stopping_node_reads_its_deferred_acks(monkeypatch):
 
 def test_push_does_not_time_out_while_its_ack_is_unread(monkeypatch):
     monkeypatch.setattr(links, "ACK_DELAY_SECONDS", 3600)
-    monkeypatch.setattr("gossip.sync.pusher.PUSH_TIMEOUT", 2)
+    monkeypatch.setattr("gossip.sync.pusher.ACK_SECONDS", 2)
     with peer_ports(1) as (addresses, _), Writer(addresses) as node:
         assert node.push_once() == (1, True)
         node.store.put(b"a", b"1")

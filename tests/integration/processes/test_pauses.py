@@ -3,12 +3,14 @@
 import signal
 import socket
 import time
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 
 import requests
 
 from tests.support.cluster import cluster
 from tests.support.nodes import RunningNode, wait_until
+from tests.support.resp import Client, connected
 
 FLAGS = ["--redis-port=0", "--memcached-port=0"]
 HTTP_GET = b"GET /map/session HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -23,6 +25,45 @@ def connect(stack: ExitStack, port: int) -> socket.socket:
 def put_for_all(node: RunningNode, key: str, value: bytes, timeout: float = 1) -> tuple[int, str]:
     response = requests.put(f"{node.url}/map/{key}?wait=all&timeout={timeout}", value, timeout=30)
     return response.status_code, response.headers["Gossip-Confirmed"]
+
+
+@contextmanager
+def writer_and_paused_node() -> Iterator[tuple[RunningNode, Client, RunningNode, Client]]:
+    """Yields two nodes of three, each with a Redis client. The second has just been paused, and has `count` at 1.
+
+    Gossip rounds are so rare that they repair nothing.
+    """
+    with (
+        cluster([[*FLAGS, "--gossip-interval=60"]] * 3, in_sync=False, fast_gossip=False) as nodes,
+        connected(nodes[0].redis_port) as at_writer,
+        connected(nodes[2].redis_port) as at_paused,
+    ):
+        for node in nodes:
+            wait_until(lambda node=node: requests.get(f"{node.health_url}/readyz", timeout=10).ok, what="readiness")
+        wait_until(lambda: put_for_all(nodes[0], "count", b"1")[1] == "2", what="acks of both peers")
+        assert at_paused.ask("GET", "count") == b"1"
+        nodes[2].process.send_signal(signal.SIGSTOP)
+        yield nodes[0], at_writer, nodes[2], at_paused
+
+
+def test_node_that_atomic_commands_have_just_begun_to_skip_catches_up() -> None:
+    with writer_and_paused_node() as (_, at_writer, paused, at_paused):
+        assert at_writer.ask("GETSET", "count", 10) == b"1"  # waits a second for the paused node
+        assert at_writer.ask("GETSET", "count", 20) == b"10"
+        at_paused.send([("GET", "count"), ("INCR", "count")])
+        paused.process.send_signal(signal.SIGCONT)
+        assert [at_paused.read(), at_paused.read()] == [b"20", 21]
+        assert at_writer.ask("GETSET", "count", 30) == b"21"
+        assert at_paused.ask("GET", "count") == b"30"
+
+
+def test_pause_that_is_too_short_to_notice_makes_no_atomic_command_skip_the_node() -> None:
+    with writer_and_paused_node() as (writer, at_writer, paused, at_paused):
+        assert writer.put("other", b"") == 201  # doesn't wait, so it is pushed in the background
+        time.sleep(0.5)  # the pause itself
+        paused.process.send_signal(signal.SIGCONT)
+        assert at_writer.ask("GETSET", "count", 10) == b"1"
+        assert at_paused.ask("GET", "count") == b"10"
 
 
 def test_reads_that_queued_up_during_a_pause_see_the_writes_that_it_missed() -> None:

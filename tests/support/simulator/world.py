@@ -26,7 +26,8 @@ from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.broadcast import Broadcaster, Delivery
 from gossip.sync.gossiper import JITTER, Gossiper
 from gossip.sync.membership import Membership
-from gossip.sync.peer_client import PUSH_TIMEOUT, PeerClient
+from gossip.sync.peer_client import PING_TIMEOUT, PeerClient
+from gossip.sync.pusher import push_timeout
 from gossip.sync.receiver import Receiver
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, PeerFault, SyncResult
@@ -79,7 +80,7 @@ class Client(PeerClient):
     """A client that greets one peer after the other, because a world has only one thread."""
 
     def ping_all(
-        self, addresses: Collection[Address], greeting: Message, deadline: float, timeout: float = PUSH_TIMEOUT
+        self, addresses: Collection[Address], greeting: Message, deadline: float, timeout: float = PING_TIMEOUT
     ) -> list[Address]:
         return [address for address in addresses if self.ping(address, greeting, timeout)]
 
@@ -253,7 +254,7 @@ class Pusher:
                 if not self._unanswered:
                     self._send_next()
 
-        world.schedule(PUSH_TIMEOUT, on_timeout)
+        world.schedule(push_timeout(node.peers[delivery.address]), on_timeout)
         world.post(node, peer, request, on_request)
 
 
