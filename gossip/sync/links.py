@@ -343,14 +343,15 @@ class Links:
         """Opens the socket to a peer, on a thread of its own. `first_push` is the oldest queued push, if any.
 
         With `after_timeout`, an ack has timed out, and the socket is only a probe: it shows whether the peer hangs
-        or its host is unreachable.
+        or its host is unreachable. A peer that has joined since the wait for the ack began is back from a pause, and
+        relies on getting all writes again. So it stays healthy, and the socket becomes the link's.
         """
         address, connected = link.address, None
         try:
             if first_push:
                 self._client.verify(address, first_push.message.sender, _CONNECT_SECONDS)
             probe_or_link = self._transport.dialer.connect(address, _CONNECT_SECONDS, fail_fast=True)
-            if after_timeout:
+            if after_timeout and self._client.peers[address].joined_at <= link.waiting_since:
                 probe_or_link.close()
                 raise response_fault(address, TimeoutError("timed out"))
             connected = probe_or_link

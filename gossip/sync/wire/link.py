@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from gossip.address import Address
+from gossip.clock import MonotonicSeconds
 from gossip.security.signing import Challenge, NonceSequence
 from gossip.sync.wire import codec
 from gossip.sync.wire.http_heads import body_length, parse_head
@@ -85,6 +86,8 @@ class Link:
         """The rest of a request that the socket has not taken yet."""
         self.ack_deadline = math.inf
         """When the oldest unacked push times out, in seconds on the monotonic clock."""
+        self.waiting_since: MonotonicSeconds = -math.inf
+        """When the latest wait for an ack began."""
         self._send_interval = 0.0
         """Minimum seconds between two pushes, for peers that limit their rate."""
         self.next_send = 0.0
@@ -172,7 +175,7 @@ class Link:
     def _start_ack_timer(self, now: float) -> None:
         oldest = self.unacked[0]
         seconds = oldest.timeout + SECONDS_PER_ENTRY * len(oldest.message.entries) + self._network_seconds
-        self.ack_deadline = now + seconds
+        self.waiting_since, self.ack_deadline = now, now + seconds
 
     def _encode_next(self, now: float) -> None:
         push = self._take_next()

@@ -186,6 +186,22 @@ def test_missing_ack_makes_a_peer_suspect_or_unreachable(state, monkeypatch):
         wait_until(lambda: node.peers[peer.address].state is state)
 
 
+def test_timeout_from_before_a_peer_joined_again_does_not_make_it_suspect():
+    def join_instead_of_the_second_ack(connection):
+        receive_request(connection)
+        connection.sendall(ACK_RESPONSE)
+        if peer.connections == 1:
+            receive_request(connection)
+            node.peers.heard(codec.decode(ACK).sender._replace(joining=True), peer.address.host)
+            connection.recv(1)  # until the node closes the link
+        else:
+            peer.over.wait()
+
+    with TinyServer(join_instead_of_the_second_ack) as peer, Writer([peer.address]) as node:
+        assert [node.write(), node.write()] == [(1, True)] * 2
+        assert node.faults.counts == {}
+
+
 def test_queue_of_a_peer_that_reads_nothing_is_bounded(monkeypatch):
     monkeypatch.setattr("gossip.sync.group_commit.ACK_SECONDS", 60)
     monkeypatch.setattr("gossip.sync.group_commit.RETRY_SECONDS", 60)  # a retry would be dropped and counted, too
