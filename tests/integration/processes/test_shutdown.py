@@ -148,6 +148,41 @@ def test_stopping_node_serves_reads_and_refuses_writes(busy_node: RunningNode, p
     assert paused_peer.get("a") == b"a=1\n"
 
 
+NODE_WITH_SLOW_DNS = """
+import sys, time
+
+sys.path.insert(0, {root!r})
+from gossip.__main__ import main
+from gossip.sync.discovery import Discovery
+
+def refresh_now(self, timeout):
+    print("looking for peers", file=sys.stderr, flush=True)
+    time.sleep(3600)
+
+Discovery.refresh_now = refresh_now
+sys.exit(main())
+"""
+
+
+def test_stopping_node_gets_confirmed_writes_while_it_waits_for_dns(tmp_path: Path) -> None:
+    (tmp_path / "gossipcar.py").write_text(NODE_WITH_SLOW_DNS.format(root=str(ROOT)))
+    ports = free_ports(2)
+    with (
+        RunningNode(peers_flag(ports), "--gossip-interval=3600", peer_port=ports[0]) as peer,
+        RunningNode(
+            f"--peers=localhost:{ports[0]}", "--gossip-interval=3600", peer_port=ports[1], root=tmp_path
+        ) as node,
+    ):
+        url = f"{peer.url}/map/session?wait=all&timeout=20"
+        wait_until(lambda: requests.get(f"{node.peer_url}/readyz", timeout=5).status_code == 200)
+        assert requests.put(url, b"ann", timeout=30).headers["Gossip-Confirmed"] == "1"
+        node.process.terminate()
+        wait_until(lambda: "looking for peers" in node.log)
+        assert requests.put(url, b"bob", timeout=30).ok
+        assert requests.delete(url, timeout=30).ok
+        assert node.get("session") is None
+
+
 LIMITED_NODE = """
 import os, sys, threading
 
