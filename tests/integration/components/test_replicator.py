@@ -1,17 +1,19 @@
 """The replicator with its links, on real sockets to the peer ports of nodes in this process, or to scripted peers."""
 
+import math
 import random
 import socket
 import threading
 import time
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 
 import pytest
 
 from gossip.address import Address
 from gossip.atomic.coordinator import Ask
 from gossip.atomic.messages import Request, Step
-from gossip.atomic.runner import messages_for, reply_from
+from gossip.atomic.round_trip import RoundTrip
 from gossip.frontends.peer.port import PEER_ROUTES
 from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
@@ -49,14 +51,21 @@ class Writer:
         self.peers = Membership(lambda: addresses, (), random.Random(1))
         transport = Transport(2**22, self.metrics, signer)
         client = PeerClient(self.peers, transport, self.faults, self.metrics)
+        self.steps = []
+        """Functions to call on the replicator thread."""
         bridge = Broker(self.store).bridge
         self.replicator = Replicator(
             self.store, bridge, make_anti_entropy(self.store), client, Links(transport, client), fanout=8
         )
 
     def __enter__(self):
-        self.replicator.start()
+        self.replicator.start(self._step)
         return self
+
+    def _step(self, _):
+        while self.steps:
+            self.steps.pop()()
+        return math.inf
 
     def __exit__(self, *_):
         self.replicator.stop()
@@ -215,12 +224,13 @@ def test_queue_of_a_peer_that_reads_nothing_is_bounded(monkeypatch):
 def test_request_of_an_atomic_command_is_not_dropped_behind_a_full_queue(monkeypatch):
     """Its coordinator would take the peer for failed, and go on without it."""
     monkeypatch.setattr(links, "MAX_QUEUED_BYTES", 0)
-    acks = []
     with peer_ports(1) as ([peer], _), Writer([peer]) as node:
         ask = Ask(Request(Step.RESERVE, 1, ballot=1, keys=[b"k"], checksums=[0]), [], [peer], [], deadline=0)
-        node.replicator.send(messages_for(ask, make_anti_entropy(node.store)), {peer: acks.append})
-        wait_until(lambda: acks)
-    assert reply_from(ask, acks).vote.is_yes
+        round_trip = RoundTrip(ask, make_anti_entropy(node.store))
+        node.steps.append(partial(round_trip.start, node.replicator.send))
+        node.replicator.wake()
+        wait_until(round_trip.replies)
+    assert round_trip.replies()[peer].vote.is_yes
 
 
 def test_pushes_for_a_slow_peer_are_coalesced_instead_of_dropped(monkeypatch):

@@ -54,6 +54,7 @@ def overwrite(draft):
 def test_ttl_change_or_increment_between_vote_and_commit_is_not_lost(commands, query, expected):
     pair = Pair()
     pair.peer.store.put(b"k", b"5")
+    pair.coordinator.wall.now += 1000  # so that the first reservation's ballot is above the value
     with serving(api=pair.peer) as redis, redis.client() as client:
         thread = threading.Thread(target=client.pipeline, args=([command.split() for command in commands],))
 

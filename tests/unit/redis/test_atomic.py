@@ -4,6 +4,7 @@ import pytest
 
 from gossip.atomic.messages import Step
 from gossip.keyspace import executor
+from gossip.store.attributes import NO_EVICT
 from tests.support.resp import encode
 from tests.unit.keyspace.cluster import Cluster
 from tests.unit.logged import logged
@@ -108,12 +109,12 @@ def test_too_many_keys_are_refused_for_an_atomic_command_but_not_for_a_delete() 
 
 def test_transaction_that_runs_again_publishes_and_selects_once() -> None:
     cluster = Cluster(3)
-    cluster.write(b"source", b"v")
+    cluster.write(b"old", b"v", NO_EVICT)
     with serving(api=cluster.first) as redis, redis.client() as client, redis.client() as subscriber:
         subscriber.ask("SUBSCRIBE", "c")
-        copy = ("COPY", "source", "copy", "DB", 2)  # uses a key that it doesn't name, which causes a second run
-        queued = [copy, ("HINCRBY", "h", "n", 1), ("PUBLISH", "c", "once"), ("SELECT", 1), ("HINCRBY", "h", "n", 5)]
+        flush = ("FLUSHDB",)  # uses a key that it doesn't name, which causes a second run
+        queued = [flush, ("HINCRBY", "h", "n", 1), ("PUBLISH", "c", "once"), ("SELECT", 1), ("HINCRBY", "h", "n", 5)]
         replies = client.pipeline([("MULTI",), *queued, ("EXEC",), ("HGET", "h", "n")])
-        assert (replies[-2:], redis.metrics.atomic_groups.total) == ([[1, 1, 1, "+OK", 5], b"5"], 2)
+        assert (replies[-2:], redis.metrics.atomic_groups.total) == ([["+OK", 1, 1, "+OK", 5], b"5"], 2)
         client.ask("PUBLISH", "c", "end")
         assert [subscriber.read()[2], subscriber.read()[2]] == [b"once", b"end"]

@@ -102,7 +102,9 @@ def test_command_that_cannot_be_queued_aborts_the_transaction(command: tuple[obj
 def test_missed_majority_fails_the_writes_of_a_pipeline_but_not_its_reads() -> None:
     with serving(wait="majority") as redis:
         redis.api.services.peers.is_alone = lambda: False
-        replies = redis.talk(encode("SET", "a", "1"), encode("GET", "a"), transaction(("INCR", "a")), encode("PING"))
+        replies = redis.talk(
+            encode("SET", "a", "1"), encode("GET", "a"), transaction(("SET", "a", "2")), encode("PING")
+        )
         assert [line.split(b" ")[0] for line in replies.splitlines()] == [
             b"-NOREPLICAS", b"$1", b"1", b"+OK", b"+QUEUED", b"-NOREPLICAS", b"+PONG",
         ]  # fmt: skip
@@ -137,7 +139,7 @@ def test_rename_in_a_nearly_full_map_needs_no_room_for_a_second_copy() -> None:
 
 
 def test_conditional_transaction_that_finds_too_many_keys_is_decided_locally(monkeypatch) -> None:
-    monkeypatch.setattr("gossip.keyspace.atomic.MAX_KEYS", 10)
+    monkeypatch.setattr("gossip.atomic.messages.MAX_KEYS", 10)
     with serving(wait="all") as redis, redis.client() as client:
         client.ask("MSET", *[arg for number in range(20) for arg in (number, "value")])
         assert redis.talk(transaction(("FLUSHDB",), ("SET", "a", "1", "NX"))).endswith(b"*2\r\n+OK\r\n+OK\r\n")
