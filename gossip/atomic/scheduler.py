@@ -2,7 +2,8 @@
 
 The replicator's thread calls `step`, so a job needs no thread while it waits for its keys or for the peers. Invariants:
 
-- Batching: while one group talks to the peers, the next jobs queue up, and then form one group.
+- Batching: while one group talks to the peers, the next jobs queue up, and then form one group. Under load, that group
+  also waits briefly for the next commands of the clients that were just answered.
 - Non-blocking: a step of a coordinator that may block or take long runs on a thread of its own.
 - At most once: a job is queued again only if its group has stored nothing of it.
 - Always an outcome: each submitted job ends with a result or an error.
@@ -28,7 +29,7 @@ from gossip.atomic.coordinator import (
     Steps,
 )
 from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority
-from gossip.atomic.group import MAX_SHARED_REFUSALS, Group
+from gossip.atomic.group import MAX_JOBS, MAX_SHARED_REFUSALS, Group
 from gossip.atomic.job import Job
 from gossip.atomic.job_queue import JobQueue
 from gossip.atomic.round_trip import RoundTrip, Send
@@ -41,6 +42,10 @@ from gossip.sync.group_commit import GATHER_SECONDS
 MIN_ATTEMPT_SECONDS = 0.5
 """Seconds that a group has at least to reserve its keys, even if a job's patience ends earlier. Otherwise, under
 overload, the oldest job would end each attempt, and none would succeed."""
+
+COMMIT_DELAY_SECONDS, COMMIT_SIBLINGS = 0.001, 3
+"""If a group ends while at least so many jobs are in it or wait, the next group waits up to this long until as many
+are queued. Otherwise busy clients would split into two groups that take turns, at twice the cost in messages."""
 
 _Progress = RoundTrip | Sleep | BeforeRun | Commit | Exception
 """The next action of a coordinator, or the way in which it has ended."""
@@ -90,7 +95,9 @@ class Scheduler:
         self._done: list[Job] = []
         """The jobs that the current step has finished. Their clients are woken together at its end."""
         self._latest: _Running | None = None
-        """The running group behind which new jobs gather, until `_gather_until`."""
+        """The running group behind which new jobs gather."""
+        self._expected_jobs = 0
+        """Number of jobs to gather after that group has ended."""
         self._gather_until: MonotonicSeconds = 0.0
         self._has_changed = False
         """Whether jobs wait, and some have arrived or a group has ended since groups were last formed."""
@@ -100,7 +107,7 @@ class Scheduler:
     def submit(self, jobs: Iterable[Job]) -> None:
         """Queues jobs, and returns at once."""
         self._submitted.extend(jobs)
-        if self._latest is None or not self._has_changed:
+        if not (self._has_changed and self._wants_more_jobs):
             self._environment.wake()
 
     def on_answered(self, job: Job) -> None:
@@ -113,6 +120,10 @@ class Scheduler:
         """Notes that a reservation of these keys has ended at this node."""
         if self._queue.awaits(keys):
             self._wake_urgently()
+
+    @property
+    def _wants_more_jobs(self) -> bool:
+        return self._latest is not None or len(self._submitted) + len(self._queue.jobs) < self._expected_jobs
 
     def _wake_urgently(self) -> None:
         self._is_urgent = True
@@ -133,7 +144,7 @@ class Scheduler:
         self._wake_clients()
         due_at = min([queue.due_at, *[running.resume_at for running in self._running]])
         if self._submitted or self._has_changed:
-            return min(due_at, self._gather_until if self._latest else now)
+            return min(due_at, self._gather_until if self._wants_more_jobs else now)
         return due_at
 
     # Starting
@@ -143,10 +154,11 @@ class Scheduler:
         while self._submitted:
             queue.jobs.append(self._submitted.popleft())
             self._has_changed = True
-        is_gathering = self._latest is not None and now < self._gather_until
+        is_gathering = now < self._gather_until and self._wants_more_jobs
         if not (self._is_urgent or now >= queue.due_at or (self._has_changed and not is_gathering)):
             return
         self._has_changed = self._is_urgent = False
+        self._expected_jobs = 0
         for group in queue.take_groups(now):
             self._start(group, now)
 
@@ -217,6 +229,9 @@ class Scheduler:
         del self._running[running]
         if running is self._latest:
             self._latest = None
+            siblings = len(group.jobs) + len(self._queue.jobs) + len(self._submitted)
+            self._expected_jobs = min(siblings, MAX_JOBS) if siblings >= COMMIT_SIBLINGS else 0
+            self._gather_until = self._node.now() + COMMIT_DELAY_SECONDS
         self._queue.end_group(group, unfinished=[job for job in group.jobs if not job.is_done])
         self._has_changed = bool(self._queue.jobs)
         # On a contended key, this node's place in the line has changed.
