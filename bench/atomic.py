@@ -34,7 +34,6 @@ from bench.common import (
 )
 from bench.load import BadReply, Workload
 from bench.measurement import WARM_UP_SECONDS, Figures, Load, measure_interleaved
-from tests.support.nodes import RunningNode
 from tests.support.open_loop import Reply, run_open_loop
 from tests.support.resp import connected, encode
 from tests.support.slow_pod import rate_limit_request, run_beside_slow_pod
@@ -176,21 +175,9 @@ def measure_slow_pod(runs: int, seconds: float) -> None:
         print_cells(label, *latency_cells(healthy[label]), errors, f"{len(replies):,}", f"{ratio:.2f}", target)
 
 
-def starts_with(flag: str) -> bool:
-    """Returns whether a node starts with this flag. If not, prints a note."""
-    try:
-        RunningNode(flag).kill()
-    except AssertionError:
-        print(f"The nodes don't start with `{flag}`, so the table has no rows for it.")
-        return False
-    return True
-
-
 def measure_counters(runs: int, seconds: float) -> None:
     """Prints the latencies of `INCR` on one key from all nodes, with atomic counters and with local counters."""
-    settings: dict[str, list[str]] = {"default": []}
-    if starts_with(LOCAL_COUNTERS_FLAG):
-        settings[f"`{LOCAL_COUNTERS_FLAG}`"] = [LOCAL_COUNTERS_FLAG]
+    settings: dict[str, list[str]] = {"default": [], f"`{LOCAL_COUNTERS_FLAG}`": [LOCAL_COUNTERS_FLAG]}
     print_table_head(["settings for `INCR` of one key"], ["nodes", "median, ms", "p99, ms", "errors", "of commands"])
     for size in (NODES, 8):
         with ExitStack() as stack:

@@ -60,6 +60,8 @@ NO_EVICT = _ATTRIBUTE.pack(_NO_EVICT, 0)
 REBASES = _ATTRIBUTE.pack(_REBASES, 0)
 """An attribute of a shard whose node keeps its increments when the counter's TTL changes. Nodes of releases up to 0.5
 discard their increments then."""
+_ONLY_MARKERS = NO_EVICT, NO_EVICT + REBASES, REBASES
+"""The usual attributes of a value or a shard without a TTL, which need no decoding."""
 
 
 # Expiry and content type
@@ -163,7 +165,7 @@ def _cache_content(attributes: bytes) -> bytes:
     """Returns a cache entry's client flags and optional last use; empty for other entries."""
     start = EXPIRY_BYTES if attributes.startswith(_EXPIRY_HEAD) else 0
     left = len(attributes) - start
-    if not left or attributes == NO_EVICT:
+    if not left or attributes in _ONLY_MARKERS:
         return b""
     if attributes.startswith(_CACHE_HEADS, start) and left == _ATTRIBUTE.size + attributes[start + _ATTRIBUTE.size - 1]:
         return attributes[start + _ATTRIBUTE.size :]

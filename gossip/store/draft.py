@@ -270,18 +270,23 @@ class Draft:
 
     def _replay(self, key: bytes, state: _Key) -> None:
         """Makes a key's increments and TTL changes, unless a write, a delete or its expiry has overtaken them."""
-        store, needs_value = self._store, state.had_value
+        store, needs_value, expires_at = self._store, state.had_value, 0
+
+        def has_not_expired(_: int) -> bool:
+            # The counter may expire between the store's check of the condition and its addition, which would then begin
+            # a new counter without a TTL. The store calls this after it has planned the addition.
+            return not 0 < expires_at <= store.clock.wall()
 
         def is_same_value(entry: Entry | None) -> bool:
+            nonlocal expires_at
+            expires_at = entry.expires_at if entry else 0
             is_overwritten = store.written_at(key) > max(state.written_at, self._stamp)
             return not is_overwritten and (entry is not None or not needs_value)
 
         with suppress(ConditionFailed, NotAnInteger, OutOfRange):
             for replay in state.replays:
                 if isinstance(replay, _Increment):
-                    # The counter may expire between the store's check of the condition and its addition, which would
-                    # begin a new counter without a TTL. `accepts` is called after the addition is planned.
-                    store.add(key, *replay, is_same_value, accepts=lambda _: is_same_value(store.get(key)))
+                    store.add(key, *replay, is_same_value, accepts=has_not_expired)
                 else:
                     store.change_attributes(key, replay, is_same_value)
                 needs_value = True

@@ -35,6 +35,7 @@ that node's shard, so the order must not matter. A plain value that is not an in
 import re
 import secrets
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 from typing import NamedTuple
 
 from gossip.bounded import BoundedDict
@@ -169,19 +170,18 @@ def decode_shard(key: bytes, entry: Entry) -> CounterShard | None:
     match = _SHARD_VALUE.fullmatch(entry.value or b"")
     if not match or int(match[2]) > entry.stamp:
         return None
-    attributes = entry.attributes
+    expiry, traits = _decode_shard_attributes(entry.attributes)
+    base = Base(int(match[2]), int(match[3], 16), key[1:2])
+    return CounterShard(int(match[1]), base, expiry, (entry.stamp, entry.origin), *traits)
+
+
+# Cached, because each increment decodes its shard at each node, and a shard's attributes rarely change.
+@lru_cache(maxsize=64)
+def _decode_shard_attributes(attributes: bytes) -> tuple[UnixMicros, tuple[bool, bool, bool, int, bool]]:
+    """Returns a shard's expiry, and the fields of `CounterShard` from `is_cached` on."""
     is_cached, revision = flags_of(attributes) is not None, revision_of(attributes)
-    return CounterShard(
-        amount=int(match[1]),
-        base=Base(stamp=int(match[2]), origin=int(match[3], 16), tag=key[1:2]),
-        expiry=expiry_of(attributes),
-        write=entry.write_id,
-        is_cached=is_cached,
-        no_evict=has_no_evict(attributes),
-        is_bound=is_cached or revision > 0 or has_revision(attributes),
-        revision=revision,
-        rebases=has_rebases(attributes),
-    )
+    is_bound = is_cached or revision > 0 or has_revision(attributes)
+    return expiry_of(attributes), (is_cached, has_no_evict(attributes), is_bound, revision, has_rebases(attributes))
 
 
 def superseded_shard(shard: Entry, plain: Entry) -> Entry:
