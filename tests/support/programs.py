@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from gossip.client.ports import free_ports
 from tests.support.nodes import wait_until
 
 
@@ -54,3 +55,12 @@ def server_process(command: list[str], port: int) -> Iterator[int]:
             yield process.pid
         finally:
             process.kill()
+
+
+@contextmanager
+def redis_server() -> Iterator[int]:
+    """Runs a Redis server without persistence, and yields its loopback port."""
+    (port,) = free_ports(1)
+    options = ["--bind", "127.0.0.1", "--port", str(port), "--save", "", "--appendonly", "no"]
+    with server_process([program("redis-server"), *options], port):
+        yield port

@@ -6,15 +6,13 @@ Redis server stands in for all three: a test that fails then expects something t
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from gossip.client.ports import free_ports
 from tests.support.cluster import cluster
 from tests.support.nodes import ROOT, RunningNode
-from tests.support.programs import program, server_process
+from tests.support.programs import redis_server
 from tests.support.resp import Servers
 
 TARGET = os.environ.get("REDIS_TEST_TARGET", str(ROOT))
@@ -48,7 +46,7 @@ def nodes(checkout: Path) -> Iterator[list[RunningNode]]:
 def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
     """The Redis ports of the three nodes, for tests that Redis passes too."""
     if TARGET == "redis":
-        with _redis_server() as port:
+        with redis_server() as port:
             yield Servers((port, port, port), is_redis=True)
     else:
         yield Servers(tuple(node.redis_port for node in request.getfixturevalue("nodes")), is_redis=False)
@@ -57,13 +55,5 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
 @pytest.fixture(scope="session")
 def reference() -> Iterator[Servers]:
     """One Redis server that all three pods share."""
-    with _redis_server() as port:
+    with redis_server() as port:
         yield Servers((port, port, port), is_redis=True)
-
-
-@contextmanager
-def _redis_server() -> Iterator[int]:
-    (port,) = free_ports(1)
-    options = ["--bind", "127.0.0.1", "--port", str(port), "--save", "", "--appendonly", "no"]
-    with server_process([program("redis-server"), *options], port):
-        yield port
