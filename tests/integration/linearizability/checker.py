@@ -6,6 +6,10 @@ gives the recorded replies. All keys are absent at the start.
 A *racing read* is a plain read that overlaps a write of one of its keys. A node answers it from the local replica, so
 two racing reads can disagree on the order of writes, and an MGET can see a part of a write. A read between a WATCH of
 its keys and a successful EXEC is never racing, because EXEC vouches for it.
+
+A racing read's value is *possible* if the key has it at some point in a linearization of the other operations: not
+before a change that was answered before the read, and not through a change that was sent after the read. Each key of
+an MGET counts by itself.
 """
 
 from collections.abc import Iterator
@@ -42,10 +46,7 @@ def check_strictly(history: History) -> Violation | None:
 
 
 def check(history: History) -> Violation | None:
-    """Returns None if the history is linearizable without its racing reads, and each racing read was possible.
-
-    A racing read was possible if, for each of its keys, the history is still linearizable with the read of that key.
-    """
+    """Returns None if the history is linearizable without its racing reads, and their values are possible."""
     if not check_strictly(history):
         return None
     racing = racing_reads(history)
@@ -54,7 +55,7 @@ def check(history: History) -> Violation | None:
         return violation
     for read in racing:
         for part in _by_key(read):
-            if violation := _search([*others, part], history, f"a racing read got an impossible value: {part}"):
+            if violation := _search(others, history, f"a racing read got an impossible value: {part}", part):
                 return violation
     return None
 
@@ -101,16 +102,21 @@ def _by_key(read: Operation) -> Iterator[Operation]:
         yield read._replace(command=("MGET", key), reply=(value,))
 
 
-def _search(operations: list[Operation], history: History, summary: str) -> Violation | None:
-    """Returns None if `operations` are linearizable. Sets of operations are bit masks of their indexes."""
+def _search(
+    operations: list[Operation], history: History, summary: str, read: Operation | None = None
+) -> Violation | None:
+    """Returns None if `operations` have a linearization, in which the value of the racing `read` is possible, if given.
+
+    Sets of operations are bit masks of their indexes.
+    """
     predecessors = [sum(1 << i for i, other in enumerate(operations) if other.precedes(own)) for own in operations]
     required = sum(1 << i for i, operation in enumerate(operations) if operation.outcome is Outcome.ANSWERED)
-    pending: list[tuple[int, State, list[Operation]]] = [(0, State(), [])]
-    seen: set[tuple[int, State]] = set()
+    pending: list[tuple[int, State, bool, list[Operation]]] = [(0, State(), not read or _fits(read, State()), [])]
+    seen: set[tuple[int, State, bool]] = set()
     longest = Violation(summary, history, [], [])
     while pending:
-        done, state, order = pending.pop()
-        if done & required == required:
+        done, state, was_possible, order = pending.pop()
+        if done & required == required and was_possible:
             return None
         stuck = []
         for index, operation in enumerate(operations):
@@ -119,9 +125,23 @@ def _search(operations: list[Operation], history: History, summary: str) -> Viol
             after, reply = apply(state, operation.client, operation.command)
             if operation.outcome is Outcome.ANSWERED and reply != operation.reply:
                 stuck.append((operation, reply))
-            elif (step := (done | 1 << index, after)) not in seen:
+                continue
+            is_possible = not read or _is_possible(read, was_possible, operation, state, after)
+            if (step := (done | 1 << index, after, is_possible)) not in seen:
                 seen.add(step)
                 pending.append((*step, [*order, operation]))
         if len(order) >= len(longest.order):
             longest = Violation(summary, history, order, stuck)
     return longest
+
+
+def _is_possible(read: Operation, was_possible: bool, operation: Operation, before: State, after: State) -> bool:
+    """Returns whether the value of a racing read of one key is possible in an order that ends with `operation`."""
+    changed = {key for key, _ in before.entries ^ after.entries}
+    if read.command[1] not in changed or read.precedes(operation):
+        return was_possible
+    return _fits(read, after) or (was_possible and not operation.precedes(read))
+
+
+def _fits(read: Operation, state: State) -> bool:
+    return apply(state, read.client, read.command)[1] == read.reply

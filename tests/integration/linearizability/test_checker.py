@@ -39,8 +39,7 @@ def test_read_after_an_answered_write_must_see_it():
 
 
 def test_write_of_another_key_does_not_excuse_a_read():
-    rows = (0, 0, 9, "SET b 1", OK), (1, 0, 9, "SET a 1", OK), (1, 0, 9, "GET a", None)
-    assert not passes(*rows)
+    assert not passes((0, 0, 9, "SET b 1", OK), (1, 0, 9, "SET a 1", OK), (1, 0, 9, "GET a", None))
 
 
 def test_racing_reads_may_disagree_on_the_order():
@@ -59,6 +58,21 @@ def test_racing_read_must_return_a_possible_value():
     writes = (0, 0, 1, "SET a 1", OK), (0, 2, 3, "SET a 2", OK), (0, 4, 9, "SET a 3", OK)
     verdicts = {value: passes(*writes, (1, 5, 6, "GET a", value)) for value in (None, "1", "2", "3", "4")}
     assert verdicts == {None: False, "1": False, "2": True, "3": True, "4": False}
+
+
+def test_racing_read_cannot_see_a_write_that_is_sent_after_it():
+    assert not passes((0, 0, 9, "SET a 1", OK), (1, 1, 2, "GET a", "2"), (2, 3, 4, "SET a 2", OK))
+
+
+def test_racing_read_may_miss_an_unanswered_write_that_another_command_has_seen():
+    assert passes((0, 0, 9, "SET a 1", OK), (1, 1, 2, "SET a 2 NX", None), (2, 3, 4, "GET a", None))
+
+
+def test_read_that_exec_vouches_for_is_not_racing():
+    transaction = Transaction((("SET", "b", "2"),), watched=("a",))
+    rows = (0, 0, 9, "SET a 1", OK), (1, 1, 2, "SET a 2 NX", None), (2, 3, 4, "WATCH a", OK)
+    assert passes(*rows, (2, 5, 6, "GET a", "1"), (2, 7, 8, transaction, (OK,)))
+    assert not passes(*rows, (2, 5, 6, "GET a", None), (2, 7, 8, transaction, (OK,)))
 
 
 def test_pipeline_takes_effect_in_its_order():

@@ -50,7 +50,7 @@ def test_nodes_that_replicate_late_are_caught():
 
 def test_histories_of_three_nodes_are_linearizable(is_full_run):
     with running_pods() as pods:
-        histories = [record(plan(seed), pods.redis_ports) for seed in range(360 if is_full_run else 72)]
+        histories = [record(plan(seed), pods.redis_ports) for seed in range(540 if is_full_run else 90)]
     assert_all_pass(histories, check)
 
 
@@ -61,7 +61,7 @@ def test_histories_are_linearizable_through_a_rollout(is_full_run):
         def record_next() -> None:
             histories.append(record(plan(len(histories)), pods.redis_ports))
 
-        for index in [*range(PODS)] * (4 if is_full_run else 1):
+        for index in [*range(PODS)] * (6 if is_full_run else 1):
             replacement = pool.submit(pods.replace, index)
             while not replacement.done():
                 record_next()
