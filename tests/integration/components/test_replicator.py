@@ -186,6 +186,22 @@ def test_missing_ack_makes_a_peer_suspect_or_unreachable(state, monkeypatch):
         wait_until(lambda: node.peers[peer.address].state is state)
 
 
+def test_timeout_from_before_a_peer_joined_again_does_not_make_it_suspect():
+    def join_instead_of_the_second_ack(connection):
+        receive_request(connection)
+        connection.sendall(ACK_RESPONSE)
+        if peer.connections == 1:
+            receive_request(connection)
+            node.peers.heard(codec.decode(ACK).sender._replace(joining=True), peer.address.host)
+            connection.recv(1)  # until the node closes the link
+        else:
+            peer.over.wait()
+
+    with TinyServer(join_instead_of_the_second_ack) as peer, Writer([peer.address]) as node:
+        assert [node.write(), node.write()] == [(1, True)] * 2
+        assert node.faults.counts == {}
+
+
 def test_queue_of_a_peer_that_reads_nothing_is_bounded(monkeypatch):
     monkeypatch.setattr("gossip.sync.group_commit.ACK_SECONDS", 60)
     monkeypatch.setattr("gossip.sync.group_commit.RETRY_SECONDS", 60)  # a retry would be dropped and counted, too
@@ -321,7 +337,7 @@ def test_acks_of_plain_writes_are_counted_although_no_further_write_follows():
 def node_with_a_deferred_ack(monkeypatch):
     """Yields a node that would not read its peer's ack for an hour, and the peer's store."""
     monkeypatch.setattr(links, "ACK_DELAY_SECONDS", 3600)
-    monkeypatch.setattr("gossip.sync.pusher.PUSH_TIMEOUT", 3600)
+    monkeypatch.setattr("gossip.sync.pusher.ACK_SECONDS", 3600)
     monkeypatch.setattr("gossip.sync.group_commit.ACK_SECONDS", 3600)
     with peer_ports(1) as (addresses, [store]), Writer(addresses) as node:
         assert node.push_once() == (1, True)
@@ -355,7 +371,7 @@ def test_stopping_node_reads_its_deferred_acks(monkeypatch):
 
 def test_push_does_not_time_out_while_its_ack_is_unread(monkeypatch):
     monkeypatch.setattr(links, "ACK_DELAY_SECONDS", 3600)
-    monkeypatch.setattr("gossip.sync.pusher.PUSH_TIMEOUT", 2)
+    monkeypatch.setattr("gossip.sync.pusher.ACK_SECONDS", 2)
     with peer_ports(1) as (addresses, _), Writer(addresses) as node:
         assert node.push_once() == (1, True)
         node.store.put(b"a", b"1")
