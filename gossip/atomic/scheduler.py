@@ -76,6 +76,7 @@ class _Running:
     group: Group
     steps: Steps[Commit]
     round_trip: RoundTrip | None = None
+    sent_at: MonotonicSeconds = 0.0
     resume_at: MonotonicSeconds = math.inf
     """When the coordinator's sleep or round trip ends at the latest; infinite while the coordinator works."""
 
@@ -138,7 +139,10 @@ class Scheduler:
             self._proceed(*self._from_threads.popleft())
         for running in [*self._running]:
             round_trip = running.round_trip
-            if now >= running.resume_at or (round_trip and not round_trip.missing_acks):
+            if round_trip and not round_trip.missing_acks:
+                self._node.turns.note_round_trip(now - running.sent_at)
+                self._resume(running, round_trip.replies())
+            elif now >= running.resume_at:
                 self._resume(running, round_trip.replies() if round_trip else {})
         self._start_groups(now)
         self._wake_clients()
@@ -208,7 +212,7 @@ class Scheduler:
     def _proceed(self, running: _Running, progress: _Progress) -> None:
         if isinstance(progress, RoundTrip):
             progress.start(self._environment.send)
-            running.round_trip, running.resume_at = progress, progress.deadline
+            running.round_trip, running.sent_at, running.resume_at = progress, self._node.now(), progress.deadline
             if not progress.missing_acks:
                 self._resume(running, progress.replies())
         elif isinstance(progress, BeforeRun):

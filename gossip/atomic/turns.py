@@ -1,18 +1,23 @@
 """Fair turns on a hot key: the node that has waited longest asks for the key first.
 
 All nodes see each reservation, so they rank each other alike, without messages of their own. After a release, a node
-lets `TURN_SECONDS` pass for each node that ranks before it. Turns only delay requests; safety doesn't depend on them.
+lets one *turn* pass for each node that ranks before it. Turns only delay requests; safety doesn't depend on them.
 """
 
 import threading
+from collections import deque
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 
 from gossip.bounded import BoundedDict
 from gossip.clock import MonotonicSeconds
 
-TURN_SECONDS = 0.003
-"""Seconds that a node has to take its turn. Its request must reach the other nodes in this time."""
+ROUND_TRIPS_PER_TURN = 3
+"""The length of a turn, in which a node's request must reach the other nodes, as a multiple of the shortest recent
+round trip. The shortest, because waiting doesn't help beside a pod that is stopped most of the time."""
+MIN_TURN_SECONDS, MAX_TURN_SECONDS = 0.003, 0.03
+
+_RECENT_ROUND_TRIPS = 8
 
 CONTENTION_SECONDS = 0.25
 """Seconds for which a key counts as contended after a command had to wait for it, and a node as waiting for the key
@@ -41,6 +46,11 @@ class Turns:
         self._lock = threading.Lock()
         self._lines: BoundedDict[int, _Line] = BoundedDict(_MAX_KEYS)
         """The lines by the hash of their key, so that long keys take no more memory than short ones."""
+        self._round_trips = deque([0.0], maxlen=_RECENT_ROUND_TRIPS)
+
+    def note_round_trip(self, seconds: float) -> None:
+        """Notes how long the peers took to answer a request of this node. Only the scheduler's thread calls this."""
+        self._round_trips.append(seconds)
 
     def note_waiting(self, keys: Collection[bytes], node_id: int) -> None:
         """Notes that a node can't have the keys now. If the node has had no turn lately, it is next."""
@@ -76,8 +86,9 @@ class Turns:
             return 0.0
         with self._lock:
             now = self._now()
-            turns = [line.released_at + TURN_SECONDS * self._rank(line, now) for line in self._lines_of(keys, now)]
-            return max(turns, default=now) - now
+            turn = min(max(MIN_TURN_SECONDS, ROUND_TRIPS_PER_TURN * min(self._round_trips)), MAX_TURN_SECONDS)
+            starts = [line.released_at + turn * self._rank(line, now) for line in self._lines_of(keys, now)]
+            return max(starts, default=now) - now
 
     def _lines_of(self, keys: Collection[bytes], now: MonotonicSeconds) -> list[_Line]:
         """Returns the lines of the contended keys, and forgets those of the other keys."""

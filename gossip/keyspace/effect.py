@@ -20,7 +20,10 @@ class Effect(IntEnum):
     INCREMENT = auto()
     """The command adds to a counter, as INCR. The sum converges, but the replies are unique only if it is atomic."""
     CHECKED = auto()
-    """The command deletes a value or changes its TTL, and reports what it has found, as DEL and PERSIST."""
+    """The command deletes a value or changes its TTL, and reports what it has found, as DEL and PERSIST.
+
+    It works on the local replica, but is exact only if it is atomic. The same holds for a write of several keys.
+    """
     CONDITIONAL = auto()
     """The write depends on the stored value, as with SET NX. The client's wait setting says whether it is atomic."""
     ATOMIC = auto()

@@ -38,9 +38,9 @@ from gossip.atomic.errors import AtomicFailed, TooManyKeys, Unconfirmed
 from gossip.atomic.job import Job
 from gossip.atomic.messages import fit_one_reservation
 from gossip.keyspace.atomic import FALLBACK_SECONDS, RESERVE_SECONDS, AtomicCommands, NeedsReservation
-from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, NONE, OVERWRITE, READ, Effect
+from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, NONE, READ, Effect
 from gossip.keyspace.keys import is_valid
-from gossip.keyspace.keyspace import Keyspace
+from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
 from gossip.keyspace.pending import Pending
 from gossip.keyspace.write_record import WAIT_SECONDS, WriteRecord
 from gossip.net.blocking import require_worker
@@ -178,9 +178,18 @@ class Executor:
         """Whether the client's commands with this effect reserve their keys."""
         return effect >= self._least_atomic
 
-    def effect_of_blind_delete(self) -> Effect:
-        """Returns the effect of a delete that must not wait for the bootstrap, as over HTTP."""
-        return CHECKED if self.is_atomic(CHECKED) and not self.read_delay_reason() else OVERWRITE
+    def atomic_if_possible(self, effect: Effect) -> Effect:
+        """Returns CHECKED in place of a lower effect, if that makes the command atomic without a further wait."""
+        is_possible = self.is_atomic(CHECKED) and self._bootstrap.serves_reads and not self._atomic.is_alone
+        return max(effect, CHECKED) if is_possible else effect
+
+    def effect_of_write(self, effect: Effect, key_count: int) -> Effect:
+        """Returns the effect for a command or transaction that writes, and uses this many keys.
+
+        Plain writes are merged key by key, so two of them on the same keys could each win some. Many keys stay plain,
+        because that is much faster for bulk loads.
+        """
+        return self.atomic_if_possible(effect) if 1 < key_count <= MAX_SHORT_WRITES else effect
 
     def read_delay_reason(self) -> str | None:
         """Returns why `admit` would make a read wait now, or None. For streams, which poll instead of blocking."""
@@ -254,10 +263,10 @@ class Executor:
             require_worker()
         may_fall_back = has_fallback or (effect is CONDITIONAL and isinstance(job.error, TooManyKeys))
         if may_fall_back and not job.has_run and isinstance(job.error, (AtomicFailed, StoreDraining)):
-            require_worker()
+            keyspace = self.admit(effect, is_slow=True)
             if pending.is_atomic and isinstance(job.error, AtomicFailed):
                 self._atomic.count_fallback(type(job.error))
-            return job.command(self._keyspace)
+            return job.command(keyspace)
         if pending.is_atomic:
             self._atomic.count(job, time.monotonic() - pending.started)
         if job.has_written and job.acks.peers < self._peers.size():

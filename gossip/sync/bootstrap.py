@@ -28,6 +28,8 @@ Invariants:
   up, for at most `CATCH_UP_SECONDS`, and then serves the entries that it has. During a hold, the node stays ready for
   its readiness probe and its peers. So the client ports use `serves_reads`, `read_delay_reason` and `wait`, and all
   other callers use `is_ready` and `not_ready_reason`.
+- No stale reads at a stop: peers send a stopping node no more writes. So it holds reads, too, and refuses them if it is
+  ready to exit within `STOP_HOLD_SECONDS`. A node that takes longer serves the entries that it has.
 """
 
 import logging
@@ -40,7 +42,7 @@ from itertools import takewhile
 from gossip.address import Address
 from gossip.sync.discovery import AnyDiscovery
 from gossip.sync.membership import DNS_LAG_SECONDS, MAX_ANNOUNCED_PEERS, Membership
-from gossip.sync.readiness import COPIED
+from gossip.sync.readiness import COPIED, STOPPING
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NodeMeta, State, SyncResult
 
 STALL_TIMEOUT_SECONDS = 40.0
@@ -76,6 +78,9 @@ clients later, and an error that gives the reason helps more than a timeout."""
 CATCH_UP_SECONDS = 2.0
 """Seconds for which reads are blocked at most while the node fetches the writes that it missed while its process was
 frozen. It is below the time after which a blocked read fails (`REQUEST_SECONDS`)."""
+
+STOP_HOLD_SECONDS = 1.0
+"""Seconds for which a stopping node holds reads. A stop takes longer only if peers are slow, or none stays."""
 
 HOLD_BACKOFF_SECONDS = 10.0
 """After its process was frozen, a node blocks reads while it fetches the missed writes. If that takes over
@@ -126,6 +131,7 @@ class Bootstrap:
         self._held_until: float | None = None
         """Until when reads are blocked at most after a process pause, in monotonic seconds; None if they are not."""
         self._backoff_until = -math.inf
+        self._is_stopping = self._refuses_reads = False
         self._changed = threading.Condition()
         """Lock for changing the attributes that decide whether client reads are served: `serves_reads`, `_is_ready` and
         `_held_until`. Blocked reads wait on it."""
@@ -166,6 +172,20 @@ class Bootstrap:
             if hold == self.holds:
                 self._held_until = None
                 self._update_serves_reads()
+
+    def hold_reads_for_stop(self) -> None:
+        """Blocks reads for `STOP_HOLD_SECONDS` if peers run, because these are about to stop waiting for this node."""
+        if self._peers.awaited():
+            with self._changed:
+                self.holds += 1
+                self._held_until, self._is_stopping = self._now() + STOP_HOLD_SECONDS, True
+                self._update_serves_reads()
+
+    def refuse_held_reads(self) -> None:
+        """Makes blocked and further reads fail, if the hold of `hold_reads_for_stop` still lasts."""
+        with self._changed:
+            self._refuses_reads = self._is_stopping and self._held_until is not None
+            self._changed.notify_all()
 
     def _update_serves_reads(self) -> None:
         """Recomputes `serves_reads`, and wakes blocked reads. The caller holds `_changed`."""
@@ -220,18 +240,22 @@ class Bootstrap:
         return self.serves_reads or self._is_ready
 
     def read_delay_reason(self) -> str | None:
-        """Returns a human-readable reason why reads must wait (the bootstrap, or the catch-up after a process pause);
+        """Returns a human-readable reason why reads must wait (the bootstrap, a process pause, or a stop);
         None if reads can be served."""
         if self.serves_reads:
             return None
         if reason := self.not_ready_reason():
             return reason
         with self._changed:
+            if self._refuses_reads:
+                return STOPPING
             if self._held_until is not None and self._now() >= self._held_until:
                 self._backoff_until = self._held_until + HOLD_BACKOFF_SECONDS
                 self._held_until = None
                 self._update_serves_reads()
-            return None if self._held_until is None else "this node was paused, and is catching up with its peers"
+            if self._held_until is None:
+                return None
+            return STOPPING if self._is_stopping else "this node was paused, and is catching up with its peers"
 
     def not_ready_reason(self) -> str | None:
         """Returns a human-readable reason why the bootstrap has not finished; None once it has.
@@ -398,7 +422,9 @@ class Bootstrap:
         deadline = time.monotonic() + REQUEST_SECONDS
         while (reason := self.read_delay_reason()) and (remaining := deadline - time.monotonic()) > 0:
             with self._changed:
-                self._changed.wait_for(lambda: self.serves_reads, min(remaining, _CHECK_SECONDS))
+                self._changed.wait_for(lambda: self.serves_reads or self._refuses_reads, min(remaining, _CHECK_SECONDS))
+                if self._refuses_reads:
+                    return STOPPING
         # A read that has waited in vain fails only if the node is not ready yet, hence the second check. If the node is
         # only fetching writes that it missed while its process was frozen, the read proceeds.
         return reason and self.not_ready_reason()

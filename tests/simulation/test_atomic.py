@@ -9,6 +9,7 @@ import pytest
 from gossip.atomic.coordinator import Coordinator
 from gossip.atomic.errors import KeysBusy, NoMajority
 from gossip.atomic.reservations import Reservations
+from gossip.atomic.turns import Turns
 from gossip.store.attributes import NO_EVICT
 from gossip.store.draft import Draft
 from gossip.store.errors import ConditionFailed
@@ -216,6 +217,41 @@ def test_no_command_fails_without_faults(seed, wait, nodes):
     assert {outcome.is_acked for outcome in clients.outcomes} == {True}
 
 
+def closed_loops(nodes, clients_per_node, seed, seconds=2):
+    """Returns each node's outcomes, after all clients have incremented one key as fast as they could."""
+    world = World(seed, nodes)
+    world.run(2)
+    outcomes = {node: [] for node in world.nodes.values()}
+
+    def keep_busy():
+        for node, own in outcomes.items():
+            own += [node.submit([b"counter"], increment, "all") for _ in range(clients_per_node - node.unfinished)]
+        world.later(0.001, keep_busy)
+
+    keep_busy()
+    world.run(seconds)
+    return [[outcome for outcome in own if outcome.is_done] for own in outcomes.values()]
+
+
+def unfairness(nodes, seed):
+    """Returns the ratio of the most commands at one node to the fewest, on a hot key."""
+    counts = [*map(len, closed_loops(nodes, 4, seed))]
+    return max(counts) / max(1, min(counts))
+
+
+@pytest.mark.parametrize("nodes", [3, 5])
+def test_nodes_take_fair_turns_on_a_hot_key(seed, nodes):
+    assert unfairness(nodes, seed) < 1.5
+
+
+def test_commands_on_a_hot_key_share_their_turn(seed):
+    outcomes = closed_loops(3, 50, seed)
+    done = [outcome for own in outcomes for outcome in own]
+    assert {outcome.is_acked for outcome in done} == {True}
+    assert len({outcome.result for outcome in done}) == len(done) > 3000
+    assert max(outcome.seconds for outcome in done) < 0.3
+
+
 def race_in_partition(wait):
     """Returns the outcomes of a race for one key at a node that is cut off, and at another."""
     world = World(seed=1)
@@ -360,6 +396,11 @@ def test_simulation_catches_a_planted_bug(bug, monkeypatch):
     monkeypatch.setattr(*PLANTED_BUGS[bug])
     runs = ((seed, faults) for seed in range(10) for faults in (bad_network, partitions, suspended_machines))
     assert any(simulate(seed, "majority", faults)[1] for seed, faults in runs)
+
+
+def test_simulation_catches_nodes_that_ignore_their_turns(monkeypatch):
+    monkeypatch.setattr(Turns, "seconds_until_turn", always(0))
+    assert unfairness(3, seed=0) > 2
 
 
 def test_simulation_catches_participants_without_a_floor(monkeypatch):

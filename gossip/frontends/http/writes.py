@@ -131,8 +131,8 @@ class Write:
             self._record, unacked = services.new_write_record(), services.metrics.unacked_writes
             client = Client(wait.wanted, self._record, on_missing_acks=lambda writes, _: unacked.add("http", writes))
             self._executor = services.executor.for_client(client)
-        if self._effect is CHECKED:
-            self._effect = self._executor.effect_of_blind_delete()
+        if self._effect is CHECKED:  # a delete, which over HTTP must not wait for the bootstrap
+            self._effect = self._executor.atomic_if_possible(OVERWRITE)
         self.replica = self._executor.admit(self._effect)
 
     def run(

@@ -8,7 +8,7 @@ from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.replies import CommandError, OverLimit, Reply, encode, error_for, size_of
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.spec import Args, CommandSpec
-from gossip.keyspace.effect import READ
+from gossip.keyspace.effect import OVERWRITE, READ, Effect
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
@@ -27,7 +27,7 @@ class CommandRunner:
 
     def run(self, command: CommandSpec, args: Args) -> Reply | Pending[Reply]:
         """Runs a single command, and returns its reply or its job. Raises NeedsThread or WriteRefused."""
-        executor, database, effect = self._executor, self._session.database, command.effect(args)
+        executor, database, effect = self._executor, self._session.database, self._effect(command, args)
         executor.admit(effect)  # `is_slow` may read the keys
         is_slow = command.is_slow(database, args)
         if effect <= READ:
@@ -37,11 +37,15 @@ class CommandRunner:
 
     def follow(self, jobs: Jobs[Reply], command: CommandSpec, args: Args) -> Pending[Reply] | None:
         """Returns the job of a command on keys behind the client's `jobs`; None if the command must wait for them."""
-        database, effect = self._session.database, command.effect(args)
+        database, effect = self._session.database, self._effect(command, args)
         self._executor.admit(effect)  # `is_slow` may read the keys
         if command.is_slow(database, args):
             return None
         return jobs.follow(partial(self._call_on, command, args), database.keys(args[command.keys]), effect)
+
+    def _effect(self, command: CommandSpec, args: Args) -> Effect:
+        effect = command.effect(args)
+        return self._executor.effect_of_write(effect, len(args[command.keys])) if effect is OVERWRITE else effect
 
     def call(self, command: CommandSpec, args: Args) -> Reply:
         """Calls a command's handler with the session, or with the selected database on the local replica."""

@@ -134,9 +134,10 @@ class TransactionRunner:
         if transaction.is_aborted:
             raise CommandError("EXECABORT Transaction discarded because of previous errors.")
         plan = self._plan(transaction)
+        effect = self._executor.effect_of_write(plan.effect, len(plan.keys)) if plan.writes else plan.effect
         # The copy keeps the watched keys if the client disconnects while the transaction waits for its keys.
         run = partial(self._run_on, transaction, plan, copy(self._watched))
-        return then(self._executor.run(run, plan.keys, plan.effect, plan.is_slow), lambda finish: finish())
+        return then(self._executor.run(run, plan.keys, effect, plan.is_slow), lambda finish: finish())
 
     # Running a transaction
 

@@ -31,6 +31,8 @@ class Plan(NamedTuple):
     """Whether a command such as KEYS may access any other key, too."""
     sizes: dict[bytes, int]
     """The most bytes that the transaction may write under each key."""
+    writes: bool
+    """Whether a command may change a key that it names."""
     effect: Effect
     is_slow: bool
 
@@ -104,7 +106,7 @@ class Transaction:
                 key = database.key(name)
                 check_key(key)
                 sizes[key] = max(sizes.get(key, 0), size + _ATTRIBUTES_BYTES)
-        return Plan({*watched, *read, *written}, uses_all_keys, sizes, effect, is_slow)
+        return Plan({*watched, *read, *written}, uses_all_keys, sizes, bool(written), effect, is_slow)
 
 
 def _planned_bytes(database: Database, sizes: Mapping[bytes, int], name: bytes) -> int:

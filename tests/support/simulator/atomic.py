@@ -175,12 +175,12 @@ class Node:
             start_thread=lambda work: self._after(world.rng.uniform(0, 0.001), work),
             keys_are_locked=lambda: False,
             view=lambda draft: draft,
-            on_group=self._count_group,
+            on_group=lambda: None,
         )
         self._scheduler = Scheduler(local, self.anti_entropy, environment)
         self._step_at = math.inf
         """The world's time of the scheduler's next step."""
-        self.groups = self.unfinished = 0
+        self.unfinished = 0
         self._after(world.rng.random(), self._gossip)
 
     def now(self):
@@ -271,9 +271,6 @@ class Node:
         outcome.is_done, outcome.seconds = True, self.world.now - started
         self.unfinished -= 1
         self._scheduler.on_answered(job)
-
-    def _count_group(self):
-        self.groups += 1
 
     def _on_release(self, keys):
         self._scheduler.on_release(keys)

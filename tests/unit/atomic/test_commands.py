@@ -155,3 +155,22 @@ def test_wait_sends_an_atomic_write_that_a_peer_has_not_acked():
     api.bootstrap.serves_reads = True
     with serving(api=api, wait="all") as redis, redis.client() as client:
         assert (client.ask("SADD", "a", "m"), client.ask("WAIT", 1, 100), api.waits[0][0]) == (1, 0, [b"a"])
+
+
+def test_ttl_change_does_not_land_on_a_write_that_arrives_after_the_increment_before_it():
+    api = Api()
+    api.store.write(b"n", b"5", NO_EVICT)
+    later, add = Entry(NOON + MICROS, 2, b"100", NO_EVICT), api.store.add
+
+    def add_then_merge(*args, **options):
+        total = add(*args, **options)
+        api.store.merge([(b"n", later)])
+        return total
+
+    def command(draft):
+        draft.add(b"n", 1)
+        draft.change_attributes(b"n", lambda _: encode_attributes(NOON + 60 * MICROS, flags=0))
+
+    api.store.add = add_then_merge
+    run(api, [b"n"], command)
+    assert (api.store.get(b"n").value, api.store.get(b"n").expires_at) == (b"100", 0)

@@ -20,6 +20,8 @@ class Cluster:
         self._addresses = {node_id: Address(f"10.0.0.{node_id}", 46747) for node_id in range(1, size + 1)}
         self.is_lost: Callable[[int, Step | None], bool] = lambda node_id, step: False
         """Whether a request to a node gets lost. The step is that of an atomic command; None for a plain write."""
+        self.reserved: list[str] = []
+        """The keys of each request to reserve that the last node has got."""
         self.nodes = [self._node(node_id, limits=limits, **options) for node_id in self._addresses]
         self.first, self.last = self.nodes[0], self.nodes[-1]
         if is_bootstrapped:
@@ -53,9 +55,11 @@ class Cluster:
             assert node.bootstrap.read_delay_reason() is None
 
     def _send(self, address, messages, on_ack) -> None:
-        node_id, step = int(address.host.split(".")[-1]), decode_request(messages[-1].atomic).step
+        node_id, request = int(address.host.split(".")[-1]), decode_request(messages[-1].atomic)
+        if request.step is Step.RESERVE and node_id == len(self.nodes):
+            self.reserved.append(b" ".join(request.keys).decode(errors="replace"))
         for message in messages:
-            if self.is_lost(node_id, step):
+            if self.is_lost(node_id, request.step):
                 on_ack(None)
                 continue
             host = self._addresses[message.sender.node_id].host
@@ -67,9 +71,9 @@ class Cluster:
         for node in self.nodes[1:]:
             node.store.merge([(key, entry)])
 
-    def hold(self, key: bytes, step: Step = Step.RESERVE) -> None:
-        """Reserves a key at all nodes for a coordinator that then stalls; with `Step.RELEASE`, releases the key."""
-        for node in self.nodes:
+    def hold(self, key: bytes, step: Step = Step.RESERVE, nodes: list[Api] | None = None) -> None:
+        """Reserves a key at these or all nodes for a stalled coordinator; with `Step.RELEASE`, releases it."""
+        for node in nodes or self.nodes:
             node.atomic.participant.vote(STRANGER, Request(step, 1, 1, [key], [0]))
 
     def steal(self, key: bytes, node_id: int) -> None:

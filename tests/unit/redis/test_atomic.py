@@ -29,7 +29,11 @@ def reserves(text: str, wait: str, **options) -> bool:
     [
         ("GET k, SET k v, SET k v EX 9, EXPIRE k 9, PEXPIRE k 900, GETEX k, GETEX k EX 9, HGET h f", []),
         ("MULTI, SET k v, EXPIRE k 9, SET k w, EXEC", []),
-        ("MULTI, GET k, GET other, EXEC", []),
+        ("MSET k v, MULTI, GET k, GET other, EXEC", []),
+        ("MSET " + " ".join(f"k{number} v" for number in range(101)), []),
+        ("MSET k v other v", ONE_WINNER),
+        ("MULTI, SET k v, SETEX other 9 v, EXEC", ONE_WINNER),
+        ("MULTI, SET k v, GET other, EXEC", ONE_WINNER),
         *((text, ONE_WINNER) for text in ("INCR k", "DECRBY k 2", "DEL k", "UNLINK k l", "PERSIST k")),
         *((text, ONE_WINNER) for text in ("EXPIRE k 9 NX", "EXPIRE k 0", "PEXPIRE k -1", "EXPIREAT k 1")),
         *((text, ONE_WINNER) for text in ("GETEX k PERSIST", "GETEX k PXAT 1", "SET k v NX", "SET k v NX GET")),
@@ -53,6 +57,12 @@ def test_only_commands_that_need_a_reservation_take_one(text: str, reserves_with
 )
 def test_setting_keeps_only_lone_increments_local(text: str, is_atomic: bool) -> None:
     assert reserves(text, "all", atomic_counters=False) == is_atomic
+
+
+def test_write_of_several_keys_does_not_wait_for_the_bootstrap() -> None:
+    with serving(api=Cluster(3, is_bootstrapped=False).first, wait="all") as redis:
+        replies = redis.talk(commands("MSET a 1 b 1, MULTI, SET a 2, SET b 2, EXEC"))
+    assert replies == b"+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n+OK\r\n"
 
 
 def test_conditional_set_does_not_take_the_fast_path() -> None:
