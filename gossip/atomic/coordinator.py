@@ -266,7 +266,7 @@ class Coordinator:
     def _back_off(self, replies: Replies, lowest_busy: int) -> Steps[None]:
         """Releases the keys at all participants but those with a node ID below `lowest_busy`, and waits briefly.
 
-        Raises KeysRefused unless the command keeps a reservation, so that its rival is the one to give way soon.
+        Raises KeysRefused if the command then holds no reservation, or has used up its backoff.
         """
         kept = {address for address, reply in replies.items() if reply and reply.node_id < lowest_busy}
         refused = {address for address, reply in replies.items() if reply and not reply.vote.is_yes}

@@ -3,10 +3,10 @@
 Invariants:
 
 - Not a transaction: each job has its own result or error. A job that fails leaves nothing on the draft.
-- Put off, never dropped: a job that can't run in this group, for example because it uses a key that is not reserved,
+- Deferred, never dropped: a job that can't run in this group, for example because it uses a key that is not reserved,
   leaves nothing on the draft either, and waits for a later group. So do the jobs behind it in its pipeline.
-- Own version: all values of a group have one timestamp, and thus one version. So once a reply has shown the version of
-  a changed key, further jobs on that key are put off.
+- Own version: a group's writes share one timestamp, and thus one version. After a reply has shown the version of a
+  changed key, later jobs on that key are deferred.
 - Bounded: the limits below bound the time for which a group holds its keys and its thread, and the size of its commit.
 """
 
@@ -18,11 +18,11 @@ from gossip.net.errors import NeedsThread
 from gossip.store.draft import Draft
 from gossip.store.errors import WriteRefused
 
-MAX_JOBS, MAX_GROUP_KEYS, MAX_GROUP_KEYS_BYTES = 128, 256, 64 * 1024
+MAX_GROUP_JOBS, MAX_GROUP_KEYS, MAX_GROUP_KEYS_BYTES = 128, 256, 64 * 1024
 """The most jobs, keys, and bytes of keys in a group. A single job may have more keys."""
 
-MAX_RUN_SECONDS, MAX_VALUE_BYTES = 0.02, 2 * 2**20
-"""A group puts its remaining jobs off once it has run for this long, or has used values of this many bytes."""
+MAX_RUN_SECONDS, MAX_USED_BYTES = 0.02, 2 * 2**20
+"""A group defers its remaining jobs once it has run for this long, or has used values of this many bytes."""
 
 MAX_SHARED_REFUSALS = 2
 """After this many refusals, a job is reserved with its own keys only, because a vote doesn't say which key is busy."""
@@ -43,7 +43,7 @@ class Group:
 
     def add(self, job: Job) -> bool:
         """Adds a job if it fits. Returns whether it did."""
-        if self.is_slow or job.is_slow or job.needs_majority != self.needs_majority or len(self.jobs) >= MAX_JOBS:
+        if self.is_slow or job.is_slow or job.needs_majority != self.needs_majority or len(self.jobs) >= MAX_GROUP_JOBS:
             return False
         if new_keys := job.keys - self.keys:
             key_bytes = self._key_bytes + sum(map(len, new_keys))
@@ -79,7 +79,7 @@ class Group:
                 if job.has_run and job.shows_version:
                     shown.update(filter(draft.is_changed, draft.used_keys))
                 value_bytes += used_bytes
-                if value_bytes >= MAX_VALUE_BYTES or now() >= ends_at:
+                if value_bytes >= MAX_USED_BYTES or now() >= ends_at:
                     return
 
     def forget_outcomes(self) -> None:
@@ -94,7 +94,7 @@ def _may_share(job: Job) -> bool:
 
 
 def _try(job: Job, draft: Draft, view: object) -> bool:
-    """Calls a job's command, and stores its result or error in the job. Returns False if the job must be put off."""
+    """Calls a job's command, and stores its result or error in the job. Returns False if the job must be deferred."""
     try:
         job.result = job.command(view)
         draft.check_capacity()

@@ -15,14 +15,14 @@ MAX_UNANSWERED_BYTES = 2 * 2**20
 
 @dataclass(eq=False, slots=True, kw_only=True)
 class Job:
-    """One atomic command. From `Scheduler.submit` until `is_done`, only the scheduler changes it."""
+    """One atomic command. While it is submitted, its client changes only `on_done` and `is_answered`."""
 
     keys: set[bytes]
     """The keys to reserve. The scheduler adds each further key that the command turns out to use."""
     command: Callable[[Any], object]
     """Gets a view of a draft. It may be called several times, so it must change nothing else."""
     needs_majority: bool
-    patience: float
+    timeout_seconds: float
     """Seconds for which the job may wait for its keys."""
     is_slow: bool = False
     """Whether the command may take more than about a millisecond. It then gets a group and a thread of its own."""
@@ -38,7 +38,7 @@ class Job:
     # The state of the job while it waits
 
     deadline: MonotonicSeconds = math.inf
-    """When the job's patience ends. It begins once `previous` no longer keeps the job waiting."""
+    """The deadline for the reservation, counted from when `previous` stops blocking the job."""
     failure: type[AtomicFailed] = KeysBusy
     """The error that the job gets at its deadline."""
     refusals: int = 0
@@ -70,7 +70,7 @@ class Job:
     def waits_for_client(self) -> bool:
         """Whether the pipeline's next job must wait until this job `is_answered`.
 
-        The client may run a failed job's command by itself, and large replies must not pile up.
+        A failed job may still fall back, and must do so before the next job runs. Large replies must not pile up.
         """
         return not self.has_run or self.is_slow or self.pipeline_bytes > MAX_UNANSWERED_BYTES
 

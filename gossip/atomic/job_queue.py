@@ -4,7 +4,7 @@ Invariants:
 
 - One group per key: a key is in at most one of this node's running groups, as participants assume.
 - No head-of-line blocking: a job whose keys are busy stays in the queue, and delays only later jobs on these keys.
-- No starvation: a later job starts before a waiting one on the same key only by joining the group of an earlier job.
+- No starvation: jobs on a key start in the order of arrival, except that a job may join an earlier job's group.
 - Pipeline order: a job starts in the group of its pipeline's previous job, or after that job is settled.
 - Fresh votes: a job is in its group before the group asks the peers. So it sees each write that was answered earlier.
 """
@@ -22,7 +22,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.store.errors import StoreDraining, WriteRefused
 
 MAX_KEY_EXTENSIONS = 10
-"""How often a command may run because it has used further keys."""
+"""The most attempts for a command that keeps using unreserved keys."""
 
 
 @dataclass
@@ -50,7 +50,7 @@ class JobQueue:
         self._awaited_keys: set[bytes] = set()
         """The keys that jobs wait for because other nodes have them, or have their turn."""
         self.due_at: MonotonicSeconds = math.inf
-        """When a job's backoff or patience, a lease, or another node's turn ends, so that `take_groups` is due."""
+        """When a job's backoff or timeout, a lease, or another node's turn ends, so that `take_groups` is due."""
 
     def awaits(self, keys: Collection[bytes]) -> bool:
         """Whether a job waits for another node to release one of the keys. Thread-safe."""
@@ -70,7 +70,7 @@ class JobQueue:
             if previous and previous not in forming.by_job:
                 self.jobs.append(job)
                 continue
-            job.deadline = min(job.deadline, now + job.patience)
+            job.deadline = min(job.deadline, now + job.timeout_seconds)
             if error := self._error_of(job, now):
                 if previous:  # fails later, because the jobs behind it must not pass the previous job
                     self.jobs.append(job)

@@ -29,7 +29,7 @@ from gossip.atomic.coordinator import (
     Steps,
 )
 from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority
-from gossip.atomic.group import MAX_JOBS, MAX_SHARED_REFUSALS, Group
+from gossip.atomic.group import MAX_GROUP_JOBS, MAX_SHARED_REFUSALS, Group
 from gossip.atomic.job import Job
 from gossip.atomic.job_queue import JobQueue
 from gossip.atomic.round_trip import RoundTrip, Send
@@ -40,12 +40,13 @@ from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.group_commit import GATHER_SECONDS
 
 MIN_ATTEMPT_SECONDS = 0.5
-"""Seconds that a group has at least to reserve its keys, even if a job's patience ends earlier. Otherwise, under
+"""Seconds that a group has at least to reserve its keys, even if a job's deadline is earlier. Otherwise, under
 overload, the oldest job would end each attempt, and none would succeed."""
 
 COMMIT_DELAY_SECONDS, COMMIT_SIBLINGS = 0.001, 3
-"""If a group ends while at least so many jobs are in it or wait, the next group waits up to this long until as many
-are queued. Otherwise busy clients would split into two groups that take turns, at twice the cost in messages."""
+"""If a group ends with at least `COMMIT_SIBLINGS` jobs in it or queued, the next group waits up to
+`COMMIT_DELAY_SECONDS` for the same number of jobs. Otherwise busy clients would split into two groups that alternate,
+at twice the cost in messages."""
 
 _Progress = RoundTrip | Sleep | BeforeRun | Commit | Exception
 """The next action of a coordinator, or the way in which it has ended."""
@@ -101,7 +102,7 @@ class Scheduler:
         """Number of jobs to gather after that group has ended."""
         self._gather_until: MonotonicSeconds = 0.0
         self._has_changed = False
-        """Whether jobs wait, and some have arrived or a group has ended since groups were last formed."""
+        """Whether groups must be formed again, because a job has arrived, or a group has ended while jobs wait."""
         self._is_urgent = False
         """Whether to form groups without gathering, because a job would otherwise miss its turn."""
 
@@ -234,7 +235,7 @@ class Scheduler:
         if running is self._latest:
             self._latest = None
             siblings = len(group.jobs) + len(self._queue.jobs) + len(self._submitted)
-            self._expected_jobs = min(siblings, MAX_JOBS) if siblings >= COMMIT_SIBLINGS else 0
+            self._expected_jobs = min(siblings, MAX_GROUP_JOBS) if siblings >= COMMIT_SIBLINGS else 0
             self._gather_until = self._node.now() + COMMIT_DELAY_SECONDS
         self._queue.end_group(group, unfinished=[job for job in group.jobs if not job.is_done])
         self._has_changed = bool(self._queue.jobs)
@@ -270,7 +271,7 @@ class Scheduler:
                 job.failure, job.refusals = EntriesRefused, MAX_SHARED_REFUSALS
             if group.jobs[0].keys == group.keys:
                 self._fail(group.jobs[0], EntriesRefused())
-        # After these two, the next attempt gives each job its own error.
+        # After StoreFull or StoreDraining, the next attempt gives each job its own error.
         elif not isinstance(error, (StoreFull, StoreDraining)):
             for job in group.jobs:
                 self._fail(job, error)

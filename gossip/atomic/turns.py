@@ -14,7 +14,7 @@ from gossip.clock import MonotonicSeconds
 
 ROUND_TRIPS_PER_TURN = 3
 """The length of a turn, in which a node's request must reach the other nodes, as a multiple of the shortest recent
-round trip. The shortest, because waiting doesn't help beside a pod that is stopped most of the time."""
+round trip. The minimum is used so that a throttled pod doesn't lengthen each turn."""
 MIN_TURN_SECONDS, MAX_TURN_SECONDS = 0.003, 0.03
 
 _RECENT_ROUND_TRIPS = 8

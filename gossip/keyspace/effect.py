@@ -6,7 +6,7 @@ from enum import IntEnum, auto
 class Effect(IntEnum):
     """How a command reads and writes the map, which decides how the executor runs it.
 
-    Members are ordered by the coordination that they need. A transaction has the highest effect among its commands.
+    Members are ordered by the coordination that they need. A transaction needs at least as much as each command.
     """
 
     NONE = auto()
@@ -22,7 +22,7 @@ class Effect(IntEnum):
     CHECKED = auto()
     """The command deletes a value or changes its TTL, and reports what it has found, as DEL and PERSIST.
 
-    It works on the local replica, but is exact only if it is atomic. The same holds for a write of several keys.
+    It works on the local replica, but is exact only if it is atomic. Writes of a few keys get this effect, too.
     """
     CONDITIONAL = auto()
     """The write depends on the stored value, as with SET NX. The client's wait setting says whether it is atomic."""

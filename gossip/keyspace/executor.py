@@ -2,20 +2,22 @@
 
 A front end names the command's keys, its `Effect`, and whether its own work is slow. The executor decides:
 
-| effect      | waits for the bootstrap | then runs                                                           |
-| ----------- | ----------------------- | ------------------------------------------------------------------- |
-| NONE        | no                      | at once                                                             |
-| OVERWRITE   | no                      | on the local replica                                                |
-| READ        | yes                     | on the local replica                                                |
-| IN_PLACE    | yes                     | on the local replica, while no atomic command has reserved its keys |
-| INCREMENT   | yes                     | as CHECKED; with ATOMIC_COUNTERS=off as IN_PLACE                    |
-| CHECKED     | yes                     | as CONDITIONAL, with a fallback                                     |
-| CONDITIONAL | yes                     | as ATOMIC if the client waits for all or a majority, else IN_PLACE  |
-| ATOMIC      | yes                     | on a draft, with its keys reserved at all nodes                     |
+| effect      | waits for the bootstrap | is atomic                                    | with a fallback |
+| ----------- | ----------------------- | -------------------------------------------- | --------------- |
+| NONE        | no                      | no                                           |                 |
+| OVERWRITE   | no                      | no                                           |                 |
+| READ        | yes                     | no                                           |                 |
+| IN_PLACE    | yes                     | no                                           |                 |
+| INCREMENT   | yes                     | with all or majority, and ATOMIC_COUNTERS=on | yes             |
+| CHECKED     | yes                     | with all or majority                         | yes             |
+| CONDITIONAL | yes                     | with all or majority                         | if too large    |
+| ATOMIC      | yes                     | always                                       | no              |
 
-A command that reserves its keys becomes a job, and its client gets a `Pending`. If the reservation fails, a command
-with a *fallback* runs on the local replica instead. So does a CONDITIONAL command with more keys than a reservation
-holds. A plain command becomes a job with a fallback, too, if it would otherwise wait for other jobs.
+An atomic command runs on a draft, with its keys reserved at all nodes. It becomes a job, and its client gets a
+`Pending`. If the reservation fails, a command with a *fallback* runs on the local replica instead.
+
+A plain command runs on the local replica; from IN_PLACE on, only while no atomic command has reserved its keys. It may
+become a job with a fallback, too: if its keys are reserved, or if it follows a job in a pipeline.
 
 A command gets a worker thread if it is slow or has to block (`gossip.net.blocking`). The reply to a write then waits
 for the acks that the client's wait setting asks for: a job has them when it is done, and for a plain write the
@@ -179,7 +181,7 @@ class Executor:
         return effect >= self._least_atomic
 
     def atomic_if_possible(self, effect: Effect) -> Effect:
-        """Returns CHECKED in place of a lower effect, if that makes the command atomic without a further wait."""
+        """Returns CHECKED in place of a lower effect, unless the command would not be atomic, or would wait longer."""
         is_possible = self.is_atomic(CHECKED) and self._bootstrap.serves_reads and not self._atomic.is_alone
         return max(effect, CHECKED) if is_possible else effect
 
@@ -214,8 +216,8 @@ class Executor:
         with atomic.mutex:
             if not atomic.is_reserved(keys):
                 return change()
-        # A hot key is hardly ever free, so the change takes a turn. Local counters and clients that don't wait for all
-        # nodes must not: each of their reservations would turn further changes into jobs, at all nodes.
+        # A hot key is hardly ever free, so the change queues as a job. Local increments and clients with a numeric wait
+        # setting block instead, because their reservations would turn the other nodes' changes into jobs, too.
         if self._wait in _ONE_WINNER and (effect is not INCREMENT or self._atomic_counters):
             return self._new_job(command, keys, effect, is_slow, traits, previous=None)
         require_worker()
@@ -238,7 +240,7 @@ class Executor:
             keys={*filter(is_valid, keys)},
             command=command,
             needs_majority=self._wait == "majority",
-            patience=FALLBACK_SECONDS if has_fallback else RESERVE_SECONDS,
+            timeout_seconds=FALLBACK_SECONDS if has_fallback else RESERVE_SECONDS,
             is_slow=is_slow,
             is_script=traits.is_script,
             shows_version=traits.shows_version,

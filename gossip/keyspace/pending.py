@@ -38,7 +38,7 @@ class Pending(Generic[T]):
         return chained
 
     def wait(self) -> None:
-        """Blocks until the submitted job is done. The job's earlier `on_done` may no longer be called."""
+        """Blocks until the submitted job is done. Replaces the job's `on_done` callback."""
         done = threading.Event()
         self.job.on_done = done.set
         if not self.job.is_done:

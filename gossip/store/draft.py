@@ -5,8 +5,8 @@ Invariants:
 - Snapshot: the commands read each key as it was when the draft began, plus the draft's writes.
 - One timestamp: each value and tombstone gets the draft's timestamp. A write with a later timestamp wins over it, as if
   it had been made right after the commands.
-- Replay: increments, and TTL changes of a stored value, are repeated on the store instead of being stored as a new
-  value. So increments stay shards, lose no concurrent increment, and undo no concurrent delete.
+- Replay: increments and TTL changes are replayed on the store as operations, not stored as values. So
+  increments stay shards, lose no concurrent increment, and undo no concurrent delete.
 - Undo: the changes of the current command can be taken back, without those of the commands before it.
 """
 
@@ -190,7 +190,7 @@ class Draft:
     # The current command
 
     def begin_command(self) -> None:
-        """Makes the changes so far final on the draft. The first command needs no such call."""
+        """Starts the next command; earlier changes can no longer be undone. The first command needs no such call."""
         self._before, self.other_keys, self.command_has_written = {}, [], False
 
     def undo_command(self) -> None:

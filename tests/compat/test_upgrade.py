@@ -287,6 +287,29 @@ def test_stopping_node_hands_over_to_the_old_node(chain: Chain) -> None:
     assert f'msg="handed over" peer=127.0.0.1:{chain.old.peer_port} ' in chain.left.log
 
 
+def test_groups_and_nodes_of_0_6_0_take_turns_and_their_counters_add_up(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    def count(node: RunningNode) -> list[object]:
+        with connected(node.redis_port) as client:
+            rounds = [client.pipeline([("HINCRBY", "hash", "n", 1), ("INCR", "counter")]) for _ in range(50)]
+        return [number for number, _ in rounds]
+
+    def total(node: RunningNode) -> object:
+        with connected(node.redis_port) as client:
+            return client.ask("GET", "counter")
+
+    ports, roots = free_ports(3), (ROOT, ROOT, check_out("0.6.0", tmp_path_factory))
+    with ExitStack() as stack, ThreadPoolExecutor(9) as pool:
+        nodes = [
+            stack.enter_context(start(port, ports, root, "--redis-port=0"))
+            for port, root in zip(ports, roots, strict=True)
+        ]
+        wait_until(lambda: are_in_sync(nodes), what="a cluster in sync")
+        assert sorted(number for drawn in pool.map(count, nodes * 3) for number in drawn) == [*range(1, 451)]
+        wait_until(lambda: [*map(total, nodes)] == [b"450"] * 3, what="the sum at each node")
+
+
 def test_sessions_and_counters_of_redis_clients_survive_a_rollback_and_an_update(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:

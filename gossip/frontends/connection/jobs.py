@@ -21,7 +21,7 @@ from gossip.keyspace.pending import Pending
 T = TypeVar("T")
 Reply = TypeVar("Reply")
 
-MAX_JOBS = 100
+MAX_PIPELINED_JOBS = 100
 """The most jobs that a connection has at a time."""
 
 MAX_PLAIN_JOBS = 32
@@ -53,10 +53,10 @@ class Jobs(Generic[Reply]):
     ) -> Pending[T] | None:
         """Returns a job for a short command, to `add` behind the others; None if the command should wait for them.
 
-        A plain command on other keys waits, because reserving a key that all nodes read would make them take turns. It
-        follows only in a pipeline that alternates between plain and atomic commands, and would wait again and again.
+        A plain command follows only if the jobs have its keys already, or if the pipeline alternates between plain and
+        atomic commands. Otherwise a key that all nodes read would be reserved, and they would take turns on it.
         """
-        if len(self.unanswered) >= MAX_JOBS:
+        if len(self.unanswered) >= MAX_PIPELINED_JOBS:
             return None
         may_be_plain = self._plain_in_a_row < MAX_PLAIN_JOBS and (self._is_mixed or self._keys.issuperset(keys))
         if not (self._executor.is_atomic(effect) or may_be_plain):

@@ -79,10 +79,11 @@ WAIT = [
     _parameter(
         "wait",
         {"type": "string", "pattern": "^([0-9]{1,5}|majority|all)$"},
-        "return when this many peers have the write; with `majority` or `all`, a condition has one winner among nodes",
+        "return when this many peers have the write; with `majority` or `all`, a condition has one winner among nodes, "
+        "and additions and deletes of keys are atomic",
     ),
     _parameter(
-        "timeout", {"type": "number", "minimum": 0, "maximum": 30, "default": 1}, "time limit for `wait`, in seconds"
+        "timeout", {"type": "number", "minimum": 0, "maximum": 30, "default": 1}, "time limit for the acks, in seconds"
     ),
 ]
 IF_MATCH, IF_NONE_MATCH = (

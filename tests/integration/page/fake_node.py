@@ -49,7 +49,8 @@ class FakeNode:
             "travelSecsP99": "0.032", "nMemcachedReqs": 0, "nRedisReqs": 0,
             "nCacheHits": 0, "nCacheMisses": 0, "nEvictions": 0, "nUnackedWrites": 0, "refusedCommands": "",
             "fill": "0.1254", "subscriptions": 3, "nMessagesPublished": 1500, "nAtomicCommands": 0,
-            "failedAtomicCommands": "", "nStrangerReqs": 0, "version": "1.2.3", "cluster": "cars",
+            "failedAtomicCommands": "", "atomicFallbacks": "",
+            "nStrangerReqs": 0, "version": "1.2.3", "cluster": "cars",
         }  # fmt: skip
         self.url = ""
 

@@ -60,6 +60,7 @@ def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: Fak
         "Hit rate": "\N{EN DASH}",
         "Atomic": "0",
         "Atomic, failed": "0",
+        "Atomic, fell back": "0",
         "Refused": "0",
         "Subscriptions": "3",
         "Messages published": "1,500",

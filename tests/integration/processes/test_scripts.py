@@ -176,6 +176,25 @@ def test_scripts_stuck_in_a_c_function_stall_neither_other_keys_nor_health_check
         assert requests.get(f"{node.health_url}/healthz", timeout=20).status_code == 200
 
 
+@pytest.mark.parametrize(
+    "slow",
+    ["while true do end", "return string.find(string.rep('a', 9999), '.-.-.-.-.-.-b')"],
+    ids=["endless loop", "pattern that the time limit can't stop"],
+)
+def test_slow_script_leaves_its_group_and_delays_no_other_command(slow: str) -> None:
+    with RunningNode("--redis-port=0") as node, connected(node.redis_port) as client:
+        quick = "return redis.call('INCR', KEYS[1])"
+        client.send([("EVAL", quick, 1, "n"), ("EVAL", "redis.call('INCR', KEYS[1]) " + slow, 1, "slow")])
+        assert client.read() == 1
+        with connected(node.redis_port) as other:
+            assert other.pipeline([("EVAL", quick, 1, "n"), ("GET", "slow")]) == [2, None]
+
+
+def test_script_that_is_too_slow_for_a_group_takes_effect_once(client: Client) -> None:
+    slow = "local n = redis.call('INCR', KEYS[1]) for i = 1, 3e6 do end return n"
+    assert client.pipeline([("EVAL", slow, 1, "n")] * 3 + [("INCR", "n")]) == [1, 2, 3, 4]
+
+
 def test_concurrent_scripts_get_their_own_replies(node: RunningNode) -> None:
     def count(key: int) -> list[object]:
         with connected(node.redis_port) as client:

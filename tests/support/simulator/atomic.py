@@ -253,7 +253,7 @@ class Node:
                 keys={*keys},
                 command=command,
                 needs_majority=wait == "majority",
-                patience=RESERVE_SECONDS,
+                timeout_seconds=RESERVE_SECONDS,
                 previous=previous,
                 **traits,
             )

@@ -155,6 +155,7 @@ def test_failed_commands_and_unacked_writes_of_a_running_node_are_warnings() -> 
         node.metrics.unacked_writes.add("redis")
         node.metrics.atomic_commands.add("ok", 7)
         node.metrics.atomic_commands.add("no_majority", 2)
+        node.metrics.atomic_fallbacks.add("too_many_keys", 3)
         report = doctor(*flags)
     assert report.about("commands") == [
         "warning commands: the node here has refused commands since it started: redis hset (2), memcached unknown (1), "
@@ -167,7 +168,9 @@ def test_failed_commands_and_unacked_writes_of_a_running_node_are_warnings() -> 
     ]
     assert report.about("atomic") == [
         "warning atomic: 2 of 9 atomic commands have failed since the node here started, because the node could not "
-        "reach a majority of the pods: check the peers and the network"
+        "reach a majority of the pods: check the peers and the network",
+        "warning atomic: 3 commands such as INCR or DEL were not atomic since the node here started, because they had "
+        "more keys than a reservation holds: name fewer keys in one command or transaction",
     ]
     assert report.status == 0
     assert before.about("commands") == before.about("acks") == before.about("atomic") == []

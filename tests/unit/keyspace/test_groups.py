@@ -105,7 +105,7 @@ def test_command_that_turns_out_slow_runs_again_alone_while_the_others_are_answe
     assert cluster.reserved == ["quick slow", "slow"]
 
 
-def test_group_that_has_used_up_its_time_puts_its_other_commands_off(monkeypatch) -> None:
+def test_group_that_has_used_up_its_time_defers_its_other_commands(monkeypatch) -> None:
     monkeypatch.setattr(group, "MAX_RUN_SECONDS", 0)
     cluster = Cluster(3)
     calls = [job(cluster, key, lambda draft, key=key: draft.add(key, 1)) for key in (b"a", b"b")]
