@@ -136,12 +136,11 @@ class Interpreter:
 
     def _enter(self, function: Callable[..., Any], *args: object) -> Any:
         """Calls a function of the sandbox. These raise an error only if a limit or `_Host` has stopped the script."""
-        # Raising inside an `except` block would form a reference cycle, which keeps the Lua state's memory.
+        # Raising from a variable or inside an `except` block would form a reference cycle, which keeps the Lua state.
         with suppress(LuaError):
             return function(*args)
         self._was_stopped = True
-        failure = self._host.take_failure()
-        raise failure or OutOfMemory()
+        raise self._host.take_failure() or OutOfMemory()
 
 
 def _encode(reply: Reply, is_resp3: bool, max_bytes: float) -> bytes:
