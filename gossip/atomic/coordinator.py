@@ -115,6 +115,16 @@ class LocalNode:
     rng: random.Random
 
 
+def healthy_peers(peers: Membership) -> list[Address]:
+    """Returns the running peers whose latest request has not failed."""
+    return [address for address in peers.awaited().values() if not peers[address].failures]
+
+
+def is_majority(nodes: int, peers: Membership) -> bool:
+    """Whether this many nodes are more than half of the cluster."""
+    return 2 * nodes > 1 + peers.size()
+
+
 class Coordinator:
     """Runs one atomic command. A node must run at most one command per key at a time."""
 
@@ -229,17 +239,13 @@ class Coordinator:
     def _voters(self) -> list[Address | None]:
         """Returns the participants to ask. Peers whose latest request has failed are asked only for a majority."""
         peers = self._node.peers
-        voters = self._healthy_peers()
+        voters = healthy_peers(peers)
         if not self._is_majority([None, *voters]):
             voters = peers.known() if self._needs_majority else [*peers.awaited().values()]
         return [None, *voters]
 
-    def _healthy_peers(self) -> list[Address]:
-        peers = self._node.peers
-        return [address for address in peers.awaited().values() if not peers[address].failures]
-
     def _is_majority(self, nodes: Collection[object]) -> bool:
-        return 2 * len(nodes) > 1 + self._node.peers.size()
+        return is_majority(len(nodes), self._node.peers)
 
     def _has_new_failure(self, replies: Replies) -> bool:
         """Whether any failure in `replies` is the first in a row at its peer, and that peer may still be running."""
@@ -320,13 +326,13 @@ class Coordinator:
         node.store.outbox.discard(keys)  # the entries travel with the commit, and need no push of their own
         own = Reply(node.store.node_id, node.participant.vote(node.store.node_id, request), entries=[])
         replies: Replies = {None: own}
-        awaited = {*self._healthy_peers()}
+        awaited = {*healthy_peers(node.peers)}
         awaited.update(address for address in self._asked if address and self._node_id_of(address) in grants)
         others = {address for address in (*self._asked, *node.peers.push_targets()) if address} - awaited
         while (awaited or others) and node.now() < deadline:
             replies |= yield Ask(request, keys, awaited, others, deadline)
             # Repeat the commit for nodes that have joined meanwhile: they may have copied the map before this write.
-            awaited, others = {*self._healthy_peers()} - replies.keys(), set()
+            awaited, others = {*healthy_peers(node.peers)} - replies.keys(), set()
 
         answers = [reply for reply in replies.values() if reply]
         has_lost_keys = any(reply.node_id in grants and not reply.vote.is_yes for reply in answers)
@@ -335,8 +341,8 @@ class Coordinator:
         # Once the lease has ended, a participant that has not confirmed may have given the keys to another command.
         is_exclusive = confirmed == grants or node.now() < self._lease_end
         # Nodes that have joined since the reservation could not vote, so they don't raise the majority.
-        is_majority = 2 * len(confirmed) > min(self._cluster_size, 1 + node.peers.size())
-        is_confirmed = not has_lost_keys and (is_majority or (is_exclusive and not self._needs_majority))
+        has_majority = 2 * len(confirmed) > min(self._cluster_size, 1 + node.peers.size())
+        is_confirmed = not has_lost_keys and (has_majority or (is_exclusive and not self._needs_majority))
         peers = stored - {own.node_id}
         has_all = node.peers.awaited().keys() <= peers and (bool(peers) or node.peers.is_alone())
         return Commit(Acks(len(peers), is_enough=is_confirmed and (self._needs_majority or has_all)), is_confirmed)

@@ -85,7 +85,7 @@ class Group:
     def forget_outcomes(self) -> None:
         """Marks all jobs as not run, because the draft is dropped."""
         for job in self.jobs:
-            job.has_run = job.has_written = False
+            job.has_run = job.has_written = job.is_overtaken = False
             job.result = job.error = None
 
 
@@ -111,4 +111,5 @@ def _try(job: Job, draft: Draft, view: object) -> bool:
         job.key_extensions += 1
         job.is_slow = job.is_slow or len(job.keys) > MAX_GROUP_KEYS
         return False
-    return job.error is not None or not draft.command_is_overtaken
+    job.is_overtaken = job.error is None and draft.command_is_overtaken
+    return not job.is_overtaken

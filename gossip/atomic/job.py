@@ -56,6 +56,8 @@ class Job:
     """The command's own exception, or the reason why it has not run. The job has written nothing then."""
     has_run: bool = False
     """Whether `result` or `error` comes from the command itself."""
+    is_overtaken: bool = False
+    """Whether the latest run was dropped, because a plain write with a later timestamp would have won over it."""
     has_written: bool = False
     is_confirmed: bool = True
     """False if the job's writes were sent after their reservation had ended, or reached no required majority."""

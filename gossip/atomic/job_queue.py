@@ -70,16 +70,19 @@ class JobQueue:
             if previous and previous not in forming.by_job:
                 self.jobs.append(job)
                 continue
-            job.deadline = min(job.deadline, now + job.timeout_seconds)
+            deadline = min(job.deadline, now + job.timeout_seconds)
             if error := self._error_of(job, now):
                 if previous:  # fails later, because the jobs behind it must not pass the previous job
                     self.jobs.append(job)
                 else:
                     self._fail(job, error)
-            elif not self._place(job, previous, forming, now):
+            elif self._place(job, previous, forming, now):
+                job.deadline = deadline
+            else:
                 self.jobs.append(job)
-                forming.passed_keys |= job.keys
-                self.due_at = min(self.due_at, job.deadline)
+                if not previous:  # otherwise the job now waits for its pipeline, and not yet for its keys
+                    job.deadline, self.due_at = deadline, min(self.due_at, deadline)
+                    forming.passed_keys |= job.keys
         self._running_keys.update(forming.by_key)
         return forming.groups
 

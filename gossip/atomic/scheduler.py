@@ -35,7 +35,7 @@ from gossip.atomic.job_queue import JobQueue
 from gossip.atomic.round_trip import RoundTrip, Send
 from gossip.clock import MonotonicSeconds
 from gossip.store.draft import Draft
-from gossip.store.errors import StoreDraining, StoreFull
+from gossip.store.errors import StoreDraining, StoreFull, WriteRefused
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.group_commit import GATHER_SECONDS
 
@@ -115,6 +115,8 @@ class Scheduler:
     def on_answered(self, job: Job) -> None:
         """Notes that a job's client has taken its outcome, or has gone."""
         job.is_answered = True
+        if job.is_done:
+            job.error = None  # its context may refer to the job, a reference cycle
         if job.waits_for_client:
             self._wake_urgently()
 
@@ -207,6 +209,8 @@ class Scheduler:
         except StopIteration as stop:
             commit: Commit = stop.value
             return commit
+        except (KeysRefused, WriteRefused) as error:
+            return error.with_traceback(None)  # the traceback's frames refer to the error, a reference cycle
         except Exception as error:
             return error
 
@@ -250,6 +254,8 @@ class Scheduler:
                 job.acks = commit.acks._replace(is_enough=True)
             if job.has_run:
                 self._finish(job)
+            elif not job.is_overtaken:
+                job.deadline = math.inf  # the job has had its keys, so its time must not run out behind other jobs
 
     def _on_failure(self, group: Group, error: Exception) -> None:
         """Decides for each job of a group that has stored nothing whether the job fails, or waits for another group."""
@@ -282,6 +288,8 @@ class Scheduler:
 
     def _finish(self, job: Job) -> None:
         job.previous, job.is_done = None, True
+        if job.is_answered:
+            job.error = None
         self._done.append(job)
 
     def _wake_clients(self) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import TypeVar
 
-from gossip.atomic.coordinator import LocalNode
+from gossip.atomic.coordinator import LocalNode, healthy_peers, is_majority
 from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoMajority, TooManyKeys
 from gossip.atomic.job import Job
 from gossip.atomic.participant import Participant
@@ -94,6 +94,7 @@ class AtomicCommands:
         self.mutex = locks.mutex
         """The lock around each operation on the keyspace. No atomic command reads its keys here while it is held."""
         self._metrics = metrics
+        self._has_missed_majority = False
 
     def _on_release(self, keys: Collection[bytes]) -> None:
         self.scheduler.on_release(keys)
@@ -107,6 +108,13 @@ class AtomicCommands:
         A node that has lately reserved keys here counts as a peer, even if discovery doesn't list it.
         """
         return self._node.peers.is_alone() and time.monotonic() > self.participant.last_request + DNS_LAG_SECONDS
+
+    def still_lacks_majority(self) -> bool:
+        """Whether a command has fallen back for lack of a majority, and the healthy nodes have been too few since."""
+        if self._has_missed_majority:
+            peers = self._node.peers
+            self._has_missed_majority = not is_majority(1 + len(healthy_peers(peers)), peers)
+        return self._has_missed_majority
 
     def is_reserved(self, keys: Collection[bytes]) -> bool:
         """Whether an atomic command of any node holds one of the keys.
@@ -164,9 +172,10 @@ class AtomicCommands:
         self._metrics.atomic_commands.add(failure or ("ok" if job.is_confirmed else "unconfirmed"))
         self._metrics.atomic_seconds.add(seconds)
 
-    def count_fallback(self, failure: type[AtomicFailed]) -> None:
+    def note_fallback(self, failure: type[AtomicFailed]) -> None:
         """Counts and logs a command that runs on the local replica, because its reservation has failed in this way."""
         reason = "too_many_keys" if failure is TooManyKeys else _FAILURES[failure]
+        self._has_missed_majority = self._has_missed_majority or failure is NoMajority
         self._metrics.atomic_fallbacks.add(reason)
         log.warning("a command ran without reserving its keys, and so was not atomic", extra={"reason": reason})
 

@@ -36,7 +36,7 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from gossip.atomic.errors import AtomicFailed, TooManyKeys, Unconfirmed
+from gossip.atomic.errors import AtomicFailed, NoMajority, TooManyKeys, Unconfirmed
 from gossip.atomic.job import Job
 from gossip.atomic.messages import fit_one_reservation
 from gossip.keyspace.atomic import FALLBACK_SECONDS, RESERVE_SECONDS, AtomicCommands, NeedsReservation
@@ -153,8 +153,11 @@ class Executor:
         if is_atomic and effect is not ATOMIC and not fit_one_reservation(keys):
             require_worker()
             if not atomic.is_alone:
-                atomic.count_fallback(TooManyKeys)
+                atomic.note_fallback(TooManyKeys)
             is_atomic, is_slow = False, True
+        elif is_atomic and effect < CONDITIONAL and self._wait == "majority" and atomic.still_lacks_majority():
+            atomic.note_fallback(NoMajority)  # at once, or the waits of a pipeline would add up
+            is_atomic = False
         # On a node without peers, a command is isolated by keeping all other clients out.
         if not is_atomic or (effect < CONDITIONAL and atomic.is_alone):
             return self._run_in_place(command, keys, effect, is_slow, traits)
@@ -267,7 +270,7 @@ class Executor:
         if may_fall_back and not job.has_run and isinstance(job.error, (AtomicFailed, StoreDraining)):
             keyspace = self.admit(effect, is_slow=True)
             if pending.is_atomic and isinstance(job.error, AtomicFailed):
-                self._atomic.count_fallback(type(job.error))
+                self._atomic.note_fallback(type(job.error))
             return job.command(keyspace)
         if pending.is_atomic:
             self._atomic.count(job, time.monotonic() - pending.started)

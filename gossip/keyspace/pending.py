@@ -57,6 +57,12 @@ class Pending(Generic[T]):
         return result  # type: ignore[no-any-return]
 
 
+def ready(result: T) -> Pending[T]:
+    """Returns a result that is known already, so that it can wait in line with those of jobs. It is not submitted."""
+    job = Job(keys=set(), command=id, needs_majority=False, timeout_seconds=0, is_done=True, has_run=True)
+    return Pending(job, lambda _: result, is_atomic=False)
+
+
 def then(outcome: T | Pending[T], step: Callable[[T], U]) -> U | Pending[U]:
     """Returns the result of `step` for a command's outcome: now, or once a pending command is done."""
     return outcome.then(step) if isinstance(outcome, Pending) else step(outcome)

@@ -21,8 +21,9 @@ from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, Store
 from gossip.store.pn_counter import integer_of
 from gossip.store.store import Condition, Store
 
-_SHARD_BYTES = 128
-"""The most bytes that a new counter adds to the store, without the key."""
+_SHARD_BYTES = 38
+"""The fewest bytes that a shard takes besides its key and its amount. A draft refuses no increment that the store would
+take, and so may exceed the store's limit by a few bytes, once."""
 
 _Item = tuple[bytes | None, bytes]
 """A value and the attributes that clients control. The value None is a delete."""
@@ -69,7 +70,7 @@ class Draft:
         self._written_bytes = 0
         """Bytes of the values that the draft holds. A few commands such as COPY can make many."""
         self._max_new_bytes = self._max_new_entries = 0
-        """Upper bounds for the store's growth through `apply`."""
+        """Upper bounds for the growth that `apply` checks."""
         self._before: dict[bytes, _Key] = {}
         """The state of each key that the current command has used, from before the command."""
         self.other_keys: list[bytes] = []

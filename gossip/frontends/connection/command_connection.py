@@ -153,8 +153,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     def _dispatch_behind_jobs(self, request: Request) -> Pending[Reply] | None:
         """Returns the job from `Jobs.follow` for a valid, short command on keys, and fills in `_call`.
 
-        For any other request, returns None or raises WriteRefused, and changes nothing. That request then waits until
-        the jobs are answered, and gets its turn in `_dispatch`.
+        A command whose result doesn't depend on the jobs may run at once, and return a reply that is `ready`. For any
+        other request, returns None or raises WriteRefused, and changes nothing. That request then waits until the jobs
+        are answered, and gets its turn in `_dispatch`.
         """
 
     @abstractmethod
@@ -556,7 +557,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _add_job(self, request: Request | NeedsMemory, now: float) -> bool:
         """Makes a request a job behind the unanswered ones. Returns False if the request must wait for them."""
-        if isinstance(request, NeedsMemory) or self._is_shedding:
+        if isinstance(request, NeedsMemory) or self._is_shedding or not self._jobs.take_more:
             return False
         self._call, self._command_deadline = Call(now), 0.0
         try:
@@ -685,7 +686,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         Raises ClientGone if this client is disconnected for holding too much.
         """
         parser, account = self._parser, self._account
-        private = self._replies.private_bytes + self._session_bytes()
+        private = self._replies.private_bytes + self._jobs.held_bytes + self._session_bytes()
         if self._has_input or parser.is_within_command:
             private += parser.unread_bytes + max(0, parser.command_bytes - self._acquired)
         if private != account.private_bytes:

@@ -21,8 +21,10 @@ from gossip.keyspace.pending import Pending
 T = TypeVar("T")
 Reply = TypeVar("Reply")
 
-MAX_PIPELINED_JOBS = 100
-"""The most jobs that a connection has at a time."""
+MAX_PIPELINED_JOBS, MAX_UNANSWERED = 100, 500
+"""The most jobs that a connection has at a time; and the most with the replies that are `ready`, as to MULTI."""
+
+_OVERHEAD_BYTES = 512
 
 MAX_PLAIN_JOBS = 32
 """The most plain commands in a row that become jobs. Further ones wait, and then run on the local replica, which is
@@ -37,16 +39,28 @@ class Jobs(Generic[Reply]):
         self.unanswered: deque[tuple[Pending[Reply], Call]] = deque()
         self.is_submitted = False
         """Whether the scheduler has the unanswered jobs, so that no more can be added."""
+        self.held_bytes = 0
+        """Memory that the unanswered jobs hold, in bytes."""
+        self._unsubmitted: list[Pending[Reply]] = []
         self._keys: set[bytes] = set()
         self._plain_in_a_row = 0
         self._is_mixed = False
         """Whether a plain command of the current pipeline has had to wait for jobs."""
 
     def add(self, pending: Pending[Reply], call: Call) -> None:
-        """Adds the job of a command that was just dispatched."""
+        """Adds the job of a command that was just dispatched, or a reply that is `ready` behind a job."""
         self.unanswered.append((pending, call))
-        self._keys |= pending.job.keys
-        self._plain_in_a_row = 0 if pending.is_atomic else self._plain_in_a_row + 1
+        self.held_bytes += _OVERHEAD_BYTES + call.held_bytes
+        if not pending.job.is_done:
+            self._unsubmitted.append(pending)
+            self._keys |= pending.job.keys
+            self._plain_in_a_row = 0 if pending.is_atomic else self._plain_in_a_row + 1
+
+    @property
+    def take_more(self) -> bool:
+        """Whether another command may follow the unanswered jobs."""
+        has_room = len(self._unsubmitted) < MAX_PIPELINED_JOBS and len(self.unanswered) < MAX_UNANSWERED
+        return has_room and not self.unanswered[-1][1].is_barrier
 
     def follow(
         self, command: Callable[[Keyspace], T], keys: Collection[bytes], effect: Effect, traits: Traits = PLAIN
@@ -56,13 +70,11 @@ class Jobs(Generic[Reply]):
         A plain command follows only if the jobs have its keys already, or if the pipeline alternates between plain and
         atomic commands. Otherwise a key that all nodes read would be reserved, and they would take turns on it.
         """
-        if len(self.unanswered) >= MAX_PIPELINED_JOBS:
-            return None
         may_be_plain = self._plain_in_a_row < MAX_PLAIN_JOBS and (self._is_mixed or self._keys.issuperset(keys))
         if not (self._executor.is_atomic(effect) or may_be_plain):
             self._is_mixed = True
             return None
-        return self._executor.run_behind(self.unanswered[-1][0], command, keys, effect, traits)
+        return self._executor.run_behind(self._unsubmitted[-1], command, keys, effect, traits)
 
     def end_pipeline(self) -> None:
         """Notes that all of the client's input is processed."""
@@ -71,8 +83,8 @@ class Jobs(Generic[Reply]):
     def submit(self, on_done: Callable[[], object]) -> None:
         """Starts the jobs, unless they were started before. `on_done` is called for each, on another thread."""
         if not self.is_submitted:
-            self.is_submitted, self._keys = True, set()
-            self._executor.submit([pending for pending, _ in self.unanswered], on_done)
+            self._executor.submit(self._unsubmitted, on_done)
+            self.is_submitted, self._unsubmitted, self._keys = True, [], set()
 
     @property
     def can_answer(self) -> bool:
@@ -81,11 +93,13 @@ class Jobs(Generic[Reply]):
 
     def remove_oldest(self) -> None:
         """Forgets the oldest job, whose command has got its reply."""
-        pending, _ = self.unanswered.popleft()
+        pending, call = self.unanswered.popleft()
+        self.held_bytes -= _OVERHEAD_BYTES + call.held_bytes
         self._executor.dismiss(pending)
         self.is_submitted = bool(self.unanswered)
 
     def close(self) -> None:
         """Forgets all jobs, because the client has gone. Jobs that were submitted still run."""
+        self._unsubmitted = []
         while self.unanswered:
             self.remove_oldest()

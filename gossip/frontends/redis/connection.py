@@ -38,7 +38,7 @@ from gossip.frontends.redis.spec import Args, CommandSpec, InTransaction
 from gossip.frontends.redis.subscriber import Subscriber
 from gossip.frontends.redis.unsupported import ENDING_THE_CONNECTION, PROBES, UNSUPPORTED
 from gossip.frontends.services import Services
-from gossip.keyspace.pending import Pending
+from gossip.keyspace.pending import Pending, ready
 from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.net.blocking import require_worker
 from gossip.net.connection import COALESCE_BYTES, Host
@@ -100,19 +100,34 @@ class RedisConnection(CommandConnection[Request, Reply]):
         if command.label in RUNS_SCRIPT:
             return self._scripts.run(command, args)
         if command.label in _TRANSACTION_COMMANDS:
+            self._describe_transaction()
             return _TRANSACTION_COMMANDS[command.label](self._transactions, *args)
         return _CONNECTION_COMMANDS[command.label](self, *args)
 
     def _dispatch_behind_jobs(self, request: Request) -> Pending[Reply] | None:
-        command = _COMMANDS_BY_SPELLING.get(request[0]) or COMMANDS.get(request[0].upper())
-        # If EXEC is among the jobs, its transaction is still open, and may select another database.
-        if self._transactions.open or not command:
+        transactions = self._transactions
+        if request[0].upper() not in COMMANDS:
             return None
+        command, args = self._admit(request)
+        if transactions.open and command.in_transaction is not InTransaction.RUNS:
+            return ready(transactions.queue(command, args))
+        if command.label == "multi":
+            return ready(transactions.multi())
+        if command.label == "exec":
+            self._describe_transaction()
+            return transactions.follow(self._jobs)
+        if command.label in ("ping", "echo"):
+            return ready(self._runner.call(command, args))
         if command.label in RUNS_SCRIPT:
-            return self._scripts.follow(self._jobs, *self._admit(request))
+            return self._scripts.follow(self._jobs, command, args)
         if command.is_on_database and not command.uses_all_keys:
-            return self._runner.follow(self._jobs, *self._admit(request))
+            return self._runner.follow(self._jobs, command, args)
         return None
+
+    def _describe_transaction(self) -> None:
+        """Describes the open transaction in `_call`, in case the current command makes it a job."""
+        if transaction := self._transactions.open:
+            self._call.held_bytes, self._call.is_barrier = self._transactions.size, not transaction.uses_only_keys
 
     def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
         if self._transactions.open or self._subscriber.subscriptions or len(packet) > self._keyspace.max_value_bytes:
@@ -171,7 +186,8 @@ class RedisConnection(CommandConnection[Request, Reply]):
         refusal = self._runner.report(error, self._call.label)
         if isinstance(refusal, AtomicFailure):
             self._port.report_atomic_failure(self._call.label, str(refusal))
-        self._transactions.on_refusal(self._call.label, refusal)
+        if not self._jobs.unanswered:  # a job's error is not that of a transaction which has begun behind the job
+            self._transactions.on_refusal(self._call.label, refusal)
         return refusal
 
     def _shed(self, request: Request) -> bool:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from copy import copy
 from functools import partial
 
+from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.output import coalesce
 from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.command_table import RUNS_SCRIPT, SCRIPT, SELECT
@@ -126,6 +127,23 @@ class TransactionRunner:
         Runs no command if the store lacks capacity or a key is invalid. Otherwise, as in Redis, a command that fails
         gets an error as its reply, and the other commands still run.
         """
+        run, plan = self._prepare()
+        outcome = self._executor.run(run, plan.keys, plan.effect, plan.is_slow)
+        self.close()
+        return then(outcome, _take_step)
+
+    def follow(self, jobs: Jobs[Reply]) -> Pending[Reply] | None:
+        """EXEC behind the client's `jobs`: returns the transaction's job; None if EXEC must wait for them."""
+        run, plan = self._prepare()
+        if plan.is_slow or plan.uses_all_keys or not (pending := jobs.follow(run, plan.keys, plan.effect)):
+            return None
+        self.close()
+        return pending.then(_take_step)
+
+    # Running a transaction
+
+    def _prepare(self) -> tuple[Callable[[Keyspace], _Step], Plan]:
+        """Returns the open transaction as a command for the executor, and its plan. Changes nothing."""
         transaction = self.open
         if not transaction:
             raise CommandError("ERR EXEC without MULTI")
@@ -133,22 +151,17 @@ class TransactionRunner:
             raise CommandError("EXECABORT Transaction discarded, because Gossipcar has refused the WATCH before it.")
         if transaction.is_aborted:
             raise CommandError("EXECABORT Transaction discarded because of previous errors.")
-        plan = self._plan(transaction)
-        effect = self._executor.effect_of_write(plan.effect, len(plan.keys)) if plan.writes else plan.effect
-        # The copy keeps the watched keys if the client disconnects while the transaction waits for its keys.
-        run = partial(self._run_on, transaction, plan, copy(self._watched))
-        return then(self._executor.run(run, plan.keys, effect, plan.is_slow), lambda finish: finish())
-
-    # Running a transaction
-
-    def _plan(self, transaction: Transaction) -> Plan:
         self._executor.admit(transaction.effect, is_slow=transaction.is_large)  # planning reads the keys
         try:
-            return transaction.plan(self._session.database, self._watched.versions)
+            plan = transaction.plan(self._session.database, self._watched.versions)
         except WriteRefused as error:
             raise CommandError(
                 f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True
             ) from None
+        if plan.writes:
+            plan = plan._replace(effect=self._executor.effect_of_write(plan.effect, len(plan.keys)))
+        # The watched keys are copied, because the connection stops watching them before a job runs.
+        return partial(self._run_on, transaction, plan, copy(self._watched)), plan
 
     def _run_on(self, transaction: Transaction, plan: Plan, watched: WatchedKeys, keyspace: Keyspace) -> _Step:
         """Runs a transaction on a draft or on the local replica. Returns the step that makes the reply of EXEC."""
@@ -207,13 +220,15 @@ class TransactionRunner:
             chunks += encoded
             if not number % MAX_SHORT_WRITES and transaction.is_large:
                 time.sleep(0)  # releases the GIL, so that other clients are served
-        self.close()
         return EncodedReply(coalesce(chunks))
 
     def _conflict(self) -> Reply:
-        """Drops the transaction because a watched key has changed, and returns the reply of EXEC."""
-        self.close()
+        """Returns the reply of EXEC if a watched key has changed."""
         return None if self._session.is_resp3 else _NULL_ARRAY
+
+
+def _take_step(step: _Step) -> Reply:
+    return step()
 
 
 def _reply_or_raise(reply: Reply) -> Reply:

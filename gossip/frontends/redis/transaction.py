@@ -71,6 +71,11 @@ class Transaction:
         """Whether the transaction is slow by its size alone, so that even planning it is."""
         return self._key_operations > MAX_SHORT_WRITES or self.size > _MAX_SHORT_BYTES
 
+    @property
+    def uses_only_keys(self) -> bool:
+        """Whether each command works on keys, unlike SELECT or PUBLISH, which take effect after a job's commit."""
+        return all(command.is_on_database for command, _ in self.commands)
+
     def plan(self, database: Database, watched: Collection[bytes]) -> Plan:
         """Returns the keys that the queued commands use, how large their values may become, and their effect.
 

@@ -3,6 +3,7 @@
 import logging
 import socket
 import struct
+import time
 
 import pytest
 
@@ -10,6 +11,7 @@ from gossip.atomic import group
 from gossip.atomic.messages import Step
 from gossip.keyspace import executor
 from gossip.store.table import StoreLimits
+from gossip.sync.wire.messages import PeerFault
 from tests.support.nodes import wait_until
 from tests.support.resp import encode
 from tests.unit.keyspace.cluster import Cluster
@@ -43,6 +45,11 @@ def ask(cluster: Cluster, text: str, wait: str = "all") -> list[object]:
         ("SADD a m, SADD b, SADD c m, NOPE, SADD d m", [1, "-ERR", 1, "-ERR", 1], ["a", "c", "d"]),
         ("SADD a m, SADD db1:b m, SADD c m", [1, "-UNSUPPORTED", 1], ["a", "c"]),
         ("SADD a m, MULTI, SADD b m, DISCARD", [1, "+OK", "+QUEUED", "+OK"], ["a"]),
+        ("INCR a, PING, INCR b", [1, "+PONG", 1], ["a b"]),
+        ("MULTI, INCR a, EXEC, MULTI, INCR b, EXEC", ["+OK", "+QUEUED", [1], "+OK", "+QUEUED", [1]], ["a b"]),
+        ("HINCRBY a f x, MULTI, INCR b, EXEC", ["-ERR", "+OK", "+QUEUED", [1]], ["a b"]),
+        ("INCR a, MULTI, INCR, INCR b, EXEC", [1, "+OK", "-ERR", "+QUEUED", "-EXECABORT"], ["a"]),
+        ("WATCH a, INCR a, MULTI, INCR b, EXEC", ["+OK", 1, "+OK", "+QUEUED", None], ["a b"]),
         ("MULTI, INCR a, SELECT 1, EXEC, INCR a", ["+OK", "+QUEUED", "+QUEUED", [1, "+OK"], 1], ["a", "db1:a"]),
     ],
 )
@@ -90,6 +97,35 @@ def test_failed_reservation_fails_no_other_command_and_keeps_the_order(monkeypat
     cluster = Cluster(3)
     cluster.hold(b"x")
     assert ask(cluster, "SADD x m, INCR x, INCR x, GET x, SADD a m") == ["-TRYAGAIN", 1, 2, b"2", 1]
+
+
+def test_commands_behind_a_slow_group_do_not_time_out_on_keys_that_are_free(monkeypatch) -> None:
+    monkeypatch.setattr(executor, "RESERVE_SECONDS", 0.1)
+    monkeypatch.setattr(group, "MAX_RUN_SECONDS", 0)
+    cluster = Cluster(3)
+    cluster.is_lost = lambda _, step: step is Step.RELEASE and time.sleep(0.02)
+    assert ask(cluster, ",".join(["HINCRBY h n 1"] * 6)) == [1, 2, 3, 4, 5, 6]
+
+
+def test_only_the_first_increments_wait_for_a_majority_that_is_gone(monkeypatch) -> None:
+    monkeypatch.setattr(executor, "FALLBACK_SECONDS", 0.05)
+    cluster = Cluster(3)
+    cluster.is_lost, peers = lambda *_: True, cluster.first.services.peers
+    for address in peers.known():
+        peers.failed(address, PeerFault("timed out"))
+    assert ask(cluster, "INCR n", "majority") == ["-NOREPLICAS"]
+    cluster.reserved.clear()
+    assert (ask(cluster, "INCR n, GET n", "majority"), cluster.reserved) == (["-NOREPLICAS", b"2"], [])
+    cluster.is_lost = lambda *_: False
+    for node_id, address in enumerate(sorted(peers.known()), 2):
+        peers.succeeded(address, node_id)
+    assert (ask(cluster, "INCR n", "majority"), cluster.reserved) == ([3], ["n"])
+
+
+def test_nearly_full_store_takes_an_increment_that_fits() -> None:
+    cluster = Cluster(3, StoreLimits(store_bytes=1000))
+    cluster.write(b"old", bytes(947))
+    assert ask(cluster, "INCR n, INCR other") == [1, "-OOM"]
 
 
 def test_unconfirmed_group_fails_only_its_writes_and_does_not_run_again() -> None:
