@@ -52,6 +52,16 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
         yield Servers(tuple(node.redis_port for node in request.getfixturevalue("nodes")), is_redis=False)
 
 
+@pytest.fixture(scope="module")
+def plain_servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
+    """The Redis ports of three nodes whose writes wait for both peers, but reserve their keys only if they must."""
+    if TARGET == "redis":
+        yield request.getfixturevalue("servers")
+        return
+    with cluster([["--redis-port=0", "--redis-wait=2"]] * 3, fast_gossip=False, root=Path(TARGET)) as running:
+        yield Servers(tuple(node.redis_port for node in running), is_redis=False)
+
+
 @pytest.fixture(scope="session")
 def reference() -> Iterator[Servers]:
     """One Redis server that all three pods share."""

@@ -6,11 +6,12 @@
 The known differences from Redis, which `docs/redis-memcached.md` lists too:
 
 1. A value over 1 MiB gets one error, and changes nothing (`comparison._for_redis`). TTLs are capped at 31 years.
-2. If two TTL changes race and one has a condition (`NX`, `XX`, `GT`, `LT`), each is decided by its own pod's copy, and
-   one of them wins (`_is_conditional_ttl_race`).
-3. `INCRBYFLOAT` and `HINCRBYFLOAT` add exact decimal numbers, and `HSCAN` and `SSCAN` return everything at once. So
+2. `INCRBYFLOAT` and `HINCRBYFLOAT` add exact decimal numbers, and `HSCAN` and `SSCAN` return everything at once. So
    only short fractions and small collections are compared (`forms.py`).
-4. Races are decided key by key: two `MSET`s may each win some keys.
+
+The races here are those of plain writes, as in a fallback or with a number as the wait setting. They are decided key by
+key. If two TTL changes race and one has a condition (`NX`, `XX`, `GT`, `LT`), each is decided by its own pod's copy,
+and one of them wins (`_is_conditional_ttl_race`). `tests/integration/linearizability` has the races with the default.
 """
 
 import os
@@ -105,7 +106,8 @@ def _compare(seed: int, steps: Sequence[Step], servers: Servers, reference: Serv
 
 
 @pytest.mark.parametrize("setup", SETUPS)
-def test_race_ends_as_one_order_does_in_redis(servers: Servers, reference: Servers, setup: str) -> None:
+def test_race_ends_as_one_order_does_in_redis(plain_servers: Servers, reference: Servers, setup: str) -> None:
+    servers = plain_servers
     for seed in seeds(1):
         chance = random.Random(seed)
         results = [_race(SETUPS[setup], races, chance.sample(PODS, 3), servers, reference) for races in _rounds()]
