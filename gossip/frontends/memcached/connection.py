@@ -76,7 +76,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
             self._refuse_oversized(line.spec, command)
         reply = self._run(line.spec, command, value)
         if isinstance(reply, Pending):
-            return cast(Pending[Reply], reply)  # only reads of several keys stream their replies
+            return cast("Pending[Reply]", reply)  # only reads of several keys stream their replies
         if line.spec.is_flush:
             self._executor.await_acks_of_flush()
         self._is_closing = self._is_closing or line.spec.closes_connection
@@ -96,7 +96,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         if effect < IN_PLACE or line.spec.is_slow(command) or not self._login.is_valid():
             return None
         run = partial(self._call_on, line.spec, command, value)
-        return cast(Pending[Reply] | None, self._jobs.follow(run, command.keys, effect, _traits(command)))
+        return cast("Pending[Reply] | None", self._jobs.follow(run, command.keys, effect, _traits(command)))
 
     def _run(
         self, spec: CommandSpec, command: Command, value: bytes, is_slow: bool = False
