@@ -22,7 +22,8 @@ MAX_GROUP_JOBS, MAX_GROUP_KEYS, MAX_GROUP_KEYS_BYTES = 128, 256, 64 * 1024
 """The most jobs, keys, and bytes of keys in a group. A single job may have more keys."""
 
 MAX_RUN_SECONDS, MAX_USED_BYTES = 0.02, 2 * 2**20
-"""A group defers its remaining jobs once it has run for this long, or has used values of this many bytes."""
+"""A group defers its remaining jobs once it has used this much CPU time, or values of this many bytes. Wall time would
+cut the groups of a throttled pod short, which needs large ones most."""
 
 MAX_SHARED_REFUSALS = 2
 """After this many refusals, a job is reserved with its own keys only, because a vote doesn't say which key is busy."""
@@ -56,13 +57,13 @@ class Group:
         self.has_script = self.has_script or job.is_script
         return True
 
-    def run(self, draft: Draft, view: object, now: Callable[[], float]) -> None:
+    def run(self, draft: Draft, view: object, cpu_seconds: Callable[[], float]) -> None:
         """Runs the jobs on the draft, and notes each job's outcome in the job. `view` is the commands' argument.
 
         A further call, with a new draft, replaces the outcomes.
         """
         self.forget_outcomes()
-        ends_at, value_bytes = now() + MAX_RUN_SECONDS, 0
+        ends_at, value_bytes = cpu_seconds() + MAX_RUN_SECONDS, 0
         shown: set[bytes] = set()
         # A command that could keep other jobs waiting raises NeedsThread, and gets a group of its own next time.
         with blocking_allowed(self.is_slow or (self.has_script and len(self.jobs) == 1)):
@@ -79,7 +80,7 @@ class Group:
                 if job.has_run and job.shows_version:
                     shown.update(filter(draft.is_changed, draft.used_keys))
                 value_bytes += used_bytes
-                if value_bytes >= MAX_USED_BYTES or now() >= ends_at:
+                if value_bytes >= MAX_USED_BYTES or cpu_seconds() >= ends_at:
                     return
 
     def forget_outcomes(self) -> None:

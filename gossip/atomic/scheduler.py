@@ -64,6 +64,8 @@ class Environment:
     """Calls a function on another thread."""
     keys_are_locked: Callable[[], bool]
     """Whether `LocalNode.isolate` may block now."""
+    cpu_seconds: Callable[[], float]
+    """Returns the CPU time of the calling thread."""
     view: Callable[[Draft], object]
     """Returns the argument for the commands that run on a draft."""
     on_group: Callable[[], object]
@@ -183,7 +185,7 @@ class Scheduler:
         self._resume(running, None)
 
     def _run(self, group: Group, draft: Draft) -> None:
-        group.run(draft, self._environment.view(draft), self._node.now)
+        group.run(draft, self._environment.view(draft), self._environment.cpu_seconds)
 
     # Driving a coordinator
 

@@ -85,6 +85,7 @@ class AtomicCommands:
             wake=wake,
             start_thread=_start_thread,
             keys_are_locked=lambda: bool(locks.long_transactions),
+            cpu_seconds=time.thread_time,
             view=self._view,
             on_group=metrics.atomic_groups.add,
         )

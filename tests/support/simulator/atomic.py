@@ -174,6 +174,7 @@ class Node:
             wake=self._wake,
             start_thread=lambda work: self._after(world.rng.uniform(0, 0.001), work),
             keys_are_locked=lambda: False,
+            cpu_seconds=self.now,
             view=lambda draft: draft,
             on_group=lambda: None,
         )

@@ -1,6 +1,7 @@
 """The atomic commands that wait at a node share one reservation, whichever client or protocol has sent them."""
 
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -110,6 +111,13 @@ def test_group_that_has_used_up_its_time_defers_its_other_commands(monkeypatch) 
     cluster = Cluster(3)
     calls = [job(cluster, key, lambda draft, key=key: draft.add(key, 1)) for key in (b"a", b"b")]
     assert (together(cluster, calls), cluster.reserved) == ([1, 1], ["a b", "b"])
+
+
+def test_group_of_a_throttled_node_is_not_cut_short(monkeypatch) -> None:
+    monkeypatch.setattr(group, "MAX_RUN_SECONDS", 0.1)
+    cluster = Cluster(3)
+    calls = [job(cluster, b"a", lambda _: time.sleep(0.15)), job(cluster, b"b", lambda draft: draft.add(b"b", 1))]
+    assert (together(cluster, calls), cluster.reserved) == ([None, 1], ["a b"])
 
 
 def test_key_that_is_busy_at_one_peer_delays_no_command_on_another_key() -> None:
