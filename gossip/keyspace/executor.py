@@ -28,7 +28,8 @@ Invariants:
 - Decide first: NeedsThread and NotBootstrapped are raised before the command has changed anything.
 - Bootstrap first: whether a node is alone is decided after its bootstrap, because it may not know its peers before.
 - At most once: a command falls back only if its job has written nothing.
-- One path: a node without peers runs an atomic command on a draft, too. It skips only the reservation.
+- One path: a node without peers runs CONDITIONAL and ATOMIC commands on a draft, too, and skips only the reservation.
+  Its increments and deletes need no draft, because its replica is the only one.
 """
 
 import time
