@@ -84,20 +84,24 @@ def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
 
 def check_atomic_commands(stats: Mapping[str, str]) -> Iterator[Finding]:
     """Yields a warning for each way in which the running node's atomic commands have failed or fallen back."""
-    for failure in filter(None, stats.get("failedAtomicCommands", "").split(",")):
-        outcome, _, count = failure.partition(":")
+    for count, cause in _counts_and_causes(stats.get("failedAtomicCommands", "")):
         yield warning(
             "atomic",
             f"{count} of {stats['nAtomicCommands']} atomic commands have failed since the node here started, because "
-            f"{_ATOMIC_FAILURES.get(outcome, outcome)}",
+            f"{cause}",
         )
-    for fallback in filter(None, stats.get("atomicFallbacks", "").split(",")):
-        reason, _, count = fallback.partition(":")
+    for count, cause in _counts_and_causes(stats.get("atomicFallbacks", "")):
         yield warning(
             "atomic",
-            f"{count} commands such as INCR or DEL were not atomic since the node here started, because "
-            f"{_ATOMIC_FAILURES.get(reason, reason)}",
+            f"{count} commands such as INCR or DEL were not atomic since the node here started, because {cause}",
         )
+
+
+def _counts_and_causes(stat: str) -> Iterator[tuple[str, str]]:
+    """Yields the count and the cause in words for each item of a `label:count,...` field of `/stats`."""
+    for item in filter(None, stat.split(",")):
+        label, _, count = item.partition(":")
+        yield count, _ATOMIC_FAILURES.get(label, label)
 
 
 def check_releases(report: dict[str, Any]) -> Iterator[Finding]:
