@@ -27,6 +27,8 @@ from gossip.frontends.redis.scripts.limits import MAX_BRIEF_SECONDS, MAX_SCRIPT_
 from gossip.net.blocking import may_block
 from gossip.net.errors import NeedsThread
 
+_LUA_FILES = "sandbox", "library", "resp", "cjson", "bit"
+
 _MAX_KEPT_BYTES = 2 * 2**20
 """An interpreter that holds more bytes of garbage and compiled scripts than this is not used again."""
 
@@ -92,7 +94,7 @@ class Interpreter:
             max_memory=2 * MAX_SCRIPT_MEMORY_BYTES,
         )
         sandbox, *libraries = (
-            files(__package__).joinpath(f"{name}.lua").read_bytes() for name in ("sandbox", "resp", "cjson", "bit")
+            files(__package__).joinpath(f"{name}.lua").read_bytes() for name in _LUA_FILES
         )
         functions = host.call_command, host.is_late, sha1hex, _log
         self._compile, self._run = self._lua.execute(
