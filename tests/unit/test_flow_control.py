@@ -65,7 +65,7 @@ def test_largest_client_is_disconnected_when_all_together_hold_too_much(caplog: 
 
 
 def test_reply_that_is_too_large_is_an_error() -> None:
-    error = "-ERR the command has run, but its reply is too large (limit 2097152 bytes); read less at once"
+    error = "-OVERLIMIT the command has run, but its reply is too large (limit 2097152 bytes); read less at once"
     with Redis(**SMALL_LIMIT) as node, node.client() as client:
         node.store.put(b"a", VALUE)
         assert client.ask("MGET", *["a"] * 21) == error
@@ -95,7 +95,7 @@ def test_value_that_is_too_long_does_not_run_as_commands_while_a_write_waits(por
     value = b"x\r\nDEL other\r\ndelete other\r\n" * 10_000
     if port is Redis:
         first, long = encode("SET", "small", "1"), encode("SET", "big", value)
-        ok, error = b"+OK\r\n", b"-ERR a key or value is too long: 280000 bytes (limit 1000)\r\n"
+        ok, error = b"+OK\r\n", b"-OVERLIMIT a key or value is too long: 280000 bytes (limit 1000)\r\n"
     else:
         first, long = b"set small 0 0 1\r\n1\r\n", b"set big 0 0 280000\r\n%b\r\n" % value
         ok, error = b"STORED\r\n", b"SERVER_ERROR object too large for cache\r\n"

@@ -45,10 +45,13 @@ class Unsupported(CommandError):
 
 
 class OverLimit(CommandError):
-    """The error reply for a command, or a command's reply, that exceeds one of Gossipcar's size limits."""
+    """The error reply for a command, or a command's reply, that exceeds one of Gossipcar's size limits.
+
+    Its code is OVERLIMIT, for the same reason as that of `Unsupported`.
+    """
 
     def __init__(self, message: str) -> None:
-        super().__init__(f"ERR {message}", is_reported=True)
+        super().__init__(f"OVERLIMIT {message}", is_reported=True)
 
 
 class AtomicFailure(CommandError):

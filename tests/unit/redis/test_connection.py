@@ -114,7 +114,7 @@ def test_long_value_changes_nothing_and_is_skipped(size: int) -> None:
     with serving(store_limits=StoreLimits(value_bytes=100)) as redis:
         long = encode("SET", "a", b"\r\n*1\r\n$4\r\nQUIT\r\n".ljust(size, b"x"))
         replies = redis.talk(encode("SET", "a", b"x" * 100), long, encode("STRLEN", "a"))
-        assert replies == (b"+OK\r\n-ERR a key or value is too long: %d bytes (limit 100)\r\n:100\r\n" % size)
+        assert replies == (b"+OK\r\n-OVERLIMIT a key or value is too long: %d bytes (limit 100)\r\n:100\r\n" % size)
 
 
 @pytest.mark.parametrize(
@@ -323,7 +323,7 @@ def test_transaction_has_a_limit() -> None:
     with serving() as redis, redis.client() as client:
         client.ask("MULTI")
         replies = [str(client.ask("SET", "a", b"x" * 1_000_000)) for _ in range(51)]
-        assert replies[-1].startswith("-ERR the transaction is too large")
+        assert replies[-1].startswith("-OVERLIMIT the transaction is too large")
         assert str(client.ask("EXEC")).startswith("-EXECABORT ")
 
 
@@ -331,15 +331,15 @@ def test_command_has_a_limit_for_all_its_values() -> None:
     with serving() as redis:
         values = [b"x" * 1_000_000] * 40
         reply = redis.talk(encode("MSET", *[arg for value in values for arg in ("a", value)]), encode("PING"))
-        assert reply.startswith(b"-ERR the command is too long")
+        assert reply.startswith(b"-OVERLIMIT the command is too long")
         assert reply.endswith(b"+PONG\r\n")
 
 
 def test_long_names_of_channels_are_harmless() -> None:
     with serving() as redis, redis.client() as client:
         assert client.ask("PUBSUB", "NUMSUB", "x" * 70_000) == [b"x" * 70_000, 0]
-        assert client.ask("PUBLISH", "x" * 70_000, "") == "-ERR the message is too long"
-        assert str(client.ask("KEYS", "x" * 2000)).startswith("-ERR the pattern is too long")
+        assert client.ask("PUBLISH", "x" * 70_000, "") == "-OVERLIMIT the message is too long"
+        assert str(client.ask("KEYS", "x" * 2000)).startswith("-OVERLIMIT the pattern is too long")
         assert client.ask("SUBSCRIBE", "a") == [b"subscribe", b"a", 1]
 
 

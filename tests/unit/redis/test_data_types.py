@@ -53,12 +53,12 @@ def test_collection_over_the_size_limit_is_refused_and_unchanged():
     with serving(store_limits=StoreLimits(value_bytes=1000)) as redis, redis.client() as client:
         assert client.ask("HSET", "h", "a", bytes(600)) == client.ask("SADD", "s", bytes(600)) == 1
         assert client.ask("HSET", "h", "b", "small", "c", bytes(600)) == (
-            "-ERR the hash would be too large (limit 1000 bytes); split it over several keys, or raise MAX_VALUE_BYTES "
-            "on all nodes"
+            "-OVERLIMIT the hash would be too large (limit 1000 bytes); split it over several keys, or raise "
+            "MAX_VALUE_BYTES on all nodes"
         )
         assert client.ask("SADD", "other", b"x" * 600) == 1
-        assert client.ask("SMOVE", "other", "s", b"x" * 600).startswith("-ERR the set would be too large")
-        assert client.ask("SETRANGE", "t", 2**62, "x") == "-ERR the value would be too long (limit 1000 bytes)"
+        assert client.ask("SMOVE", "other", "s", b"x" * 600).startswith("-OVERLIMIT the set would be too large")
+        assert client.ask("SETRANGE", "t", 2**62, "x") == "-OVERLIMIT the value would be too long (limit 1000 bytes)"
         assert ask(client, "HKEYS h", "SCARD s", "SCARD other", "EXISTS t") == [[b"a"], 1, 1, 0]
 
 
@@ -66,8 +66,8 @@ def test_huge_samples_and_unions_are_refused(monkeypatch):
     monkeypatch.setattr(sets, "MAX_UNION_MEMBERS", 2)
     with serving() as redis, redis.client() as client:
         assert ask(client, "SADD s a b", "SADD t c", "SRANDMEMBER s -100001", "SUNION s t")[2:] == [
-            "-ERR value is out of range; ask for up to 100000 random elements at once",
-            "-ERR the union would be too large (limit 2 members); combine fewer sets",
+            "-OVERLIMIT value is out of range; ask for up to 100000 random elements at once",
+            "-OVERLIMIT the union would be too large (limit 2 members); combine fewer sets",
         ]
 
 

@@ -70,7 +70,9 @@ def test_transaction_in_a_full_map_runs_whole_or_not_at_all() -> None:
 
 def test_exec_fails_after_a_refused_watch() -> None:
     with serving() as redis, redis.client() as client:
-        assert str(client.ask("WATCH", *range(5001))).startswith("-ERR too many keys are watched (limit 5000 keys")
+        assert str(client.ask("WATCH", *range(5001))).startswith(
+            "-OVERLIMIT too many keys are watched (limit 5000 keys"
+        )
         assert [client.ask("MULTI"), client.ask("SET", "k", "2"), client.ask("EXEC")] == ["+OK", "+QUEUED", ABORTED]
         assert [client.ask("MULTI"), client.ask("GET", "k"), client.ask("EXEC")] == ["+OK", "+QUEUED", [None]]
 

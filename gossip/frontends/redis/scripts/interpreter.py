@@ -93,9 +93,7 @@ class Interpreter:
             attribute_filter=_refuse_attribute,
             max_memory=2 * MAX_SCRIPT_MEMORY_BYTES,
         )
-        sandbox, *libraries = (
-            files(__package__).joinpath(f"{name}.lua").read_bytes() for name in _LUA_FILES
-        )
+        sandbox, *libraries = (files(__package__).joinpath(f"{name}.lua").read_bytes() for name in _LUA_FILES)
         functions = host.call_command, host.is_late, sha1hex, _log
         self._compile, self._run = self._lua.execute(
             sandbox, *functions, MAX_SCRIPT_MEMORY_BYTES, VERSION.encode(), *libraries, name="=sandbox"
