@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 
+from gossip import near_limit
 from gossip.allocator import release_free_memory
 from gossip.clock import MICROS, MonotonicSeconds
 from gossip.store.store import Store
@@ -51,6 +52,7 @@ class Sweeper:
                     sweep_at = self._next_second()
                     self._store.remove_expired()
                     self._each_second()
+                    near_limit.log_new_uses()
                     if self._store.cache.evictions and not has_evicted:
                         has_evicted = True  # warn only once, because a full cache evicts all the time
                         log.warning("the map is full, so it drops cached values and sessions; see MAX_STORE_BYTES")
