@@ -12,7 +12,7 @@ SOURCES = [*sorted((ROOT / "gossip").rglob("*.py")), ROOT / "gossipcar.py"]
 
 LAYERS = [
     ["allocator", "bounded", "clock", "output", "units"],
-    ["address", "logs", "metrics", "client"],
+    ["address", "logs", "metrics", "near_limit", "client"],
     ["pod"],
     ["settings", "store"],
     ["pubsub"],
