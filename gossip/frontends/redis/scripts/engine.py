@@ -5,7 +5,7 @@ Invariant: lupa is imported, and an interpreter is created, only when a client s
 
 import queue
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
@@ -19,6 +19,7 @@ from gossip.frontends.redis.scripts.limits import (
     MAX_SCRIPT_SECONDS,
     MAX_SOURCE_BYTES,
     SLOW_FOR_SECONDS,
+    Budget,
     TooManyScripts,
 )
 from gossip.net.blocking import may_block
@@ -26,13 +27,13 @@ from gossip.net.errors import NeedsThread
 from gossip.settings import SCRIPTS_NEED_LUPA
 
 if TYPE_CHECKING:
-    from gossip.frontends.redis.scripts.interpreter import Interpreter
+    from gossip.frontends.redis.scripts.interpreter import Interpreter, RunCommand
 
 
 class ScriptEngine:
     """Compiles and caches scripts, and lends out interpreters. Thread-safe."""
 
-    def __init__(self, refusal: str = "") -> None:
+    def __init__(self, refusal: str = "", cpu_seconds: float = 4.0) -> None:
         """`refusal` tells clients why this node runs no scripts; it is empty if the node does."""
         self._refusal = refusal
         self._cache = ScriptCache()
@@ -89,6 +90,22 @@ class ScriptEngine:
         if not self._slow_until:
             return False
         return self._slow_until.get(script.lower() if is_sha else sha1hex(script), 0.0) > time.monotonic()
+
+    def run(
+        self,
+        script: Script,
+        keys_and_args: tuple[Sequence[bytes], Sequence[bytes]],
+        run_command: "RunCommand",
+        is_resp3: bool,
+        budget: Budget,
+    ) -> bytes:
+        """Runs a script within `budget`, and returns its result or its error as RESP."""
+        with self.interpreter(budget.turn_deadline) as interpreter, self.timing(script):
+            deadline = budget.begin_script()
+            reply = interpreter.run(script, keys_and_args, run_command, is_resp3, deadline)
+            budget.spend_bytes(len(reply))
+        budget.end_script(deadline)
+        return reply
 
     @contextmanager
     def timing(self, script: Script) -> Iterator[None]:

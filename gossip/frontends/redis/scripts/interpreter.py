@@ -27,8 +27,6 @@ from gossip.frontends.redis.scripts.limits import MAX_BRIEF_SECONDS, MAX_SCRIPT_
 from gossip.net.blocking import may_block
 from gossip.net.errors import NeedsThread
 
-_LUA_FILES = "sandbox", "library", "resp", "cjson", "bit"
-
 _MAX_KEPT_BYTES = 2 * 2**20
 """An interpreter that holds more bytes of garbage and compiled scripts than this is not used again."""
 
@@ -93,10 +91,16 @@ class Interpreter:
             attribute_filter=_refuse_attribute,
             max_memory=2 * MAX_SCRIPT_MEMORY_BYTES,
         )
-        sandbox, *libraries = (files(__package__).joinpath(f"{name}.lua").read_bytes() for name in _LUA_FILES)
+        sources = _read_sources()
+        sandbox = sources.pop(b"sandbox")
         functions = host.call_command, host.is_late, sha1hex, _log
         self._compile, self._run = self._lua.execute(
-            sandbox, *functions, MAX_SCRIPT_MEMORY_BYTES, VERSION.encode(), *libraries, name="=sandbox"
+            sandbox,
+            *functions,
+            MAX_SCRIPT_MEMORY_BYTES,
+            VERSION.encode(),
+            self._lua.table_from(sources),
+            name="=sandbox",
         )
         self._was_stopped = False
 
@@ -141,6 +145,12 @@ class Interpreter:
             return function(*args)
         self._was_stopped = True
         raise self._host.take_failure() or OutOfMemory()
+
+
+def _read_sources() -> dict[bytes, bytes]:
+    """Returns the text of each Lua file in this package, by its name without the extension."""
+    lua_files = (file for file in files(__package__).iterdir() if file.name.endswith(".lua"))
+    return {file.name.removesuffix(".lua").encode(): file.read_bytes() for file in lua_files}
 
 
 def _encode(reply: Reply, is_resp3: bool, max_bytes: float) -> bytes:

@@ -11,6 +11,8 @@ from gossip.net.blocking import require_worker
 
 MAX_SCRIPT_SECONDS = 0.5
 """Wall-clock time for a script, or for all scripts of a transaction. It must be well below a reservation's lease."""
+MAX_SCRIPT_WALL_SECONDS = 30.0
+"""Wall-clock time for a script, or for all scripts of a transaction, including the wait for an interpreter."""
 MAX_SCRIPT_MEMORY_BYTES = 16 * 2**20
 """Lua memory that a script may have in use when it calls a command. Between commands, with garbage, it may use twice as
 much. Its writes, its pub/sub messages and its reply together may take this many bytes, too."""

@@ -10,8 +10,10 @@
 -- - No stack overflow: library functions that recurse in C are bounded, because a node's threads have small stacks.
 
 -- The functions of `_Host` in interpreter.py; the most bytes in use when Python is called; and the other Lua files.
-local call_command, is_late, sha1hex, log, max_bytes, redis_version = ...
-local library_source, resp_source, cjson_source, bit_source = select(7, ...)
+local call_command, is_late, sha1hex, log, max_bytes, redis_version, sources = ...
+
+-- Runs another Lua file of this folder with the given arguments, and returns its result.
+local function load_module(name, ...) return assert(loadstring(sources[name], "=" .. name))(...) end
 
 local find, format, gsub, sub = string.find, string.format, string.gsub, string.sub
 local getinfo, sethook, cpu_seconds = debug.getinfo, debug.sethook, os.clock
@@ -41,7 +43,7 @@ end
 
 local function raise(message) error(format("user_script:%s: %s", script_line(), message), 0) end
 
-local resp = assert(loadstring(resp_source, "=resp"))()
+local resp = load_module("resp")
 
 -- Limits
 
@@ -72,24 +74,37 @@ end
 
 local function after_pcall(outer_stack_kib, is_ok, ...)
   stack_kib = outer_stack_kib
-  if is_ok then return true, ... end
-  local problem = ...
-  if is_stopped or problem == OUT_OF_MEMORY then stop() end
-  return false, type(problem) == "table" and type(rawget(problem, "err")) == "string" and problem.err or problem
+  if not is_ok and (is_stopped or (...) == OUT_OF_MEMORY) then stop() end
+  return is_ok, ...
 end
 
-local function safe_pcall(...)
+-- Like Lua's own `pcall`, but raises the error of a limit again.
+local function protect(...)
   local outer_stack_kib = stack_kib
   take_stack(1)
   return after_pcall(outer_stack_kib, pcall(...))
 end
 
-local function safe_xpcall(action, handler)
+-- Redis' `pcall`, unlike its `xpcall`, turns an error reply into its text.
+local function with_error_text(is_ok, ...)
+  if is_ok then return true, ... end
+  local problem = ...
+  return false, type(problem) == "table" and type(rawget(problem, "err")) == "string" and problem.err or problem
+end
+
+local function safe_pcall(...)
+  if select("#", ...) == 0 then raise("bad argument #1 to 'pcall' (value expected)") end
+  return with_error_text(protect(...))
+end
+
+local function safe_xpcall(...)
+  if select("#", ...) < 2 then raise("bad argument #2 to 'xpcall' (value expected)") end
+  local action, handler = ...
   local function handle(is_ok, ...)
     if is_ok then return true, ... end
-    return false, (select(2, safe_pcall(handler, (...))))
+    return false, (select(2, protect(handler, (...))))
   end
-  return handle(safe_pcall(action))
+  return handle(protect(action))
 end
 
 -- Returns a version of a C function that calls back into the script, and meanwhile takes `kib` KiB of stack.
@@ -105,13 +120,15 @@ local function bound_nesting(action, kib)
 end
 
 -- Returns a version of a pattern-matching function that refuses patterns on which Lua 5.1 would recurse too deeply.
-local function bound_pattern(action)
+-- `has_plain_flag` says that the function's fourth argument turns patterns off, as that of `string.find` does.
+local function bound_pattern(action, has_plain_flag)
+  has_plain_flag = has_plain_flag or action == find
   return function(text, pattern, ...)
-    if type(pattern) == "string" and #pattern > MAX_PATTERN_OPERATORS and not (action == find and select(2, ...)) then
+    if type(pattern) == "string" and #pattern > MAX_PATTERN_OPERATORS and not (has_plain_flag and select(2, ...)) then
       local _, operators = gsub(pattern, "[()?*+-]", "")
       if operators > MAX_PATTERN_OPERATORS then raise("pattern too complex") end
     end
-    if must_be_brief and type(pattern) == "string" and not (action == find and select(2, ...)) then
+    if must_be_brief and type(pattern) == "string" and not (has_plain_flag and select(2, ...)) then
       local _, repetitions = gsub(pattern, "[?*+-]", "")
       local length = type(text) == "string" and #text or 32
       if (length + 2) ^ (repetitions + 1) * #pattern > MAX_BRIEF_PATTERN_STEPS and is_late(true) then stop() end
@@ -137,7 +154,8 @@ end
 local guards = {
   raise = raise, pcall = safe_pcall, xpcall = safe_xpcall, bound_nesting = bound_nesting, bound_pattern = bound_pattern,
 }
-local library = assert(loadstring(library_source, "=library"))(host, guards, resp, cjson_source, bit_source)
+local library = load_module("library", host, guards, resp, sources.cjson, sources.bit, load_module)
+sources = nil
 
 -- The functions for interpreter.py
 
