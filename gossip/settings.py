@@ -297,6 +297,8 @@ class Settings:
         "Number of peers that must ack a write on the Redis port before its reply")
     redis_scripts: bool | str = _setting("auto", _SCRIPTS,
         "Whether the Redis port runs Lua scripts; with auto, only on localhost or with CLIENT_TOKEN_FILE")
+    script_cpu_seconds: float = _setting("4", _duration_type(0.1, 20),
+        "CPU time after which a Lua script is stopped, and writes nothing")
     atomic_counters: bool = _setting("on", _ON_OR_OFF,
         "Whether increments that wait for all pods or a majority are atomic, so that no two get the same result")
     client_hosts: tuple[str, ...] = _setting("", _HOST_NAMES,
