@@ -121,7 +121,7 @@ class Store:
         while True:
             stored = self.get_stored(key)
             visible = self._visible(key, stored)
-            if self.get_stored(key) is stored:  # otherwise a write raced with summing the counter, so read again
+            if self.get_stored(key) == stored:  # otherwise a write raced with summing the counter, so read again
                 return visible
 
     def get_stored(self, key: bytes) -> Entry | None:
