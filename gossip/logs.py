@@ -250,12 +250,11 @@ class FaultReporter:
     def report_withheld(self, count: int) -> None:
         """Reports `count` entries that were not sent to a peer, because their values exceed the peer's MAX_VALUE_BYTES.
 
-        The two nodes stay out of sync until their settings match. Does nothing if `count` is 0.
+        The two nodes stay out of sync until the peer accepts them. Does nothing if `count` is 0.
         """
         if count:
-            self.report(
-                "entry withheld", "a peer accepts only smaller values; set the same MAX_VALUE_BYTES on all nodes", count
-            )
+            advice = "upgrade it, or raise its MAX_VALUE_BYTES"
+            self.report("entry withheld", f"a peer of an earlier release accepts only smaller values; {advice}", count)
 
     @property
     def counts(self) -> dict[str, int]:

@@ -21,12 +21,12 @@ from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
 from gossip.security.credentials import load_credentials
 from gossip.settings import Settings
-from gossip.store.table import StoreLimits
 from gossip.sync.discovery import DnsDiscovery, DnsUnavailable, HostDiscovery, split_by_kind, system_resolver
 from gossip.sync.membership import Membership
 from gossip.sync.peer_client import PeerClient, Reply
 from gossip.sync.wire.codec import MalformedMessage
 from gossip.sync.wire.messages import (
+    MESSAGE_BUDGET,
     OTHER_CLUSTER_ADVICE,
     CertificateExpired,
     Message,
@@ -38,7 +38,6 @@ from gossip.sync.wire.messages import (
     PeerRefused,
     SignatureRejected,
     TlsFailed,
-    message_limit,
 )
 from gossip.sync.wire.transport import Transport
 
@@ -156,8 +155,7 @@ class PeerCheck:
         """Loads the node's credentials. Raises SettingError if a secret or certificate is unusable."""
         self._settings = settings
         self.credentials = load_credentials(settings)
-        limit = message_limit(StoreLimits(value_bytes=settings.max_value_bytes))
-        transport = Transport(limit, signer=self.credentials.signer, tls=self.credentials.client_tls)
+        transport = Transport(MESSAGE_BUDGET, signer=self.credentials.signer, tls=self.credentials.client_tls)
         self._client = PeerClient(Membership(list, (), random.Random()), transport, FaultReporter(), Metrics())
 
     def contact(self, address: Address) -> Reply:
@@ -248,9 +246,12 @@ def check_reply(subject: str, reply: Reply, settings: Settings) -> Finding:
         return wrong(subject, f"{clock}, more than MAX_CLOCK_SKEW: {refused}; sync both clocks, for example with NTP")
     if abs(offset) > _CLOCK_WARNING_SECONDS:
         return warning(subject, f"{clock}, so values expire at different times: sync both clocks, for example with NTP")
-    if peer.max_value_bytes != settings.max_value_bytes:
-        limits = f"up to {peer.max_value_bytes:,} bytes, and this node of up to {settings.max_value_bytes:,}"
-        return warning(subject, f"accepts values of {limits}: set the same MAX_VALUE_BYTES on all nodes")
+    if peer.max_value_bytes < settings.max_value_bytes:
+        return warning(
+            subject,
+            f"runs an earlier release that accepts values of up to {peer.max_value_bytes:,} bytes, but clients of this "
+            f"node may write {settings.max_value_bytes:,}: upgrade it, or give it the same MAX_VALUE_BYTES",
+        )
     state = "a node that is stopping" if peer.leaving else "a node of this cluster"
     timing = f"it answers in {reply.round_trip * 1000:.1f} ms, and its clock differs by {abs(offset) * 1000:.1f} ms"
     return ok(subject, f"{state}; {timing}")

@@ -32,8 +32,10 @@ def reply(cluster: str = "mine", offset: float = 0.0, max_value_bytes: int = 2**
          "times: sync both clocks, for example with NTP"),
         (reply(offset=-3600.5), "wrong: its clock is 3,600.5 s behind this machine's, more than MAX_CLOCK_SKEW: it "
          "refuses this node's writes; sync both clocks, for example with NTP"),
-        (reply(max_value_bytes=10), "warning: accepts values of up to 10 bytes, and this node of up to 1,048,576: "
-         "set the same MAX_VALUE_BYTES on all nodes"),
+        (reply(max_value_bytes=10), "warning: runs an earlier release that accepts values of up to 10 bytes, but "
+         "clients of this node may write 1,048,576: upgrade it, or give it the same MAX_VALUE_BYTES"),
+        (reply(max_value_bytes=2**24), "ok: a node of this cluster; it answers in 4.2 ms, and its clock differs by "
+         "0.0 ms"),
     ],
 )  # fmt: skip
 def test_reply_is_compared_with_the_settings(answer: Reply, finding: str) -> None:
