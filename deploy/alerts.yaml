@@ -6,12 +6,28 @@ groups:
       - alert: GossipcarMapEmptied
         # The fullest node counts, because new nodes are empty until they have copied the map. If one job of your
         # Prometheus has several maps in a namespace, add a label that tells them apart. If most of its keys
-        # usually expire within an hour, use less than 0.1. Cache entries don't count, because they may go at any time.
+        # usually expire within an hour, use less than 0.1. The first part counts the keys that can't be evicted. The
+        # second counts all keys, for maps of sessions. It leaves out a drop that a running node has seen itself,
+        # because applications flush their caches.
         expr: |
           max by (namespace, job) (gossipcar_store_entries - gossipcar_store_tombstones - gossipcar_cache_entries)
             < 0.1 * max by (namespace, job) (
               max_over_time((gossipcar_store_entries - gossipcar_store_tombstones - gossipcar_cache_entries)[1h:1m])
             )
+          or (
+            max by (namespace, job) (gossipcar_store_entries - gossipcar_store_tombstones)
+              < 0.1 * max by (namespace, job) (
+                max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
+              )
+            unless on (namespace, job) (
+              max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
+                > on (namespace, job) group_left () 0.1 * max by (namespace, job) (
+                  max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
+                )
+              and gossipcar_store_entries
+              unless changes(process_start_time_seconds[1h]) > 0
+            )
+          )
         for: 2m
         labels:
           severity: critical
@@ -78,7 +94,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has reached {{ $value | humanizePercentage }} of its limit"
-          description: At 100 percent, the node refuses writes with status 507.
+          description: Values that can't be evicted push sessions out. At 100 percent, writes get status 507 or OOM.
           runbook_url: docs/runbook.md#gossipcarstorenearlyfull
       - alert: GossipcarCacheTooSmall
         expr: |
@@ -92,17 +108,49 @@ groups:
           summary: "{{ $labels.instance }} has a hit rate of only {{ $value | humanizePercentage }}"
           description: It evicts values in LRU order. A higher MAX_STORE_BYTES would raise the hit rate.
           runbook_url: docs/runbook.md#gossipcarcachetoosmall
-      - alert: GossipcarSessionsDropped
-        # A cache that evicts half of its values within an hour may still be good. But applications that keep sessions in
-        # the map lose them, and no error tells them. If yours only caches, remove this alert.
-        expr: increase(gossipcar_cache_evictions_total[1h]) > 0.5 * gossipcar_cache_entries
-        for: 10m
+      - alert: GossipcarSessionsAtRisk
+        # A full map evicts, and no error tells the clients. So this warns from 80 percent if eviction is about to
+        # begin, or if values that can't be evicted hold over a quarter of the map. A full cache alone is healthy.
+        expr: |
+          max by (namespace, job) (gossipcar_store_fill_ratio and gossipcar_cache_entries > 0) > 0.8
+          and (
+            sum by (namespace, job) (increase(gossipcar_cache_evictions_total[1d])) == 0
+            or max by (namespace, job) (
+              (gossipcar_store_bytes - gossipcar_store_tombstone_bytes - gossipcar_cache_bytes)
+                / gossipcar_store_limit_bytes
+            ) > 0.25
+            or max by (namespace, job) (
+              (gossipcar_store_entries - gossipcar_store_tombstones - gossipcar_cache_entries)
+                / gossipcar_store_limit_entries
+            ) > 0.25
+          )
+        for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} evicted {{ $value | humanize }} values within an hour"
+          summary: "The map of {{ $labels.job }} is {{ $value | humanizePercentage }} full, with sessions at risk"
+          description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
+          runbook_url: docs/runbook.md#gossipcarsessionsatrisk
+      - alert: GossipcarSessionsDropped
+        # Set the 7200 to the seconds for which your users may be idle and stay logged in. If your application only
+        # caches, remove this alert.
+        expr: gossipcar_cache_evicted_idle_seconds < 7200 and increase(gossipcar_cache_evictions_total[1h]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} evicts values that were used {{ $value | humanizeDuration }} ago"
           description: If clients of Redis or memcached keep sessions in the map, users are logged out.
           runbook_url: docs/runbook.md#gossipcarsessionsdropped
+      - alert: GossipcarNearLimit
+        # A node reports a use for an hour, so one use is enough to fire the alert.
+        expr: max by (namespace, job, limit) (gossipcar_near_limit_ratio) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has reached {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}"
+          description: At 100 percent, clients get errors or have to wait. The doctor says what to do.
+          runbook_url: docs/runbook.md#gossipcarnearlimit
       - alert: GossipcarClockOff
         expr: gossipcar_clock_offset_seconds > gossipcar_clock_offset_limit_seconds / 2
         for: 5m

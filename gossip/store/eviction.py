@@ -25,6 +25,7 @@ Invariants:
   time after contact with such a node.
 """
 
+import math
 import time
 from collections import deque
 from collections.abc import Iterable
@@ -92,6 +93,8 @@ class LruEvictor:
         """Keys that clients have read recently. Adding a key needs no lock, and delays the eviction of its entry."""
         self.evictions = 0
         """Number of entries evicted since the start, not counting flushed entries."""
+        self.evicted_idle_seconds = math.inf
+        """Seconds from the last use of the most recently evicted entry to its eviction; infinite before the first."""
         self.watermark: UnixMicros = 0
         """The eviction watermark."""
         self.flushed_until: UnixMicros = 0
@@ -203,10 +206,12 @@ class LruEvictor:
         Promotes an entry instead if a client has read it here after the watermark, unless it is flushed.
         """
         self._date_reads()
+        now = self._table.clock.wall()
         for key, entry in self._table.find_all(self._lru.by_use.until(self._remove_until, limit)):
             if not self._promote(key, entry):
-                if lru_time(entry) > self.flushed_until:
+                if (used := lru_time(entry)) > self.flushed_until:
                     self.evictions += 1
+                    self.evicted_idle_seconds = max(0, now - used) / MICROS
                 self._removals += 1
                 self._remove(key, entry)
         self._update_is_flushing()

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import NamedTuple
 
-from gossip import __version__, logs
+from gossip import __version__, logs, near_limit
 from gossip.clock import MICROS
 from gossip.frontends.http.services import ApiServices
 from gossip.metrics import DURATION_BOUNDS, LAG_BOUNDS, RequestMetrics, open_descriptors, resident_bytes
@@ -58,6 +58,8 @@ _HELP = {
     "gossipcar_redis_command_duration_seconds": _COMMAND_DURATION,
     "gossipcar_commands_refused_total": "Commands that Redis or memcached would have run: unsupported ones, and "
     "those over a limit. Client libraries may swallow the error.",
+    "gossipcar_near_limit_ratio": "Fraction of a limit that was used when a use last reached 80 percent of it; 0 if "
+    "none has within an hour.",
     "gossipcar_writes_unacked_total": "Writes whose wait for peers ended with too few acks.",
     "gossipcar_atomic_commands_total": "Commands that reserve their keys at all nodes, by outcome. busy: other "
     "commands held the keys for too long. no_majority: too few nodes were reachable. unconfirmed: too few nodes acked "
@@ -85,6 +87,8 @@ _HELP = {
     "gossipcar_cache_reads_total": "Keys that clients of memcached and Redis read. hit: the key had a value. miss: it "
     "had none.",
     "gossipcar_cache_evictions_total": "Cache entries that LRU eviction has removed.",
+    "gossipcar_cache_evicted_idle_seconds": "Time for which the most recently evicted cache entry had been unused; "
+    "+Inf before the first eviction.",
     "gossipcar_cache_entries": "Cache entries: values that may be evicted.",
     "gossipcar_cache_bytes": "Size of all cache entries.",
     "gossipcar_exchanges_begun_total": "Syncs that this node started, by result. agreed: both nodes had the same map "
@@ -98,7 +102,7 @@ _HELP = {
     "gossipcar_entries_sent_total": "Entries sent to peers.",
     "gossipcar_entries_received_total": "Entries received from peers, including those that were already here.",
     "gossipcar_entries_refused_total": "Entries from peers that were refused. future: the timestamp is more than "
-    "MAX_CLOCK_SKEW ahead. large: the value exceeds MAX_VALUE_BYTES. full: the store is full.",
+    "MAX_CLOCK_SKEW ahead. large: the value exceeds 16 MiB. full: the store is full.",
     "gossipcar_faults_total": "Other problems with peers and the network, by log message.",
     "gossipcar_entry_travel_seconds": "Replication latency: time from a write to its arrival here, by the clocks of "
     "both nodes.",
@@ -148,6 +152,7 @@ def _values(services: ApiServices) -> dict[str, Value]:
             (("protocol", protocol), ("command", command)): count
             for (protocol, command), count in metrics.refused_commands.totals.items()
         },
+        "gossipcar_near_limit_ratio": _label_values("limit", near_limit.ratios()),
         "gossipcar_writes_unacked_total": _label_values("protocol", metrics.unacked_writes.totals),
         "gossipcar_atomic_commands_total": _label_values("outcome", metrics.atomic_commands.totals),
         "gossipcar_atomic_fallbacks_total": _label_values("reason", metrics.atomic_fallbacks.totals),
@@ -169,6 +174,7 @@ def _values(services: ApiServices) -> dict[str, Value]:
             "result", {"hit": metrics.cache_hits.total, "miss": metrics.cache_misses.total}
         ),
         "gossipcar_cache_evictions_total": store.cache.evictions,
+        "gossipcar_cache_evicted_idle_seconds": store.cache.evicted_idle_seconds,
         "gossipcar_cache_entries": store.cache.count,
         "gossipcar_cache_bytes": store.cache.size,
         "gossipcar_exchanges_begun_total": _label_values(

@@ -10,7 +10,7 @@ from functools import cache
 from hashlib import sha256
 from typing import Any
 
-from gossip import __version__
+from gossip import __version__, near_limit
 from gossip.clock import MICROS
 from gossip.frontends.http.encoding import JSON
 from gossip.frontends.http.services import ApiServices
@@ -87,6 +87,7 @@ def stats(services: ApiServices, request: Request) -> Response:
         "refusedCommands": ",".join(
             f"{protocol} {command}:{count}" for (protocol, command), count in metrics.refused_commands.totals.items()
         ),
+        "nearLimits": ",".join(f"{label}:{ratio:g}" for label, ratio in near_limit.ratios().items() if ratio),
         "nStrangerReqs": services.faults.counts.get(STRANGER_REFUSED, 0),
         "peerPortWarning": services.peer_port_warning,
         "notReadyBecause": services.bootstrap.not_ready_reason() or "",

@@ -42,6 +42,47 @@ tests:
               summary: "The map of deleted has only 0 keys left"
               description: More than nine tenths of its keys have gone from all nodes within an hour.
               runbook_url: docs/runbook.md#gossipcarmapemptied
+  - name: sessions that are lost with their pods, lost in a restart, kept in a rollout, and flushed after one
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_store_entries{job="lost", instance="old"}', values: 1000x9 stale}
+      - {series: 'gossipcar_store_tombstones{job="lost", instance="old"}', values: 0x9 stale}
+      - {series: 'gossipcar_cache_entries{job="lost", instance="old"}', values: 1000x9 stale}
+      - {series: 'gossipcar_store_entries{job="lost", instance="new"}', values: _x10 20x5 1x15}
+      - {series: 'gossipcar_store_tombstones{job="lost", instance="new"}', values: _x10 0x21}
+      - {series: 'gossipcar_cache_entries{job="lost", instance="new"}', values: _x10 20x5 1x15}
+      - {series: 'gossipcar_store_entries{job="restarted", instance="a"}', values: 1000x9 5x20}
+      - {series: 'gossipcar_store_tombstones{job="restarted", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_cache_entries{job="restarted", instance="a"}', values: 1000x9 5x20}
+      - {series: 'process_start_time_seconds{job="restarted", instance="a"}', values: 0x9 600x20}
+      - {series: 'gossipcar_store_entries{job="updated", instance="old"}', values: 1000x12 stale}
+      - {series: 'gossipcar_store_tombstones{job="updated", instance="old"}', values: 0x12 stale}
+      - {series: 'gossipcar_cache_entries{job="updated", instance="old"}', values: 1000x12 stale}
+      - {series: 'gossipcar_store_entries{job="updated", instance="new"}', values: _x6 0x3 1000x20}
+      - {series: 'gossipcar_store_tombstones{job="updated", instance="new"}', values: _x6 0x24}
+      - {series: 'gossipcar_cache_entries{job="updated", instance="new"}', values: _x6 0x3 1000x20}
+      - {series: 'gossipcar_store_entries{job="flushed", instance="old"}', values: 1000x9 stale}
+      - {series: 'gossipcar_store_tombstones{job="flushed", instance="old"}', values: 0x9 stale}
+      - {series: 'gossipcar_cache_entries{job="flushed", instance="old"}', values: 1000x9 stale}
+      - {series: 'gossipcar_store_entries{job="flushed", instance="new"}', values: _x6 1000x5 5x18}
+      - {series: 'gossipcar_store_tombstones{job="flushed", instance="new"}', values: _x6 0x24}
+      - {series: 'gossipcar_cache_entries{job="flushed", instance="new"}', values: _x6 1000x5 5x18}
+      - {series: 'process_start_time_seconds{job="flushed", instance="new"}', values: _x6 360x24}
+    alert_rule_test:
+      - {alertname: GossipcarMapEmptied, eval_time: 9m, exp_alerts: []}
+      - alertname: GossipcarMapEmptied
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lost}
+            exp_annotations:
+              summary: "The map of lost has only 1 keys left"
+              description: More than nine tenths of its keys have gone from all nodes within an hour.
+              runbook_url: docs/runbook.md#gossipcarmapemptied
+          - exp_labels: {severity: critical, job: restarted}
+            exp_annotations:
+              summary: "The map of restarted has only 5 keys left"
+              description: More than nine tenths of its keys have gone from all nodes within an hour.
+              runbook_url: docs/runbook.md#gossipcarmapemptied
   - name: a node whose exchanges always leave something out, one that agrees, one that is always written to, one alone
     interval: 1m
     input_series:
@@ -185,12 +226,12 @@ tests:
           - exp_labels: {severity: warning, instance: bytes}
             exp_annotations:
               summary: bytes has reached 95% of its limit
-              description: At 100 percent, the node refuses writes with status 507.
+              description: Values that can't be evicted push sessions out. At 100 percent, writes get status 507 or OOM.
               runbook_url: docs/runbook.md#gossipcarstorenearlyfull
           - exp_labels: {severity: warning, instance: entries}
             exp_annotations:
               summary: entries has reached 150% of its limit
-              description: At 100 percent, the node refuses writes with status 507.
+              description: Values that can't be evicted push sessions out. At 100 percent, writes get status 507 or OOM.
               runbook_url: docs/runbook.md#gossipcarstorenearlyfull
   - name: a cache that is too small, one that evicts but mostly finds values, and one that is still empty
     interval: 5m
@@ -214,24 +255,131 @@ tests:
               summary: small has a hit rate of only 40%
               description: It evicts values in LRU order. A higher MAX_STORE_BYTES would raise the hit rate.
               runbook_url: docs/runbook.md#gossipcarcachetoosmall
-  - name: nodes that drop most of their sessions within two hours, and within a week
+  - name: keys without a TTL that grow beside sessions, sessions that grow, tiny keys, a full cache, and no sessions
+    interval: 5m
+    input_series:
+      - {series: 'gossipcar_store_fill_ratio{job="leak"}', values: 0.70+0.01x30}
+      - {series: 'gossipcar_store_bytes{job="leak"}', values: 70+1x30}
+      - {series: 'gossipcar_store_tombstone_bytes{job="leak"}', values: 0x30}
+      - {series: 'gossipcar_cache_bytes{job="leak"}', values: 30x30}
+      - {series: 'gossipcar_store_limit_bytes{job="leak"}', values: 100x30}
+      - {series: 'gossipcar_cache_entries{job="leak"}', values: 1500x30}
+      - {series: 'gossipcar_cache_evictions_total{job="leak"}', values: 0x30}
+      - {series: 'gossipcar_store_fill_ratio{job="squeezed"}', values: 1x30}
+      - {series: 'gossipcar_store_bytes{job="squeezed"}', values: 100x30}
+      - {series: 'gossipcar_store_tombstone_bytes{job="squeezed"}', values: 0x30}
+      - {series: 'gossipcar_cache_bytes{job="squeezed"}', values: 30x30}
+      - {series: 'gossipcar_store_limit_bytes{job="squeezed"}', values: 100x30}
+      - {series: 'gossipcar_cache_entries{job="squeezed"}', values: 1500x30}
+      - {series: 'gossipcar_cache_evictions_total{job="squeezed"}', values: 0+1x30}
+      - {series: 'gossipcar_store_fill_ratio{job="grown"}', values: 0.85x30}
+      - {series: 'gossipcar_store_bytes{job="grown"}', values: 85x30}
+      - {series: 'gossipcar_store_tombstone_bytes{job="grown"}', values: 0x30}
+      - {series: 'gossipcar_cache_bytes{job="grown"}', values: 85x30}
+      - {series: 'gossipcar_store_limit_bytes{job="grown"}', values: 100x30}
+      - {series: 'gossipcar_cache_entries{job="grown"}', values: 1500x30}
+      - {series: 'gossipcar_cache_evictions_total{job="grown"}', values: 0x30}
+      - {series: 'gossipcar_store_fill_ratio{job="tiny"}', values: 1x30}
+      - {series: 'gossipcar_store_bytes{job="tiny"}', values: 20x30}
+      - {series: 'gossipcar_store_tombstone_bytes{job="tiny"}', values: 0x30}
+      - {series: 'gossipcar_cache_bytes{job="tiny"}', values: 15x30}
+      - {series: 'gossipcar_store_limit_bytes{job="tiny"}', values: 100x30}
+      - {series: 'gossipcar_cache_entries{job="tiny"}', values: 100x30}
+      - {series: 'gossipcar_cache_evictions_total{job="tiny"}', values: 0+1x30}
+      - {series: 'gossipcar_store_entries{job="tiny"}', values: 1000x30}
+      - {series: 'gossipcar_store_tombstones{job="tiny"}', values: 0x30}
+      - {series: 'gossipcar_store_limit_entries{job="tiny"}', values: 1000x30}
+      - {series: 'gossipcar_store_fill_ratio{job="cache"}', values: 1x30}
+      - {series: 'gossipcar_store_bytes{job="cache"}', values: 100x30}
+      - {series: 'gossipcar_store_tombstone_bytes{job="cache"}', values: 0x30}
+      - {series: 'gossipcar_cache_bytes{job="cache"}', values: 80x30}
+      - {series: 'gossipcar_store_limit_bytes{job="cache"}', values: 100x30}
+      - {series: 'gossipcar_cache_entries{job="cache"}', values: 1500x30}
+      - {series: 'gossipcar_cache_evictions_total{job="cache"}', values: 0+50x30}
+      - {series: 'gossipcar_store_fill_ratio{job="plain"}', values: 0.85x30}
+      - {series: 'gossipcar_store_bytes{job="plain"}', values: 85x30}
+      - {series: 'gossipcar_store_tombstone_bytes{job="plain"}', values: 0x30}
+      - {series: 'gossipcar_cache_bytes{job="plain"}', values: 0x30}
+      - {series: 'gossipcar_store_limit_bytes{job="plain"}', values: 100x30}
+      - {series: 'gossipcar_cache_entries{job="plain"}', values: 0x30}
+      - {series: 'gossipcar_cache_evictions_total{job="plain"}', values: 0x30}
+    alert_rule_test:
+      - alertname: GossipcarSessionsAtRisk
+        eval_time: 45m
+        exp_alerts:
+          - &squeezed
+            exp_labels: {severity: warning, job: squeezed}
+            exp_annotations:
+              summary: The map of squeezed is 100% full, with sessions at risk
+              description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
+              runbook_url: docs/runbook.md#gossipcarsessionsatrisk
+          - &grown
+            exp_labels: {severity: warning, job: grown}
+            exp_annotations:
+              summary: The map of grown is 85% full, with sessions at risk
+              description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
+              runbook_url: docs/runbook.md#gossipcarsessionsatrisk
+          - &tiny
+            exp_labels: {severity: warning, job: tiny}
+            exp_annotations:
+              summary: The map of tiny is 100% full, with sessions at risk
+              description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
+              runbook_url: docs/runbook.md#gossipcarsessionsatrisk
+      - alertname: GossipcarSessionsAtRisk
+        eval_time: 60m
+        exp_alerts:
+          - *squeezed
+          - *grown
+          - *tiny
+          - exp_labels: {severity: warning, job: leak}
+            exp_annotations:
+              summary: The map of leak is 82% full, with sessions at risk
+              description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
+              runbook_url: docs/runbook.md#gossipcarsessionsatrisk
+  - name: nodes that evict values fast, slowly but young, after a week, no longer, and never
     interval: 5m
     input_series:
       - {series: 'gossipcar_cache_evictions_total{instance="full"}', values: 0+50x30}
-      - {series: 'gossipcar_cache_entries{instance="full"}', values: 1000x30}
+      - {series: 'gossipcar_cache_evicted_idle_seconds{instance="full"}', values: 6000x30}
+      - {series: 'gossipcar_cache_evictions_total{instance="leak"}', values: 0+1x30}
+      - {series: 'gossipcar_cache_evicted_idle_seconds{instance="leak"}', values: 90x30}
       - {series: 'gossipcar_cache_evictions_total{instance="well"}', values: 0+1x30}
-      - {series: 'gossipcar_cache_entries{instance="well"}', values: 1000x30}
+      - {series: 'gossipcar_cache_evicted_idle_seconds{instance="well"}', values: 604800x30}
+      - {series: 'gossipcar_cache_evictions_total{instance="over"}', values: 0 7x29}
+      - {series: 'gossipcar_cache_evicted_idle_seconds{instance="over"}', values: 90x30}
       - {series: 'gossipcar_cache_evictions_total{instance="empty"}', values: 0x30}
-      - {series: 'gossipcar_cache_entries{instance="empty"}', values: 0x30}
+      - {series: 'gossipcar_cache_evicted_idle_seconds{instance="empty"}', values: Inf Inf Inf}
     alert_rule_test:
       - alertname: GossipcarSessionsDropped
         eval_time: 2h
         exp_alerts:
           - exp_labels: {severity: warning, instance: full}
             exp_annotations:
-              summary: full evicted 600 values within an hour
+              summary: full evicts values that were used 1h 40m 0s ago
               description: If clients of Redis or memcached keep sessions in the map, users are logged out.
               runbook_url: docs/runbook.md#gossipcarsessionsdropped
+          - exp_labels: {severity: warning, instance: leak}
+            exp_annotations:
+              summary: leak evicts values that were used 1m 30s ago
+              description: If clients of Redis or memcached keep sessions in the map, users are logged out.
+              runbook_url: docs/runbook.md#gossipcarsessionsdropped
+  - name: a value that nears its limit at two nodes, until the limit is raised
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_near_limit_ratio{job="shop", instance="a", limit="value_bytes"}', values: 0x4 0.8x9 0x9}
+      - {series: 'gossipcar_near_limit_ratio{job="shop", instance="b", limit="value_bytes"}', values: 0x4 0.85x9 0x9}
+      - {series: 'gossipcar_near_limit_ratio{job="shop", instance="a", limit="connections"}', values: 0x30}
+    alert_rule_test:
+      - {alertname: GossipcarNearLimit, eval_time: 4m, exp_alerts: []}
+      - alertname: GossipcarNearLimit
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop, limit: value_bytes}
+            exp_annotations:
+              summary: shop has reached 85% of the limit value_bytes
+              description: At 100 percent, clients get errors or have to wait. The doctor says what to do.
+              runbook_url: docs/runbook.md#gossipcarnearlimit
+      - {alertname: GossipcarNearLimit, eval_time: 20m, exp_alerts: []}
   - name: a node that sees a clock that is off, and one whose peers are a little apart
     interval: 1m
     input_series:

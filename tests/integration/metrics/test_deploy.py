@@ -32,7 +32,7 @@ def run(*arguments: str | Path) -> str:
 
 
 def test_alerts_fire_as_described_in_alerts_yaml() -> None:
-    assert "SUCCESS: 11 rules found" in run("check", "rules", ALERTS)
+    assert "SUCCESS: 13 rules found" in run("check", "rules", ALERTS)
     assert "SUCCESS" in run("test", "rules", ROOT / "tests" / "integration" / "metrics" / "alerts.yaml")
 
 
