@@ -24,7 +24,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
 
+from gossip import near_limit
 from gossip.clock import MICROS, HybridClock, MonotonicMicros
+from gossip.near_limit import Limit
 from gossip.store.entry import Entry, entry_size
 
 BATCH, NOTICE = b"~", b"?"
@@ -172,6 +174,10 @@ class Batches:
         while self._own_size + size > allowed or len(self._written) > slots:
             if not self._is_oldest_older_than(REORDER_TIMEOUT_MICROS):
                 return False
+            # Publishers wait once the buffer holds no more than the timeout's worth of batches, so the age of its
+            # oldest batch says how near they are to that.
+            age = self._clock.monotonic() - self._written[0].written_at
+            near_limit.note(Limit.PUBSUB_BUFFER, REORDER_TIMEOUT_MICROS / age, 1)
             self._retire_oldest()
         return True
 

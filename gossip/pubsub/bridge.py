@@ -8,6 +8,8 @@ publications, sees to it that this node's earlier writes are on their way, and o
 
 from collections.abc import Callable
 
+from gossip import near_limit
+from gossip.near_limit import Limit
 from gossip.pubsub.batches import BATCH, HEAD_BYTES, MAX_CHANNEL_BYTES, NOTICE, Batches, Publication
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.attributes import encode_attributes
@@ -61,6 +63,7 @@ class Bridge:
             if not (force or self.batches.has_capacity(publication)):
                 raise PublishBufferFull
             self.batches.add(publication)
+        near_limit.note(Limit.MESSAGE_BYTES, len(publication.channel) + len(publication.data), self.max_message_bytes)
         self._wake()
 
     def _check(self, publication: Publication) -> None:

@@ -23,7 +23,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import groupby
 from operator import attrgetter
 
+from gossip import near_limit
 from gossip.clock import MICROS, MonotonicMicros
+from gossip.near_limit import Limit
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Notice, Publication
 from gossip.pubsub.bridge import Bridge
 from gossip.pubsub.errors import PublishBufferFull
@@ -236,6 +238,7 @@ class Broker:
                 self._by_pattern[pattern] = subscribers
             subscribers[subscriber] = None
             self._pattern_subscriptions += 1
+            near_limit.note(Limit.PATTERNS, self._pattern_subscriptions, MAX_PATTERN_SUBSCRIPTIONS)
 
     def unsubscribe(self, name: bytes, subscriber: Subscriber, is_pattern: bool = False) -> None:
         """Ends a subscription, if there is one. The subscriber is not called for it again once this returns."""

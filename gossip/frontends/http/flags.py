@@ -10,6 +10,7 @@ import threading
 from functools import lru_cache
 from typing import Any, NamedTuple
 
+from gossip import near_limit
 from gossip.frontends.http.collections_json import shown_value
 from gossip.frontends.http.conditions import matches_etag
 from gossip.frontends.http.encoding import JSON, max_json_bytes
@@ -21,6 +22,7 @@ from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.text import to_utf8
 from gossip.frontends.http.watch import STREAM, Watcher
 from gossip.keyspace.effect import NONE, READ
+from gossip.near_limit import Limit
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import Headers, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
@@ -159,6 +161,7 @@ def _evaluate_all(flags: tuple[tuple[bytes, Entry], ...]) -> _Evaluation:
                 f"the flags are too large: together, their JSON may take {MAX_FLAGS_BYTES} bytes; delete keys below "
                 f"{PREFIX.decode()}, or read the flags one by one",
             )
+    near_limit.note(Limit.FLAGS_BYTES, size, MAX_FLAGS_BYTES)
     content = b'{"flags": [%b], "eventStreams": %b}\n' % (b", ".join(chunks), json.dumps(_STREAMS).encode())
     # The ETag is a hash of the content, so that it survives a restart of the node and a rewrite of the same value.
     return _Evaluation(content, etag=f'"{hashlib.sha256(content).hexdigest()[:32]}"')

@@ -4,6 +4,7 @@
 
 from collections.abc import Collection, Mapping, Sequence
 
+from gossip import near_limit
 from gossip.frontends.http.collections_json import max_collection_bytes, refuse_marker, shown_value
 from gossip.frontends.http.conditions import has_condition, is_not_modified, write_condition
 from gossip.frontends.http.encoding import (
@@ -26,6 +27,7 @@ from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attr
 from gossip.keyspace.effect import CHECKED, OVERWRITE, READ
 from gossip.keyspace.executor import SHOWS_VERSION
 from gossip.keyspace.keyspace import Keyspace
+from gossip.near_limit import Limit
 from gossip.net.blocking import require_worker
 from gossip.net.connection import COALESCE_BYTES
 from gossip.net.http.request import Request
@@ -90,11 +92,14 @@ def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None
     Raises HttpError 422 if they are too large for one response.
     """
     size = max_collection_bytes(entries)
-    if size > MAX_JSON_BYTES and len(entries) > 1:
-        raise HttpError(422, "the hashes and sets are too large for one response; read fewer keys at once")
-    if size > SMALL_BODY_BYTES:
-        require_worker()
-        request.acquire_memory(size)
+    if size <= SMALL_BODY_BYTES:
+        return
+    if len(entries) > 1:
+        near_limit.note(Limit.REPLY_BYTES, size, MAX_JSON_BYTES)
+        if size > MAX_JSON_BYTES:
+            raise HttpError(422, "the hashes and sets are too large for one response; read fewer keys at once")
+    require_worker()
+    request.acquire_memory(size)
 
 
 def _read_json(keyspace: Keyspace, request: Request, keys: tuple[bytes, ...]) -> Response:
@@ -106,7 +111,9 @@ def _json_bytes(entries: dict[bytes, Entry]) -> int:
     """Returns an upper bound in bytes for the JSON of the entries. Raises HttpError 422 if their values are too
     large.
     """
-    if sum(entry_size(key, entry) for key, entry in entries.items()) > MAX_JSON_VALUES:
+    size = sum(entry_size(key, entry) for key, entry in entries.items())
+    near_limit.note(Limit.REPLY_BYTES, size, MAX_JSON_VALUES)
+    if size > MAX_JSON_VALUES:
         raise HttpError(422, f"the values take over {MAX_JSON_VALUES} bytes together; read fewer keys at once")
     return max_json_bytes(entries=entries.items())
 

@@ -4,8 +4,10 @@ import logging
 from collections import deque
 from collections.abc import Sequence
 
+from gossip import near_limit
 from gossip.frontends.connection.memory import MIB, Account
 from gossip.frontends.redis.replies import OverLimit, Push
+from gossip.near_limit import Limit
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Publication
 from gossip.pubsub.broker import SUBSCRIPTION_BYTES, Broker, Wake
 
@@ -69,6 +71,7 @@ class Subscriber:
         except Exception:
             self._remove(added, is_pattern)
             raise
+        near_limit.note(Limit.SUBSCRIPTIONS, len(self.subscriptions), MAX_SUBSCRIPTIONS)
         return replies
 
     def unsubscribe(self, names: Sequence[bytes], is_pattern: bool) -> list[Push]:

@@ -2,8 +2,10 @@
 
 from collections.abc import Hashable, Iterable
 
+from gossip import near_limit
 from gossip.frontends.redis.replies import OverLimit
 from gossip.keyspace.keyspace import Keyspace
+from gossip.near_limit import Limit
 
 MAX_WATCHED_KEYS, MAX_WATCHED_BYTES = 5_000, 2 * 2**20
 """The most keys that one connection watches, and the most bytes of memory that the keys and their versions take."""
@@ -29,6 +31,8 @@ class WatchedKeys:
             if len(self.versions) == MAX_WATCHED_KEYS or size > MAX_WATCHED_BYTES:
                 raise OverLimit(f"too many keys are watched (limit {MAX_WATCHED_KEYS} keys, {MAX_WATCHED_BYTES} bytes)")
             self.versions[key], self.size = keyspace.version(key), size
+        near_limit.note(Limit.WATCHED_KEYS, len(self.versions), MAX_WATCHED_KEYS)
+        near_limit.note(Limit.WATCHED_KEYS, self.size, MAX_WATCHED_BYTES)
 
     def have_changed(self, keyspace: Keyspace) -> bool:
         """Whether a watched key was written, was deleted or has expired since its WATCH."""
