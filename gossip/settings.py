@@ -225,6 +225,7 @@ def _mode_type(unit: str, *modes: str) -> ValueType:
 _SECRET_MODE = _mode_type("mode", "required", "permissive")
 _ADMISSION = _mode_type("admission", "any", "discovered")
 _BOOTSTRAP_POLICY = _mode_type("policy", "best-effort", "strict")
+_EVICTION_POLICY = _mode_type("policy", "volatile-lru", "allkeys-lru")
 
 _ON, _OFF = ("on", "true", "yes", "enabled", "1"), ("off", "false", "no", "disabled", "0")
 _SWITCH = dict.fromkeys(_ON, True) | dict.fromkeys(_OFF, False)
@@ -336,6 +337,8 @@ class Settings:
         "Maximum size of a value, the same on all nodes")
     max_store_bytes: int = _setting(str(64 * _MIB), _size_type(1024, 1024 * _GIB),
         "Maximum size of all keys and values together, the same on all nodes")
+    eviction_policy: str = _setting("volatile-lru", _EVICTION_POLICY,
+        "Which values of Redis clients a full map evicts: those with a TTL (volatile-lru), or all (allkeys-lru)")
     max_clock_skew: float = _setting("60", _duration_type(0.1, 86400),
         "Maximum clock skew: how far an entry's timestamp may be ahead of this node's clock")
     seed_file: str = _setting("", _FILE, "JSON file of initial values, for keys that no client has written")

@@ -11,7 +11,7 @@ from gossip.store.attributes import (
     content_type_of,
     encode_attributes,
     expiry_of,
-    flags_of,
+    has_no_evict,
     replace_expiry,
     replace_lease_flags,
 )
@@ -21,7 +21,7 @@ from gossip.store.value_types import STRING, ValueType
 Attributes = bytes
 """The encoded attributes of a value. A front end passes them on, and never looks into them."""
 
-_COLLECTION_FLAGS = 1 << 30
+COLLECTION_FLAGS = 1 << 30
 """The client flags of an evictable hash or set. With flags of 0, PERSIST at a node of release 0.5 would replace all
 attributes, including the content type."""
 
@@ -48,6 +48,7 @@ def make_attributes(
     *,
     evictable: bool = False,
     flushable: bool = False,
+    follows_policy: bool = False,
     value_type: ValueType = STRING,
     content_type: bytes = b"",
     client_flags: int = 0,
@@ -56,14 +57,18 @@ def make_attributes(
     """Returns the attributes of a new value, which never expires if `expires_at` is 0.
 
     An `evictable` value is a cache entry, and always `flushable`: the flush commands of Redis and memcached delete it.
+    A value that `follows_policy` is flushable, and is converted when EVICTION_POLICY changes (`policy.py`); so is each
+    flushable value that is not evictable.
     Only a string has a `content_type` of its own, and only an evictable string has memcached's `client_flags`.
     """
     if value_type is not STRING:
-        content_type, client_flags = value_type.content_type, _COLLECTION_FLAGS
+        content_type, client_flags = value_type.content_type, COLLECTION_FLAGS
     if evictable:
         encoded = encode_attributes(expires_at, content_type, client_flags)
     else:
-        encoded = encode_attributes(expires_at, content_type) + (NO_EVICT if flushable else b"")
+        encoded = encode_attributes(expires_at, content_type)
+    if follows_policy or (flushable and not evictable):
+        encoded += NO_EVICT
     return replace_lease_flags(encoded, lease_flags) if lease_flags else encoded
 
 
@@ -83,6 +88,7 @@ def attributes_like(
         expires_at,
         evictable=entry.is_evictable,
         flushable=flushable or entry.is_flushable,
+        follows_policy=has_no_evict(entry.attributes),
         content_type=entry.content_type,
         client_flags=entry.client_flags,
         lease_flags=lease_flags,
@@ -92,19 +98,6 @@ def attributes_like(
 def with_expiry(entry: Entry, expires_at: UnixMicros) -> Attributes:
     """Returns an entry's attributes with another expiry; 0 removes the TTL."""
     return replace_expiry(entry.attributes, expires_at)
-
-
-def with_volatile_expiry(entry: Entry, expires_at: UnixMicros) -> Attributes:
-    """Returns an entry's attributes with another expiry, and keeps a value from `volatile_attributes` volatile.
-
-    Such a value becomes evictable when it gains a TTL, and is never evicted once it loses its TTL.
-    """
-    attributes, value_type = entry.attributes, entry.value_type
-    if value_type is STRING:
-        changes_eviction = attributes == NO_EVICT or (flags_of(attributes) == 0 and not expires_at)
-    else:
-        changes_eviction = not (entry.is_evictable and expires_at)
-    return volatile_attributes(expires_at, value_type) if changes_eviction else replace_expiry(attributes, expires_at)
 
 
 def with_lease_flags(entry: Entry, lease_flags: int) -> Attributes:

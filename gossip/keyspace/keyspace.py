@@ -21,6 +21,7 @@ from typing import NamedTuple, TypeVar
 from gossip.keyspace.attributes import Attributes, Item
 from gossip.keyspace.isolation import KeyLocks, Keys
 from gossip.keyspace.keys import check_key, is_internal, is_valid
+from gossip.keyspace.policy import POLICIES
 from gossip.keyspace.write_record import WriteRecord
 from gossip.store.entry import INTERNAL, Entry, has_value, write_of
 from gossip.store.errors import ConditionFailed, StoreDraining
@@ -86,6 +87,8 @@ class Keyspace:
         While there are any, each keyspace operation may block.
         """
         self.max_value_bytes = store.limits.value_bytes
+        self.policy = POLICIES[store.eviction_policy]
+        """Makes the attributes for the values of Redis clients."""
         self.now = store.clock.wall
         """Returns the wall clock time, from which TTLs count, in microseconds since the Unix epoch."""
 

@@ -56,7 +56,8 @@ _FLAGS_HEAD_AT_END = slice(-_FLAGS_BYTES, -_FLAGS.size)
 """Selects the header of the client flags, if they are the last attribute."""
 
 NO_EVICT = _ATTRIBUTE.pack(_NO_EVICT, 0)
-"""Attributes of a value that a Redis client wrote without a TTL. A flush deletes the value, but it is never evicted."""
+"""Marks a value that a Redis client wrote without a TTL. A flush deletes the value. It is evicted only if it has client
+flags as well, as under `allkeys-lru` (`gossip.keyspace.policy`)."""
 REBASES = _ATTRIBUTE.pack(_REBASES, 0)
 """An attribute of a shard whose node keeps its increments when the counter's TTL changes. Nodes of releases up to 0.5
 discard their increments then."""
@@ -105,6 +106,12 @@ def flags_of(attributes: bytes) -> int | None:
     """Returns the client flags of a cache entry; None for other entries."""
     content = _cache_content(attributes)
     return int(_FLAGS.unpack_from(content)[0]) if content else None
+
+
+def replace_flags(attributes: bytes, flags: int | None) -> bytes:
+    """Returns the attributes of a cache entry with these client flags and no last use; for None, of another entry."""
+    others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag not in (_CACHE, _NO_EVICT)]
+    return _join(others) + encode_attributes(flags=flags) + (NO_EVICT if has_no_evict(attributes) else b"")
 
 
 def has_no_evict(attributes: bytes) -> bool:

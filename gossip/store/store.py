@@ -55,12 +55,15 @@ class Store:
         clock: HybridClock | None = None,
         limits: StoreLimits | None = None,
         seeded_keys: Collection[bytes] = (),
+        eviction_policy: str = "volatile-lru",
     ) -> None:
         """`seeded_keys` have a seed at each starting node, so their tombstones are kept forever."""
         # Keep `Store` below 30 instance attributes: CPython reads the attributes of a larger object a quarter slower.
         self._table = table = Table(node_id, clock or HybridClock(), limits or StoreLimits())
         self.node_id, self.clock, self.limits = node_id, table.clock, table.limits
         self.lock, self.outbox = table.lock, table.outbox
+        self.eviction_policy = eviction_policy
+        """The setting EVICTION_POLICY, by which the keyspace marks values. The store evicts whatever is marked."""
         self.draining = False
         """Whether writes of clients are refused, because the node is draining before it stops."""
         self.changes = Changes(table.lock)
@@ -305,7 +308,7 @@ class Store:
     def set_expiry(self, key: bytes, expiry: UnixMicros, condition: Condition | None = None) -> Entry | None:
         """Sets when the key's value expires. Returns the new entry.
 
-        Returns None if the key has no value. Raises StoreFull, StoreDraining, ConditionFailed or IsCounter.
+        Returns None if the key has no value. Raises StoreDraining, ConditionFailed or IsCounter.
         """
 
         def change(entry: Entry) -> bytes:
@@ -322,7 +325,8 @@ class Store:
 
         The change wins over the same value on other nodes, but not over a newer write or delete, and loses no
         increment. `write_of` and `version_of` return the same as before. `change` gets the entry that a client sees,
-        with only the attributes that clients control. Raises StoreFull, StoreDraining or ConditionFailed.
+        with only the attributes that clients control. A full store admits the change, because a TTL is how its room
+        gets freed. Raises StoreDraining or ConditionFailed.
         """
         with self.lock:
             now = self.clock.wall()
@@ -337,7 +341,6 @@ class Store:
             except BaseMissing:
                 return None
             if entry:
-                self.capacity.check({key: (entry.value, entry.attributes)})
                 self._ttl_changer.apply(key, entry)
                 # The caller gets the value back even if the expiry that it has just set has passed already.
                 visible = self._visible(key, entry) or entry._replace(value=visible.value)

@@ -1,9 +1,6 @@
 """The Redis commands that read and change a key's TTL, for values of all types.
 
-Invariants:
-
-- Volatile LRU: a value with a TTL is a cache entry, which may be evicted. A value without a TTL is never evicted,
-  because applications store settings that way, and Redis does not evict them by default.
+A TTL change also decides whether the value may be evicted (`gossip.keyspace.policy`).
 
 In this module, `expires_at` is a time in microseconds since the Unix epoch, and 0 stands for no TTL.
 """
@@ -15,9 +12,6 @@ from gossip.clock import MICROS
 from gossip.frontends.redis.arguments import is_int64, parse_integer
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.replies import CommandError, Reply
-from gossip.keyspace.attributes import (
-    with_volatile_expiry,
-)
 from gossip.store.entry import MAX_TTL_SECONDS, Entry
 from gossip.store.errors import ConditionFailed
 from gossip.store.store import Condition
@@ -96,7 +90,7 @@ def set_expiry(database: Database, name: bytes, expires_at: int, condition: Cond
     try:
         if 0 < expires_at <= keyspace.now():
             return keyspace.delete([key], condition)
-        entry = keyspace.change_attributes(key, lambda old: with_volatile_expiry(old, expires_at), condition)
+        entry = keyspace.change_attributes(key, lambda old: keyspace.policy.with_expiry(old, expires_at), condition)
     except ConditionFailed:
         return 0
     return int(entry is not None)

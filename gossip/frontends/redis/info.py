@@ -7,6 +7,7 @@ Invariants:
 """
 
 import os
+import sys
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
 
@@ -46,6 +47,7 @@ def _server(services: Services) -> Fields:
         "redis_version": VERSION,
         "gossipcar_version": __version__,
         "redis_mode": "standalone",
+        "arch_bits": sys.maxsize.bit_length() + 1,
         "process_id": os.getpid(),
         "run_id": f"{services.store.node_id:040x}",
         "uptime_in_seconds": int(services.uptime),
@@ -69,7 +71,7 @@ def _memory(services: Services) -> Fields:
     for name, size in sizes.items():
         if size is not None:
             fields |= {name: size, f"{name}_human": _format_size(size)}
-    return {**fields, "maxmemory_policy": "volatile-lru"}
+    return {**fields, "maxmemory_policy": store.eviction_policy}
 
 
 def _format_size(size: int) -> str:

@@ -7,6 +7,7 @@ Invariants:
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 from gossip.frontends.redis.arguments import (
     MAX_INT64,
@@ -21,21 +22,17 @@ from gossip.frontends.redis.arguments import (
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.expiry import UNITS, parse_expiry, set_expiry, stored_expiry
 from gossip.frontends.redis.replies import OK, CommandError, OverLimit, Reply, WrongType
-from gossip.keyspace.attributes import (
-    Item,
-    volatile_attributes,
-)
+from gossip.keyspace.attributes import Item
 from gossip.keyspace.keyspace import is_absent, is_present
+from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.entry import Entry
-from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange
+from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreDraining
 from gossip.store.value_types import STRING
 
 _SET_OPTIONS = {b"NX": "condition", b"XX": "condition", b"GET": "result", b"KEEPTTL": "expiry"}
 _SET_OPTIONS |= dict.fromkeys(UNITS, "expiry")
 """For each option of Redis' SET, its group: condition, result or expiry. Different options of one group, such as NX and
 XX, exclude each other."""
-
-_WITHOUT_TTL = volatile_attributes(expires_at=0)
 
 # Reading
 
@@ -102,14 +99,15 @@ def _string(entry: Entry | None) -> bytes | None:
 
 def set_(database: Database, name: bytes, value: bytes, *args: bytes) -> Reply:
     """SET: stores a value. Returns OK, None if NX or XX prevented the write, or with GET the old value."""
+    keyspace = database.keyspace
     if not args:
-        database.keyspace.put(database.key(name), value, _WITHOUT_TTL)
+        keyspace.put(database.key(name), value, keyspace.policy.without_ttl)
         return OK
     options, expires_at = _parse_set(database, args)
     condition, returns_old = options.get("condition"), "result" in options
     keeps_ttl = options.get("expiry") == b"KEEPTTL"
     if not (condition or returns_old or keeps_ttl):
-        database.keyspace.put(database.key(name), value, volatile_attributes(expires_at))
+        keyspace.put(database.key(name), value, keyspace.policy.attributes(expires_at))
         return OK
 
     def change(old: Entry | None) -> Item | None:
@@ -117,9 +115,9 @@ def set_(database: Database, name: bytes, value: bytes, *args: bytes) -> Reply:
             raise WrongType
         if (condition == b"NX" and old) or (condition == b"XX" and not old):
             return None
-        return Item(value, volatile_attributes(stored_expiry(old) if keeps_ttl else expires_at))
+        return Item(value, keyspace.policy.attributes(stored_expiry(old) if keeps_ttl else expires_at))
 
-    old, new = database.keyspace.update(database.key(name), change)
+    old, new = keyspace.update(database.key(name), change)
     if returns_old:
         return old.value if old else None
     return OK if new else None
@@ -146,7 +144,7 @@ def setex(
 ) -> Reply:
     """SETEX, or with the unit `PX` PSETEX: stores a value with a TTL. `command` is the name for error messages."""
     expires_at = parse_expiry(database, ttl, unit, command)
-    database.keyspace.put(database.key(name), value, volatile_attributes(expires_at))
+    database.keyspace.put(database.key(name), value, database.keyspace.policy.attributes(expires_at))
     return OK
 
 
@@ -176,7 +174,8 @@ def msetnx(database: Database, *args: bytes) -> int:
 
 
 def _items(database: Database, args: Sequence[bytes], command: str) -> dict[bytes, tuple[bytes, bytes]]:
-    return {database.key(name): (value, _WITHOUT_TTL) for name, value in parse_pairs(args, command).items()}
+    attributes = database.keyspace.policy.without_ttl
+    return {database.key(name): (value, attributes) for name, value in parse_pairs(args, command).items()}
 
 
 # Editing
@@ -224,7 +223,9 @@ def _edit(database: Database, name: bytes, edit: Callable[[bytes | None], bytes 
     def change(old: Entry | None) -> Item | None:
         before = _string(old)
         after = edit(before)
-        return None if after is None or after == before else Item(after, volatile_attributes(stored_expiry(old)))
+        if after is None or after == before:
+            return None
+        return Item(after, database.keyspace.policy.attributes(stored_expiry(old)))
 
     old, new = database.keyspace.update(database.key(name), change)
     return _string(new or old) or b""
@@ -233,7 +234,7 @@ def _edit(database: Database, name: bytes, edit: Callable[[bytes | None], bytes 
 def _check_length(database: Database, length: int) -> None:
     limit = database.keyspace.max_value_bytes
     if length > limit:
-        raise OverLimit(f"the value would be too long (limit {limit} bytes)")
+        raise OverLimit(f"the value would be too long (limit {limit} bytes); raise MAX_VALUE_BYTES on all nodes")
 
 
 # Counters
@@ -256,13 +257,19 @@ def add(database: Database, name: bytes, amount: int) -> int:
     """Adds to a counter for INCR, DECR, INCRBY and DECRBY, and returns the new total. A missing key counts as 0."""
     keyspace, key = database.keyspace, database.key(name)
     condition = None if keyspace.is_counter(key) else _is_absent_or_integer
+    needs_anchor = keyspace.policy.evicts_all and keyspace.peek(key) is None
     try:
-        return keyspace.add(key, amount, _WITHOUT_TTL, condition, accepts=is_int64)
+        total = keyspace.add(key, amount, VOLATILE_LRU.without_ttl, condition, accepts=is_int64)
     except (NotAnInteger, ConditionFailed):
         entry = keyspace.peek(key)
         raise (WrongType() if entry and entry.value_type is not STRING else CommandError(NOT_INTEGER)) from None
     except OutOfRange:
         raise CommandError(OVERFLOW) from None
+    # Shards are evicted only with their base, so a new counter becomes evictable as it does by EXPIRE.
+    if needs_anchor:
+        with suppress(StoreDraining):  # the increment is made, and another node converts the counter
+            keyspace.change_attributes(key, keyspace.policy.converted)
+    return total
 
 
 def _is_absent_or_integer(entry: Entry | None) -> bool:
