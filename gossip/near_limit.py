@@ -92,3 +92,9 @@ def log_new_uses() -> None:
         if use.key_prefix:
             fields["key_prefix"] = use.key_prefix.decode(errors="replace")
         log.warning(f"near the limit on {limit.subject}; {limit.remedy}", extra=fields)
+
+
+def forget() -> None:
+    """Forgets all reported uses, for a process that runs one node after another, as tests do."""
+    _latest.clear()
+    _unlogged.clear()

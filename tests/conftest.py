@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from gossip import near_limit
 from tests.support.programs import install_npm_packages
 
 _MOVED = {
@@ -33,6 +34,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         # Sorted, so that two processes divide the tests alike even if they collect them in different orders.
         chosen = {*sorted(item.nodeid for item in items)[half - 1 :: 2]}
         items[:] = [item for item in items if item.nodeid in chosen]
+
+
+def pytest_runtest_setup() -> None:
+    """Keeps one test's uses near a limit out of the next test's log and statistics, as they belong to the process."""
+    near_limit.forget()
 
 
 @pytest.fixture(scope="session")

@@ -16,7 +16,9 @@ Invariants:
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
+from gossip import near_limit
 from gossip.clock import HybridClock, UnixMicros
+from gossip.near_limit import Limit
 from gossip.store.attributes import NO_EVICT, encode_attributes, expiry_of, flags_of, is_flushable, replace_expiry
 from gossip.store.capacity import Capacity
 from gossip.store.changes import Changes
@@ -64,6 +66,8 @@ class Store:
         self.lock, self.outbox = table.lock, table.outbox
         self.eviction_policy = eviction_policy
         """The setting EVICTION_POLICY, by which the keyspace marks values. The store evicts whatever is marked."""
+        self._near_value_bytes = near_limit.WARN_FROM * table.limits.value_bytes
+        """The size from which a value is near its limit. Comparing with it spares small writes a function call."""
         self.draining = False
         """Whether writes of clients are refused, because the node is draining before it stops."""
         self.changes = Changes(table.lock)
@@ -220,6 +224,8 @@ class Store:
             if self.draining or not table.fits(len(key) + len(value) + len(attributes), 1):
                 self._check_writable({key: (value, attributes)})
             entry = table.write(key, value, attributes)
+        if len(value) >= self._near_value_bytes:
+            near_limit.note(Limit.VALUE_BYTES, len(value), self.limits.value_bytes, key)
         if old is None:
             self._gc_freezer.freeze_if_due()
         if self._lru.count:
@@ -257,6 +263,7 @@ class Store:
             self._check_writable(items)
             for key, (value, attributes) in items.items():
                 table.write(key, value, attributes)
+                near_limit.note(Limit.VALUE_BYTES, len(value), self.limits.value_bytes, key)
             if len(items) >= BULK_KEYS:
                 self.outbox.postpone(items)
         table.after_change()
@@ -362,6 +369,8 @@ class Store:
             if name not in self._counters.rate_limits.by_name:
                 # A rate limit takes over twice the memory of a key. So accept a new one only while half of the store's
                 # entry limit is free: ask for room for that half, plus the one new entry.
+                _, entries = self.capacity.live_usage()
+                near_limit.note(Limit.RATE_LIMITS, entries - self._lru.count, self.limits.entries // 2)
                 self.capacity.check_growth(new_bytes=len(name), new_entries=1 + self.limits.entries // 2)
             return self._counters.count_request(name, quota, seconds, cost)
 
@@ -460,6 +469,7 @@ class Store:
                     entry: Entry | None = Entry(stamp, self.node_id, None, self._tombstone_attributes(key, old))
                 else:
                     entry = Entry(stamp, self.node_id, value, self.expiry.inherit(key, old, attributes))
+                    near_limit.note(Limit.VALUE_BYTES, len(value), self.limits.value_bytes, key)
                     if used := last_use(entry):
                         entry = self.cache.admit(key, entry, used, old)
                 if entry:
