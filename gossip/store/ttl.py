@@ -65,7 +65,7 @@ class TtlChanger:
         current, _ = split_attributes(visible.attributes)
         wanted, _ = split_attributes(change(visible._replace(attributes=current)))
         plain = self._table.find(key)
-        if plain and plain is visible:
+        if plain and plain == visible:
             return None if wanted == current else self._change_plain(plain, wanted)
 
         base, shards = self._shards.live_shards(key, plain, now)
@@ -94,7 +94,7 @@ class TtlChanger:
         table.set_and_replicate(key, entry)
         for shard_key, old in before:
             shard = table.find(shard_key)
-            if shard is None or shard is old:
+            if shard is None or shard == old:
                 continue
             if shard.value is not None and shard.stamp > old.stamp and not has_rebases(shard.attributes):
                 shard = shard._replace(stamp=max(shard.stamp, table.clock.wall() + LEAD_MICROS))
