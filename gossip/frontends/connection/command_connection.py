@@ -33,7 +33,7 @@ from gossip.address import Address
 from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import Account
-from gossip.frontends.connection.output import Output
+from gossip.frontends.connection.output import Chunk, Output
 from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Request
 from gossip.frontends.connection.port import Port
 from gossip.frontends.connection.replies import Call, Replies
@@ -171,7 +171,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Returns the reply that is encoded as this error line."""
 
     @abstractmethod
-    def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
+    def _encode(self, reply: Reply) -> tuple[Sequence[Chunk], int]:
         """Returns a reply as chunks of bytes, and the equivalent HTTP status for metrics and the access log."""
 
     @abstractmethod

@@ -1,12 +1,14 @@
 """The send buffer of one connection, which writes replies to a non-blocking socket.
 
-A reply is a sequence of chunks, so that a large value can be queued for many clients without being copied.
+A reply is a sequence of chunks, so that a large value can be queued for many clients without being copied. A chunk may
+be `Deferred`, so that a large hash is queued in the same way, and encoded only as its client reads.
 """
 
 import socket
 import threading
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TypeAlias, TypeVar
 
 from gossip.frontends.connection.memory import Account
 from gossip.net.connection import COALESCE_BYTES
@@ -19,12 +21,31 @@ _SEND_BYTES = 64 * 1024
 """Queued chunks are joined into socket writes of up to this many bytes."""
 
 
-def coalesce(chunks: Iterable[bytes]) -> list[bytes]:
+class Deferred:
+    """A part of a reply that is encoded slice by slice, while it is sent. Its `len` is that of all slices together."""
+
+    __slots__ = ("_length", "slices", "source")
+
+    def __init__(self, source: bytes, slices: Iterator[bytes], length: int) -> None:
+        """`slices` encodes `source`, which is all the memory that it holds. `length` must exceed `COALESCE_BYTES`."""
+        self.source = source
+        self.slices = slices
+        self._length = length
+
+    def __len__(self) -> int:
+        return self._length
+
+
+Chunk: TypeAlias = bytes | Deferred
+C = TypeVar("C", bound=Chunk)
+
+
+def coalesce(chunks: Iterable[C]) -> list[C | bytes]:
     """Joins adjacent small chunks, to save memory and system calls. Large chunks are returned without a copy."""
-    joined: list[bytes] = []
+    joined: list[C | bytes] = []
     small: list[bytes] = []
     for chunk in chunks:
-        if len(chunk) < SHARED_BYTES:
+        if isinstance(chunk, bytes) and len(chunk) < SHARED_BYTES:
             small.append(chunk)
             continue
         if small:
@@ -34,9 +55,9 @@ def coalesce(chunks: Iterable[bytes]) -> list[bytes]:
     return [*joined, b"".join(small)] if small else joined
 
 
-def with_sizes(chunks: Iterable[bytes]) -> list[tuple[bytes, int]]:
-    """Returns (chunk, length in bytes) pairs, the form in which chunks are charged to a client's memory account."""
-    return [(chunk, len(chunk)) for chunk in chunks]
+def with_sizes(chunks: Iterable[Chunk]) -> list[tuple[bytes, int]]:
+    """Returns the object that each chunk keeps in memory, with its length, as a client's memory account takes them."""
+    return [(held := chunk if isinstance(chunk, bytes) else chunk.source, len(held)) for chunk in chunks]
 
 
 class Output:
@@ -48,10 +69,10 @@ class Output:
     def __init__(self, client: socket.socket, account: Account) -> None:
         self._socket = client
         self._account = account
-        self._new: list[bytes] = []
+        self._new: list[Chunk] = []
         self.new_bytes = 0
         """Bytes of the replies that were buffered since the last attempt to write to the socket (`send`)."""
-        self._backlog: deque[bytes] = deque()
+        self._backlog: deque[Chunk] = deque()
         self._offset = 0
         """Number of bytes of the oldest queued reply chunk that the socket has accepted already."""
         self.backlog_bytes = 0
@@ -60,51 +81,69 @@ class Output:
         """Guards the queue of unsent bytes, which another thread discards if it disconnects the client to free
         memory."""
 
-    def add(self, chunks: Sequence[bytes]) -> None:
+    def add(self, chunks: Sequence[Chunk]) -> None:
         """Buffers reply chunks for the next `send`."""
         self._new += chunks
         for chunk in chunks:
             self.new_bytes += len(chunk)
 
     def send(self) -> bool:
-        """Sends as many buffered bytes as the socket accepts. Returns whether any were sent. Raises OSError."""
+        """Sends as many buffered bytes as the socket accepts. Returns whether any were sent. Raises OSError.
+
+        Encodes at most one slice of a deferred chunk, so that the event loop serves other clients in between.
+        """
         chunks, size = self._new, self.new_bytes
         self._new, self.new_bytes = [], 0
         sent = 0
         if size <= COALESCE_BYTES and not self._backlog:  # fast path: one small write, with no memory accounting
-            data = b"".join(chunks)
+            data = b"".join(chunks)  # type: ignore[arg-type]  # a deferred chunk is longer
             sent = self._try_to_send(data) if data else 0
             if sent == size:
                 return sent > 0
             chunks = [data[sent:]]
-        chunks = coalesce(chunks)
+        joined = coalesce(chunks)
         with self._lock:
-            self._account.hold(with_sizes(chunks))
-            self._backlog += chunks
+            self._account.hold(with_sizes(joined))
+            self._backlog += joined
             self.backlog_bytes += size - sent
             return self._send_backlog() or sent > 0
 
     def _send_backlog(self) -> bool:
-        before = self.backlog_bytes
+        before, may_encode = self.backlog_bytes, True
         while self._backlog:
+            if isinstance(deferred := self._backlog[0], Deferred):
+                if not may_encode and self.backlog_bytes:
+                    break
+                may_encode = not self._encode_slice(deferred)
+                continue
             data = self._next_write()
             sent = self._try_to_send(data)
             self.backlog_bytes -= sent
             self._offset += sent
             done = []
-            while self._backlog and self._offset >= len(self._backlog[0]):
+            while self._backlog and isinstance(oldest := self._backlog[0], bytes) and self._offset >= len(oldest):
                 done.append(self._backlog.popleft())
-                self._offset -= len(done[-1])
+                self._offset -= len(oldest)
             self._account.release(with_sizes(done))
             if sent < len(data):
                 break
         return self.backlog_bytes < before
 
+    def _encode_slice(self, deferred: Deferred) -> bool:
+        """Queues the next slice in front of the oldest chunk. If there is none, drops that chunk and returns False."""
+        encoded = next(deferred.slices, None)
+        if encoded is None:
+            self._account.release(with_sizes([self._backlog.popleft()]))
+            return False
+        self._account.hold(with_sizes([encoded]))
+        self._backlog.appendleft(encoded)
+        return True
+
     def _next_write(self) -> bytes | memoryview:
         chunks: list[bytes | memoryview] = []
         size = 0
         for chunk in self._backlog:
-            if chunks and size + len(chunk) > _SEND_BYTES:
+            if isinstance(chunk, Deferred) or (chunks and size + len(chunk) > _SEND_BYTES):
                 break
             chunks.append(chunk if chunks else memoryview(chunk)[self._offset :])
             size += len(chunks[-1])

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from gossip.frontends.connection.memory import Account
-from gossip.frontends.connection.output import SHARED_BYTES, Output, with_sizes
+from gossip.frontends.connection.output import SHARED_BYTES, Chunk, Output, with_sizes
 from gossip.frontends.connection.port import Port
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.write_record import WAIT_SECONDS, WriteRecord
@@ -58,7 +58,7 @@ class Call:
 class _Held(NamedTuple):
     """A reply that is held back until peers ack its own write or an earlier one."""
 
-    chunks: Sequence[bytes]
+    chunks: Sequence[Chunk]
     call: Call | None
     """The command that this reply completes; None for other output, such as a pub/sub message."""
     status: int
@@ -114,7 +114,7 @@ class Replies:
         """Bytes that the replies waiting for acks take for this client alone. The chunks of large replies are counted
         separately, because several clients may reference the same stored value."""
 
-    def add(self, chunks: Sequence[bytes], call: Call | None = None, status: int = 200) -> None:
+    def add(self, chunks: Sequence[Chunk], call: Call | None = None, status: int = 200) -> None:
         """Passes a command's reply to the send buffer, or holds the reply if it must wait for acks.
 
         `status` is the equivalent HTTP status. Without a `call`, the chunks are other output, such as a pub/sub
@@ -139,7 +139,7 @@ class Replies:
             return False
         return self._executor.needs_acks(call.wants_acks)
 
-    def _hold(self, chunks: Sequence[bytes], call: Call | None, status: int, is_write: bool) -> None:
+    def _hold(self, chunks: Sequence[Chunk], call: Call | None, status: int, is_write: bool) -> None:
         size = sum(map(len, chunks))
         shared = with_sizes(chunks) if size >= SHARED_BYTES else ()
         if shared:
@@ -269,14 +269,14 @@ class Replies:
         if unacked_writes:
             self._executor.report_acks(acks, unacked_writes)
 
-    def count_and_log(self, call: Call, status: int, chunks: Sequence[bytes]) -> None:
+    def count_and_log(self, call: Call, status: int, chunks: Sequence[Chunk]) -> None:
         """Counts a command in the metrics, and writes it to the access log if that is on. `chunks` is its reply."""
         self._tally.count(call.label, status)
         if self._port.logs_commands:
             self._log(call, status, chunks)
         call.keys = ()  # the keys may take megabytes, and an idle connection keeps its last `Call`
 
-    def _log(self, call: Call, status: int, chunks: Sequence[bytes]) -> None:
+    def _log(self, call: Call, status: int, chunks: Sequence[Chunk]) -> None:
         fields: dict[str, object] = {} if call.label == OTHER_METHOD else {"command": call.label}
         if call.keys:
             fields["keys"] = b" ".join(call.keys[:_MAX_LOGGED_BYTES])[:_MAX_LOGGED_BYTES].decode(errors="replace")
