@@ -20,6 +20,9 @@ from gossip.atomic.messages import MAX_KEYS
 LEASE_SECONDS = 2.0
 """Seconds after which another command may take over a reservation."""
 
+MAX_HOLD_SECONDS = 30.0
+"""Seconds for which a coordinator renews the lease of a running command, so that a stuck one frees its keys."""
+
 MAX_RESERVED_KEYS = 10 * MAX_KEYS
 """The most keys that are reserved at a time, which take about 10 MB. Further commands wait."""
 

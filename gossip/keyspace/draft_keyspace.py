@@ -10,6 +10,7 @@ from gossip.store.attributes import is_flushable, replace_expiry
 from gossip.store.draft import Draft
 from gossip.store.entry import Entry
 from gossip.store.errors import IsCounter
+from gossip.store.key_filter import ALL_KEYS, KeyFilter
 from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
 from gossip.store.store import Condition, Store
 from gossip.sync.bootstrap import Bootstrap
@@ -52,16 +53,14 @@ class DraftKeyspace(Keyspace):
 
     # Listing
 
-    def scan(self, cursor: int, count: int) -> tuple[list[bytes], int]:
-        drafted = self._draft.values_exist()
+    def scan(self, cursor: int, count: int, wanted: KeyFilter = ALL_KEYS) -> tuple[list[bytes], int]:
         keys, next_cursor = super().scan(cursor, count)
-        own = [key for key, exists in drafted.items() if exists and not cursor]
-        return own + [key for key in keys if key not in drafted], next_cursor
+        written = [] if cursor else self._draft.written_keys()
+        return wanted.select([*written, *filter(self._draft.follows_store, keys)]), next_cursor
 
-    def all_keys(self) -> Iterator[bytes]:
-        drafted = self._draft.values_exist()
-        yield from (key for key, exists in drafted.items() if exists)
-        yield from (key for key in super().all_keys() if key not in drafted)
+    def all_keys(self, wanted: KeyFilter = ALL_KEYS) -> Iterator[bytes]:
+        yield from wanted.select(self._draft.written_keys())
+        yield from wanted.select(filter(self._draft.follows_store, super().all_keys()))
 
     # Writing
 

@@ -67,6 +67,7 @@ class Draft:
         self._stamp = stamp
         self._now = store.clock.wall()
         self._keys = {key: self._read(key) for key in keys}
+        self._written_keys: dict[bytes, None] = {}
         self._written_bytes = 0
         """Bytes of the values that the draft holds. A few commands such as COPY can make many."""
         self._max_new_bytes = self._max_new_entries = 0
@@ -96,6 +97,10 @@ class Draft:
     def _set(self, key: bytes, state: _Key) -> None:
         self._written_bytes += _item_bytes(state) - _item_bytes(self._keys[key])
         self._keys[key], self.command_has_written = state, True
+        if state.entry and state.is_changed:
+            self._written_keys[key] = None
+        else:
+            self._written_keys.pop(key, None)
 
     # Reading
 
@@ -103,9 +108,14 @@ class Draft:
         """Returns the key's entry, with the draft's changes; None if the key has no value."""
         return self._use(key).entry
 
-    def values_exist(self) -> dict[bytes, bool]:
-        """Returns, for each key that the commands have reserved or used, whether it has a value now."""
-        return {key: state.entry is not None for key, state in self._keys.items()}
+    def written_keys(self) -> list[bytes]:
+        """Returns the keys that the commands have changed, and that have a value now."""
+        return [*self._written_keys]
+
+    def follows_store(self, key: bytes) -> bool:
+        """Whether a listing takes this key from the store: it is neither absent here, nor among `written_keys`."""
+        state = self._keys.get(key)
+        return state is None or not (state.entry is None or key in self._written_keys)
 
     def is_counter(self, key: bytes) -> bool:
         """Whether the key is a counter, with the draft's changes."""

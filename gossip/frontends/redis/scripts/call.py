@@ -93,14 +93,8 @@ class ScriptCall:
             raise CommandError("ERR Number of keys can't be greater than number of args")
         script = engine.find(args[0]) if command.label.startswith("evalsha") else engine.load(args[0])
         self._is_read_only = script.is_read_only or not command.writes
-        with engine.interpreter(self._budget.turn_deadline) as interpreter, engine.timing(script):
-            deadline = self._budget.begin_script()
-            keys_and_args = keys, args[2 + len(keys) :]
-            self._encoded_reply = interpreter.run(
-                script, keys_and_args, self._reply_to, self._session.is_resp3, deadline
-            )
-            self._budget.spend_bytes(len(self._encoded_reply))
-        self._budget.end_script(deadline)
+        keys_and_args = keys, args[2 + len(keys) :]
+        self._encoded_reply = engine.run(script, keys_and_args, self._reply_to, self._session.is_resp3, self._budget)
 
     def finish(self) -> Reply:
         """Publishes the script's messages after the commit, and returns the script's reply. Raises NeedsThread."""
