@@ -37,7 +37,7 @@ from gossip.store.entry import INTERNAL, NEVER, Entry, apply_expiry
 from gossip.store.expiry import Expiry
 from gossip.store.lru_index import LruIndex, lru_time
 from gossip.store.pn_counter import CounterShards, client_key, decode_shard, is_orphan
-from gossip.store.table import LOCK_BATCH_SIZE, Table
+from gossip.store.table import LOCK_BATCH_SIZE, MAX_DIRTY_BYTES, Table
 from gossip.store.tombstone_rules import PROPAGATION_MICROS, encode_deleted, eviction_tombstone, last_expiry
 
 LEGACY_MICROS = 120 * MICROS
@@ -461,8 +461,13 @@ class LruEvictor:
         """
         self._lru.index_reads(LOCK_BATCH_SIZE)
         read_items = self._lru.by_use.read_items(after, until, LOCK_BATCH_SIZE)
-        for key, entry in self._table.find_all(key for _, key in read_items):
-            self._promote(key, entry)
+        promoted_bytes = 0
+        for position in read_items:
+            _, key = position
+            if (entry := self._table.find(key)) and self._promote(key, entry):
+                promoted_bytes += len(entry.value or b"")
+                if promoted_bytes >= MAX_DIRTY_BYTES:  # promoted values are hashed again, under the lock
+                    return position
         return read_items[-1] if len(read_items) == LOCK_BATCH_SIZE else None
 
     def _date_reads(self) -> None:
