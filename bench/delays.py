@@ -151,6 +151,7 @@ def http_cases() -> dict[tuple[str, str], list[Case]]:
             http("GET /stats", "100,000 values expire", prepare=lambda node: expire(node, 100_000)),
         ],
         ("GET", "/peers"): [http("GET /peers")],
+        ("GET", "/usage"): [http("GET /usage")],
         ("GET", "/openapi.json"): [http("GET /openapi.json")],
     }  # fmt: skip
 

@@ -110,6 +110,7 @@ class Client(Closing):
     publish = _method(Operations.publish)
     stats = _method(Operations.stats)
     peers = _method(Operations.peers)
+    usage = _method(Operations.usage)
     import_records = _method(Operations.import_records)
     export_records = _iterator(Operations.export_records)
     keys = _iterator(Operations.keys)

@@ -378,6 +378,17 @@ class Operations:
         response = await self._request("GET", "/peers")
         return dict(response.json())
 
+    async def usage(self) -> dict[str, Any]:
+        """Returns what fills the map (`GET /usage`): its totals, largest key prefixes and largest values.
+
+        The node walks all keys for this, so give the client a longer `timeout` if the map is large.
+
+        >>> client.usage()["maxValueBytes"]
+        1048576
+        """
+        response = await self._request("GET", "/usage")
+        return dict(response.json())
+
     async def keys(self, prefix: str = "") -> AsyncIterator[str]:
         """Iterates over the keys that start with `prefix`, sorted by their UTF-8 bytes. Fetches them page by page."""
         async for page in self._pages("GET", prefix=prefix):

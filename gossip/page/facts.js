@@ -17,6 +17,7 @@ const FACTS = {
     ['Keys', count(Number(stats.get('entries')))],
     ['Size', bytes(Number(stats.get('bytes')))],
     ['Fill level', percent(Number(stats.get('fill')))],
+    ['Eviction policy', stats.get('evictionPolicy')],
     ['LRU evictions', count(Number(stats.get('nEvictions')))],
   ],
   'command-facts': (stats) => [
@@ -56,6 +57,11 @@ function failureRow(label, list) {
   const total = items.reduce((sum, [, , times]) => sum + Number(times), 0);
   const names = items.slice(0, 3).map(([, name]) => name).join(', ');
   return [label, total ? `${count(total)} (${names}${items.length > 3 ? ', …' : ''})` : '0', total > 0];
+}
+
+/** Formats a list such as `value_bytes:0.85,connections:0.9`. */
+function formatNearLimits(list) {
+  return [...list.matchAll(/(\w+):([\d.]+)/g)].map(([, name, ratio]) => `${name} at ${percent(Number(ratio))}`).join(', ');
 }
 
 /** Formats a percentile of the replication latency: its bucket's upper bound, or `0` before the first entry. */

@@ -14,6 +14,7 @@ async function refresh() {
   if (!answers) return;
   const [stats, report] = answers;
   showNode(stats, peersOf(report));
+  if (!hasMeasured && !stats.get('notReadyBecause')) measureUsage();
   if (!document.hidden) watch();
 }
 
@@ -38,6 +39,7 @@ function showNode(stats, peers) {
   showNotice('not-ready', 'Not ready', stats.get('notReadyBecause'));
   showNotice('incomplete', 'The map may be incomplete', stats.get('incompleteBecause'));
   showNotice('older-peers', 'Mixed releases', olderPeersWarning(peers));
+  showNotice('near-limits', 'Near a limit within the last hour', formatNearLimits(stats.get('nearLimits')));
   showNotice('open-port', 'Warning', stats.get('peerPortWarning'));
 }
 
@@ -93,6 +95,7 @@ function onPause() {
 byId('token-form').addEventListener('submit', onToken);
 byId('search').addEventListener('input', onSearch);
 byId('more').addEventListener('click', loadMoreKeys);
+byId('measure').addEventListener('click', measureUsage);
 byId('pause').addEventListener('click', onPause);
 document.addEventListener('visibilitychange', onVisibility);
 refresh();

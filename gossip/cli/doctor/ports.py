@@ -1,6 +1,7 @@
 """The doctor's port checks: whether a node already listens on each configured port, or else could bind the port.
 
-If a node serves the client port, the doctor also fetches the node's reports, and checks them with `reports.py`.
+If a node serves the client port, the doctor also fetches the node's reports, and checks them with `reports.py` and
+`usage.py`.
 """
 
 import errno
@@ -20,6 +21,7 @@ from gossip.cli.doctor.reports import (
     check_refusals,
     check_releases,
 )
+from gossip.cli.doctor.usage import check_growth
 from gossip.client import Client, GossipcarError, RequestRefused
 from gossip.frontends.limits import PEER_LIMITS
 from gossip.net.http.request import Endpoint
@@ -124,6 +126,7 @@ class PortCheck:
                 yield from check_releases(peers)
                 yield from check_refusals(stats)
                 yield from check_atomic_commands(stats)
+                yield from check_growth(stats, url, self._token())
                 return
         yield self._try_port("CLIENT_PORT", fallback)
 

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from gossip.cli.doctor import Finding, ok, warning, wrong
+from gossip.near_limit import WARN_FROM
 from gossip.store.table import StoreLimits
 
 _DIFFERS_SECONDS = 10.0
@@ -11,6 +12,9 @@ _DIFFERS_SECONDS = 10.0
 during writes."""
 _NEARLY_FULL = 0.9
 """Fraction of the store's capacity from which the doctor warns that the store is nearly full."""
+_SQUEEZING = 0.25
+"""Fraction of the store's capacity from which values that can't be evicted squeeze the others out, as in the alert
+GossipcarSessionsAtRisk."""
 _NAMED_PEERS = 5
 """The most peers that one line of the doctor's report names."""
 
@@ -25,12 +29,14 @@ _ATOMIC_FAILURES = {
 
 
 def check_memory(stats: Mapping[str, str], max_store_bytes: int) -> Iterator[Finding]:
-    """Yields a warning if values that can't be evicted nearly fill the running node's store, in bytes or in entries.
+    """Yields a warning if values that can't be evicted nearly fill the running node's store, in bytes or in entries, or
+    leave little room for the evictable values of a store that is nearly full.
 
     A full cache is healthy, because LRU eviction frees its space. Nodes before 0.6.0 don't report the cache's size.
     """
     size = int(stats["bytes"]) - int(stats.get("cacheBytes", 0)) - int(stats.get("tombstoneBytes", 0))
     entries = int(stats["entries"]) - int(stats.get("cacheEntries", 0))
+    is_eviction_near = float(stats.get("fill", 0)) > WARN_FROM and stats.get("cacheEntries", "0") != "0"
     for name, used in {
         "bytes": size / max_store_bytes,
         "entries": entries / StoreLimits(max_store_bytes).entries,
@@ -38,6 +44,12 @@ def check_memory(stats: Mapping[str, str], max_store_bytes: int) -> Iterator[Fin
         if used >= _NEARLY_FULL:
             advice = f"delete keys, or raise MAX_STORE_BYTES ({max_store_bytes}) on all nodes"
             yield warning("store", f"values that can't be evicted take {used:.0%} of the limit for {name}: {advice}")
+        elif used > _SQUEEZING and is_eviction_near:
+            yield warning(
+                "store",
+                f"values that can't be evicted take {used:.0%} of the limit for {name}, so sessions and cached values "
+                "are pushed out when the map is full: see docs/runbook.md#gossipcarsessionsatrisk",
+            )
 
 
 def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:

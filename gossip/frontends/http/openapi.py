@@ -181,6 +181,7 @@ def _paths() -> dict[str, Spec]:
         },
         "/stats": {"get": _plain_get("stats", "Statistics of this node, as `name=value` lines", TEXT, STRING)},
         "/peers": {"get": _plain_get("peers", "State of the peers, as this node sees them", JSON, _ref("Peers"))},
+        "/usage": {"get": _plain_get("usage", "What fills the map, by key prefix and by key", JSON, _ref("Usage"))},
         "/openapi.json": {"get": _plain_get("openapi", "This document", JSON, {"type": "object"})},
     }
 
@@ -482,6 +483,13 @@ def _schemas() -> Spec:
         "peers": _array(_ref("Peer")),
         "notHeard": _array(STRING),
     }
+    totals = {"keys": COUNT, "bytes": COUNT, "unevictableBytes": COUNT}
+    usage = {
+        **totals,
+        "maxValueBytes": COUNT,
+        "prefixes": _array(_ref("PrefixUsage")),
+        "largest": _array(_ref("LargeValue")),
+    }
     return {
         "Problem": _object({"error": {**STRING, "description": "what to do"}, "status": COUNT}),
         "Entry": _object(entry, optional=("value", "base64", "expiry", "contentType", "type")),
@@ -494,6 +502,9 @@ def _schemas() -> Spec:
         "Flags": _object({"flags": _array(_ref("Flag"))}),
         "Peers": _object(peers),
         "Peer": _object(peer, optional=("name", "version", "older")),
+        "Usage": _object(usage),
+        "PrefixUsage": _object({"prefix": STRING, **totals}),
+        "LargeValue": _object({"key": KEY, "valueBytes": COUNT, "evictable": {"type": "boolean"}}),
     }
 
 

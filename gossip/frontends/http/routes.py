@@ -34,6 +34,7 @@ from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.status import alive, peers, ready, stats, status_page
 from gossip.frontends.http.transfer import cursor_limit, export_records, import_records, records_limit
 from gossip.frontends.http.updates import add_to_counter, is_bulk, renew_value, take_value
+from gossip.frontends.http.usage import report_usage
 from gossip.frontends.http.watch import watch
 from gossip.frontends.http.writes import json_limit, refusal_error, value_limit
 from gossip.keyspace.effect import NONE
@@ -115,6 +116,7 @@ CLIENT_ROUTES = (
     Route("GET", EVENTS_PATH, watch_flags, streams=True),
     Route("GET", "/stats", stats, is_slow=True),
     Route("GET", "/peers", peers, is_slow=True),
+    Route("GET", "/usage", report_usage, is_slow=True),
     Route("GET", "/openapi.json", openapi_document, is_slow=True),
 )
 

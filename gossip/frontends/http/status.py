@@ -68,6 +68,7 @@ def stats(services: ApiServices, request: Request) -> Response:
         "nCacheHits": metrics.cache_hits.total,
         "nCacheMisses": metrics.cache_misses.total,
         "nEvictions": store.cache.evictions,
+        "evictionPolicy": store.eviction_policy,
         "fill": f"{store.capacity.fill():.4f}",
         "cacheEntries": store.cache.count,
         "cacheBytes": store.cache.size,

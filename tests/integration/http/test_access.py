@@ -72,7 +72,7 @@ def status_with(node: RunningNode, token: str, path: str = "/map?k=a") -> int:
 
 def test_requests_without_a_token_are_refused(tokens: Path) -> None:
     with RunningNode(f"--client-token-file={tokens}") as node:
-        paths = ["/map?k=a", "/map/a", "/keys", "/watch", "/stats", "/peers", "/openapi.json", "/nowhere"]
+        paths = ["/map?k=a", "/map/a", "/keys", "/watch", "/stats", "/peers", "/usage", "/openapi.json", "/nowhere"]
         for path in paths:
             answer = requests.get(node.url + path, timeout=10)
             assert (answer.status_code, answer.headers["WWW-Authenticate"]) == (401, "Bearer")

@@ -10,6 +10,7 @@ from gossip.frontends.http.access import AccessControl
 from gossip.frontends.http.keys import list_keys
 from gossip.frontends.http.routes import Route, Router
 from gossip.frontends.http.status import status_page
+from gossip.frontends.http.usage import report_usage
 from gossip.frontends.http.watch import watch
 from gossip.frontends.services import Services
 from gossip.net.http.request import Request
@@ -50,7 +51,8 @@ class FakeNode:
             "nCacheHits": 0, "nCacheMisses": 0, "nEvictions": 0, "nUnackedWrites": 0, "refusedCommands": "",
             "fill": "0.1254", "subscriptions": 3, "nMessagesPublished": 1500, "nAtomicCommands": 0,
             "failedAtomicCommands": "", "atomicFallbacks": "",
-            "nStrangerReqs": 0, "version": "1.2.3", "cluster": "cars",
+            "nStrangerReqs": 0, "nearLimits": "", "evictionPolicy": "volatile-lru",
+            "version": "1.2.3", "cluster": "cars",
         }  # fmt: skip
         self.url = ""
 
@@ -69,6 +71,7 @@ class FakeNode:
             Route("GET", "/peers", self._get_peers),
             Route("GET", "/stats", self._get_stats),
             Route("GET", "/keys", list_keys, is_slow=True),
+            Route("GET", "/usage", report_usage, is_slow=True),
             Route("GET", "/watch", watch, streams=True),
         )
         router = Router(routes, self._api.services)

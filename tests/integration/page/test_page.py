@@ -56,6 +56,7 @@ def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: Fak
         "Keys": "12",
         "Size": "4.6 KiB",
         "Fill level": "12.5 %",
+        "Eviction policy": "volatile-lru",
         "LRU evictions": "0",
         "Hit rate": "\N{EN DASH}",
         "Atomic": "0",
@@ -99,6 +100,25 @@ def test_hash_is_shown_as_json_with_the_pod_that_wrote_it(browser: Browser, node
     browser.wait(lambda: browser.texts("#key-rows .value") == ['{"apples": "3"}'], "the hash")
     browser.element("#key-rows summary").click()
     browser.wait(lambda: browser.texts(".whole dd")[3:] == ["fake-0", "never", "hash"], "the details")
+
+
+def test_usage_shows_prefixes_and_marks_a_value_near_its_limit(browser: Browser, node: FakeNode) -> None:
+    node.stats["nearLimits"] = "value_bytes:0.875,connections:0.9"
+    node.store.put(b"queue:index", bytes(896 * 1024))
+    node.store.write(b"session:8f3a9c", bytes(128 * 1024), volatile_attributes(node.store.clock.wall() + 10**10))
+    browser.open(node.url)
+    browser.wait(lambda: browser.texts("#prefix-rows th") == ["queue:", "session:"], "the prefixes")
+    assert browser.text("#usage-state").endswith(": 1 MiB in 2 keys, of which 87.5 % can't be evicted")
+    assert browser.texts("#prefix-rows td") == ["1", "896 KiB", "100 %", "1", "128 KiB", "0 %"]
+    assert browser.texts("#largest-rows .problem > *") == ["queue:index", "896 KiB", "87.5 %", "no"]
+    assert browser.text("#near-limits") == (
+        "Near a limit within the last hour: value_bytes at 87.5 %, connections at 90 %."
+    )
+    node.store.put(b"<b>", b"")
+    browser.element("#measure").click()
+    browser.wait(lambda: browser.texts("#prefix-rows th") == ["queue:", "session:", "no prefix"], "the new prefix")
+    assert browser.texts("#largest-rows th") == ["queue:index", "session:8f3a9c", "<b>"]
+    assert browser.console() == []
 
 
 def test_open_peer_port_and_missing_readiness_are_shown(browser: Browser, node: FakeNode) -> None:

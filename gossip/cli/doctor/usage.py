@@ -1,0 +1,85 @@
+"""The doctor's checks of growth: what fills a running node's map, and which limits are near."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from gossip.cli.doctor import Finding, ok, warning
+from gossip.client import Client, GossipcarError
+from gossip.near_limit import WARN_FROM, Limit
+
+_TIMEOUT_SECONDS = 60.0
+"""Seconds that the node gets for its walk through all keys."""
+_SHOWN = 5
+"""The most prefixes, and the most keys, that one line of the doctor's report names."""
+_KEY_CHARACTERS = 200
+"""The most characters of a key that the doctor's report shows."""
+
+
+def check_growth(stats: Mapping[str, str], url: str, token: str | None) -> Iterator[Finding]:
+    """Yields the findings about the limits and the usage of the node at `url`, whose statistics are `stats`.
+
+    Nodes before 0.7.0 report neither.
+    """
+    if "nearLimits" not in stats:
+        return
+    yield from check_near_limits(stats["nearLimits"])
+    yield ok("eviction", f"the policy is {stats['evictionPolicy']} (EVICTION_POLICY)")
+    if stats["notReadyBecause"]:
+        return  # the request would wait for the bootstrap
+    try:
+        with Client(url, _TIMEOUT_SECONDS, token) as client:
+            usage = client.usage()
+    except GossipcarError as error:
+        yield warning("usage", f"the node here did not say what fills its map: {error}")
+        return
+    yield from check_large_values(usage)
+    yield from describe_usage(usage, float(stats["fill"]))
+
+
+def check_near_limits(stat: str) -> Iterator[Finding]:
+    """Yields a warning for each item of the statistic `nearLimits`. Values are left to `check_large_values`, which
+    also knows those that were written at other nodes, and not those that have shrunk since."""
+    limits = {limit.label: limit for limit in Limit}
+    for item in filter(None, stat.split(",")):
+        label, _, ratio = item.partition(":")
+        limit = limits.get(label)  # a node of a later release may have more limits
+        if limit is not Limit.VALUE_BYTES:
+            about = f"on {limit.subject}: {limit.remedy}" if limit else label
+            yield warning(
+                "limits", f"within an hour, the node here has reached {float(ratio):.0%} of the limit {about}"
+            )
+
+
+def check_large_values(usage: Mapping[str, Any]) -> Iterator[Finding]:
+    """Yields a warning that names the key for each value in a `/usage` report that is near its limit."""
+    maximum = usage["maxValueBytes"]
+    for large in usage["largest"]:
+        if (size := large["valueBytes"]) >= WARN_FROM * maximum:
+            yield warning(
+                "limits",
+                f"the value of {_quote(large['key'])} has {size:,} bytes, {size / maximum:.0%} of the limit: "
+                f"{Limit.VALUE_BYTES.remedy}",
+            )
+
+
+def describe_usage(usage: Mapping[str, Any], fill: float) -> Iterator[Finding]:
+    """Yields the lines that show a `/usage` report. `fill` is the fraction of the store that values take."""
+    if not usage["keys"]:
+        yield ok("usage", "the map is empty")
+        return
+    yield ok("usage", f"the map is {fill:.0%} full: {_describe_group(usage)}")
+    for group in usage["prefixes"][:_SHOWN]:
+        name = f"prefix {_quote(group['prefix'])}" if group["prefix"] else "no prefix"
+        yield ok("usage", f"{name}: {_describe_group(group)}")
+    largest = (f"{_quote(large['key'])} ({large['valueBytes']:,} bytes)" for large in usage["largest"][:_SHOWN])
+    yield ok("usage", f"the largest values: {', '.join(largest)}")
+
+
+def _describe_group(group: Mapping[str, int]) -> str:
+    keys = "1 key" if group["keys"] == 1 else f"{group['keys']:,} keys"
+    share = group["unevictableBytes"] / max(1, group["bytes"])
+    return f"{group['bytes']:,} bytes in {keys}, of which {share:.0%} can't be evicted"
+
+
+def _quote(key: str) -> str:
+    return repr(key[:_KEY_CHARACTERS]) + ("..." if len(key) > _KEY_CHARACTERS else "")

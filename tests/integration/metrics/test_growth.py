@@ -1,0 +1,130 @@
+"""Three real nodes whose data grows: the log, the alerts, `/usage` and the doctor warn before anything is lost."""
+
+import re
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+import requests
+import yaml
+from prometheus_client.parser import text_string_to_metric_families
+
+from tests.integration.metrics.conftest import scrape
+from tests.integration.metrics.promtool import promtool
+from tests.support.cluster import cluster, have_equal_stores
+from tests.support.commands import DoctorReport, doctor
+from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.resp import connected
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    if "scale" in metafunc.fixturenames:
+        metafunc.parametrize("scale", [1, 10] if metafunc.config.getoption("--full") else [1])
+
+
+def samples(nodes: Sequence[RunningNode]) -> dict[str, float]:
+    """Scrapes the nodes, and returns the value of each series, named as Prometheus would."""
+    found = {}
+    for number, node in enumerate(nodes):
+        for family in text_string_to_metric_families(scrape(node).text):
+            for sample in family.samples if family.type != "histogram" else ():
+                labels = {**sample.labels, "job": "shop", "instance": f"pod-{number}"}
+                found[sample.name + "{" + ",".join(f'{name}="{text}"' for name, text in labels.items()) + "}"] = (
+                    sample.value
+                )
+    return found
+
+
+def assert_alerts(folder: Path, before: dict[str, float], after: dict[str, float], counts: dict[str, int]) -> None:
+    """Asserts how often each named alert fires, ten minutes after the metrics have changed from `before` to `after`."""
+    series = [
+        {"series": name, "values": " ".join([f"{before.get(name, 0):f}"] * 2 + [f"{value:f}"] * 11)}
+        for name, value in after.items()
+    ]
+    checks = [
+        {
+            "expr": f'count(ALERTS{{alertname="{alert}", alertstate="firing"}}) or vector(0)',
+            "eval_time": "12m",
+            "exp_samples": [{"labels": "{}", "value": count}],
+        }
+        for alert, count in counts.items()
+    ]
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
+    path = folder / "test.yaml"
+    path.write_text(yaml.safe_dump({"rule_files": [str(ROOT / "deploy" / "alerts.yaml")], "tests": [test]}))
+    done = subprocess.run([promtool(), "test", "rules", path], capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def doctor_at(node: RunningNode, *flags: str) -> DoctorReport:
+    return doctor(f"--client-port={node.client_port}", f"--peer-port={node.peer_port}", *flags)
+
+
+def test_growing_hash_warns_from_80_percent_of_its_limit(scale: int, tmp_path: Path) -> None:
+    key, field = "index:queue:7f3a9c0d5e1b4862", b"x" * 9_950 * scale
+    with (
+        cluster([["--redis-port=0", f"--max-value-bytes={100_000 * scale}"]] * 3) as nodes,
+        connected(nodes[0].redis_port) as redis,
+    ):
+        assert [redis.ask("HSET", key, number, field) for number in range(8)] == [1] * 8
+        before = samples(nodes)
+        assert_alerts(tmp_path, before, before, {"GossipcarNearLimit": 0})
+        assert doctor_at(nodes[0]).about("limits") == []
+
+        assert redis.ask("HSET", key, 8, field) == 1
+        assert_alerts(tmp_path, before, samples(nodes), {"GossipcarNearLimit": 1})
+        message = 'msg="near the limit on the size of a value; split the value, or raise MAX_VALUE_BYTES"'
+        wait_until(lambda: message in nodes[0].log, what="the warning")
+        assert f"maximum={100_000 * scale} key_prefix=index:queue:\n" in nodes[0].log
+        assert not any("7f3a9c0d" in node.log for node in nodes)
+        wait_until(have_equal_stores(nodes, 1), what="the hash at all nodes")
+        for node in nodes:
+            (line,) = doctor_at(node).about("limits")
+            assert line.startswith(f"warning limits: the value of '{key}' has ")
+            assert line.endswith(" bytes, 90% of the limit: split the value, or raise MAX_VALUE_BYTES")
+
+        assert redis.ask("DEL", key) == 1
+        assert doctor_at(nodes[0]).about("limits") == []
+
+
+def test_keys_without_a_ttl_raise_an_alert_before_they_push_sessions_out(scale: int, tmp_path: Path) -> None:
+    """The sessions take 30 % of the map, and the pages 45 %, then 55 %, then 75 %."""
+    size, value = f"--max-store-bytes={400_000 * scale}", b"x" * 380
+    sessions = [f"session:{number:06}" for number in range(300 * scale)]
+    with cluster([["--redis-port=0", size]] * 3) as nodes, connected(nodes[0].redis_port) as redis:
+
+        def write_pages(first: int, last: int) -> dict[str, float]:
+            commands = [("SET", f"cache:page:{number:06}", value) for number in range(first * scale, last * scale)]
+            assert set(redis.pipeline(commands)) == {"+OK"}
+            return samples(nodes)
+
+        def assert_counts(now: dict[str, float], at_risk: int, dropped: int) -> None:
+            counts = {"GossipcarSessionsAtRisk": at_risk, "GossipcarSessionsDropped": dropped}
+            assert_alerts(tmp_path, healthy, now, counts | {"GossipcarStoreNearlyFull": 0})
+
+        assert set(redis.pipeline([("SETEX", key, 86_400, value) for key in sessions])) == {"+OK"}
+        healthy = write_pages(0, 450)
+        assert_counts(healthy, at_risk=0, dropped=0)
+
+        assert_counts(write_pages(450, 550), at_risk=1, dropped=0)
+        assert redis.ask("EXISTS", *sessions) == 300 * scale
+        wait_until(have_equal_stores(nodes, 850 * scale), what="all keys at all nodes")
+        usage = requests.get(f"{nodes[1].url}/usage", timeout=60).json()
+        assert [(group["prefix"], group["keys"]) for group in usage["prefixes"]] == [
+            ("cache:page:", 550 * scale),
+            ("session:", 300 * scale),
+        ]
+        assert [group["unevictableBytes"] for group in usage["prefixes"]] == [usage["prefixes"][0]["bytes"], 0]
+        report = doctor_at(nodes[2], size)
+        assert "sessions and cached values are pushed out when the map is full" in report.about("store")[0]
+        assert report.about("eviction") == ["ok eviction: the policy is volatile-lru (EVICTION_POLICY)"]
+        whole, pages, _, largest = report.about("usage")
+        totals = f"[0-9,]+ bytes in {850 * scale:,} keys, of which 6[345]% can't be evicted"
+        assert re.fullmatch(f"ok usage: the map is 8[5-7]% full: {totals}", whole)
+        assert pages.startswith("ok usage: prefix 'cache:page:': ")
+        assert largest.startswith("ok usage: the largest values: '")
+
+        write_pages(550, 750)
+        assert redis.ask("EXISTS", *sessions) < 300 * scale
+        assert_counts(samples(nodes[:1]), at_risk=1, dropped=1)
