@@ -2,15 +2,20 @@
 --
 -- It is written in Lua, so that the limits on a script's time and memory hold inside it.
 
-local raise = ... -- raises an error at the script's current line
+local checks = ...
 
-local char, find, format, gsub = string.char, string.find, string.format, string.gsub
-local lower, match, sub, concat, floor = string.lower, string.match, string.sub, table.concat, math.floor
+local byte, char, find, format, gsub = string.byte, string.char, string.find, string.format, string.gsub
+local match, sub, concat, floor = string.match, string.sub, table.concat, math.floor
 
 local MAX_DEPTH = 1000
-local null = newproxy()
+local MAX_ARRAY_INDEX = 2 ^ 31 - 1
 
-local function fail(...) raise(format(...)) end
+-- In Redis, this is a null pointer. Libraries put its text into keys, so the text must be the same in all pods.
+local null = newproxy(true)
+getmetatable(null).__tostring = function() return "userdata: (nil)" end
+getmetatable(null).__metatable = false
+
+local function fail(...) checks.fail(format(...)) end
 
 -- Encoding
 
@@ -27,11 +32,11 @@ local function encode_number(number)
   return format("%.14g", number)
 end
 
--- Returns the highest index of a table whose keys are all positive integers; otherwise 0.
+-- Returns the highest index of a table whose keys are all array indexes; otherwise 0.
 local function array_length(items)
   local length, count = 0, 0
   for key in next, items do
-    if type(key) ~= "number" or key < 1 or key ~= floor(key) then return 0 end
+    if type(key) ~= "number" or key < 1 or key > MAX_ARRAY_INDEX or key ~= floor(key) then return 0 end
     length, count = key > length and key or length, count + 1
   end
   if length > 10 and length > 2 * count then fail("Cannot serialise table: excessively sparse array") end
@@ -66,7 +71,19 @@ end
 local UNESCAPES = { ['"'] = '"', ["\\"] = "\\", ["/"] = "/", b = "\b", f = "\f", n = "\n", r = "\r", t = "\t" }
 local PUNCTUATION = {
   ["{"] = "T_OBJ_BEGIN", ["}"] = "T_OBJ_END", ["["] = "T_ARR_BEGIN", ["]"] = "T_ARR_END",
-  [":"] = "T_COLON", [","] = "T_COMMA", [""] = "T_END",
+  [":"] = "T_COLON", [","] = "T_COMMA", [""] = "T_END", ["\0"] = "T_END",
+}
+local QUOTE = byte('"')
+
+-- The forms of numbers that C's `strtod` reads, as patterns for the digits and for an optional ending. Like Redis, this
+-- accepts more than JSON does, such as +1, 0x1F and Infinity.
+local NUMBER_FORMS = {
+  { "^[+-]?0[xX]%x+%.?%x*()", "^[pP][+-]?%d+()" },
+  { "^[+-]?0[xX]%.%x+()", "^[pP][+-]?%d+()" },
+  { "^[+-]?%d+%.?%d*()", "^[eE][+-]?%d+()" },
+  { "^[+-]?%.%d+()", "^[eE][+-]?%d+()" },
+  { "^[+-]?[iI][nN][fF]()", "^[iI][nN][iI][tT][yY]()" },
+  { "^[+-]?[nN][aA][nN]()", "^%([%w_]*%)()" },
 }
 
 local function utf8(code)
@@ -89,6 +106,8 @@ end
 
 -- Reads the rest of a string behind its opening quote. Returns like `read_token`.
 local function read_string(text, start)
+  local plain, behind = match(text, '^"([^"\\%z]*)()', start)
+  if byte(text, behind) == QUOTE then return "T_STRING", start, behind + 1, plain end
   local parts, at = {}, start + 1
   while true do
     local stop = find(text, '["\\%z]', at) or #text + 1
@@ -107,21 +126,31 @@ local function read_string(text, start)
   end
 end
 
+-- Reads the longest number that begins at `start`. Returns like `read_token`.
+local function read_number(text, start)
+  local integer, delimiter = match(text, "^(%-?%d+)()[,%]}]", start)
+  if integer then return "T_NUMBER", start, delimiter, tonumber(integer) end
+  for index = 1, #NUMBER_FORMS do
+    local form = NUMBER_FORMS[index]
+    local behind = match(text, form[1], start)
+    if behind then
+      behind = match(text, form[2], behind) or behind
+      return "T_NUMBER", start, behind, tonumber(sub(text, start, behind - 1))
+    end
+  end
+  return find(text, "^[+-]", start) and "invalid number" or "invalid token", start
+end
+
 -- Returns the next token's kind (or what is wrong with it), its first index, the index behind it, and its value.
-local function read_token(text, at)
-  at = find(text, "[^ \t\r\n]", at) or #text + 1
-  local first = sub(text, at, at)
+local function read_token(text, from)
+  local at, first = match(text, "^[ \t\r\n]*()(.?)", from)
   if PUNCTUATION[first] then return PUNCTUATION[first], at, at + 1 end
   if first == '"' then return read_string(text, at) end
-  if find(text, "^true", at) then return "T_BOOLEAN", at, at + 4, true end
-  if find(text, "^false", at) then return "T_BOOLEAN", at, at + 5, false end
-  if find(text, "^null", at) then return "T_NULL", at, at + 4, null end
-  -- Like Redis, this accepts more than JSON does, such as +1, 0x1F and Infinity.
-  local word = match(text, "^[%w.+-]*", at)
-  local is_number = find(first, "[%d+-]") or find(lower(word), "^inf") or find(lower(word), "^nan")
-  if not is_number then return "invalid token", at end
-  local number = tonumber(word)
-  return number and "T_NUMBER" or "invalid number", at, at + #word, number
+  if first == "t" and find(text, "^true", at) then return "T_BOOLEAN", at, at + 4, true end
+  if first == "f" and find(text, "^false", at) then return "T_BOOLEAN", at, at + 5, false end
+  if first == "n" and find(text, "^null", at) then return "T_NULL", at, at + 4, null end
+  if first == "." then return "invalid token", at end
+  return read_number(text, at)
 end
 
 local function unexpected(wanted, kind, start) fail("Expected %s but found %s at character %d", wanted, kind, start) end
@@ -166,13 +195,24 @@ function read_value(text, depth, kind, start, behind, value)
   return read(text, behind, depth + 1)
 end
 
-local function decode(text)
-  if type(text) == "number" then text = tostring(text) end
-  if type(text) ~= "string" then fail("bad argument #1 to 'decode' (string expected, got %s)", type(text)) end
+-- The library
+
+local cjson = { _NAME = "cjson", _VERSION = "2.1.0", null = null }
+
+function cjson.encode(...)
+  if select("#", ...) ~= 1 then checks.bad_argument(1, "expected 1 argument") end
+  return (encode(..., 1))
+end
+
+function cjson.decode(...)
+  if select("#", ...) ~= 1 then checks.bad_argument(1, "expected 1 argument") end
+  local text = type(...) == "number" and tostring(...) or ...
+  if type(text) ~= "string" then checks.wrong_type(1, "string", ...) end
+  if #text >= 2 and find(text, "^.?%z") then fail("JSON parser does not support UTF-16 or UTF-32") end
   local value, at = read_value(text, 1, read_token(text, 1))
   local kind, start = read_token(text, at)
   if kind ~= "T_END" then unexpected("the end", kind, start) end
   return value
 end
 
-return { null = null, decode = decode, encode = function(value) return encode(value, 1) end }
+return cjson

@@ -1,103 +1,62 @@
 -- The globals and libraries that scripts see. `sandbox.lua` has their invariants.
 
 -- `host` has the ways out to Python, and `guards` the functions that keep a script within its limits.
-local host, guards, resp, cjson_source, bit_source = ...
+local host, guards, resp = ...
+local load_module = guards.load_module or select(6, ...)
 
-local find, format, gsub, match, sub = string.find, string.format, string.gsub, string.match, string.sub
-local rep, sort = string.rep, table.sort
-local raise, safe_pcall, safe_xpcall = guards.raise, guards.pcall, guards.xpcall
-local bound_nesting, bound_pattern = guards.bound_nesting, guards.bound_pattern
+local format, insert, rep = string.format, table.insert, string.rep
+local raise, bound_nesting, bound_pattern = guards.raise, guards.bound_nesting, guards.bound_pattern
 
--- The state of the current run
-local is_resp3, random_state
+local MAX_UNPACKED = 8000 -- Lua's own limit
+local MAX_TABLE_STEPS = 2 ^ 22 -- more items than a script has memory for
 
-local cjson = assert(loadstring(cjson_source, "=cjson"))(raise)
-local bit = assert(loadstring(bit_source, "=bit"))(raise)
+local run = {} -- the state of the current run
 
-local function error_table(text)
-  text = gsub(text, "^%-", "")
-  return { err = find(text, " ", 1, true) and text or "ERR " .. text }
+local checks = load_module("checks")
+local random = load_module("random", checks)
+local transparent = checks.transparent
+
+-- Lua's own functions, where they need a guard
+
+local function guarded_unpack(...)
+  local items, first, last = ...
+  if type(items) ~= "table" then return unpack(...) end
+  first = first == nil and 1 or checks.int(2, ...)
+  last = last == nil and #items or checks.int(3, ...)
+  -- Lua 5.1 overflows an integer when it checks the length of a very long range.
+  if last - first >= MAX_UNPACKED then checks.fail("too many results to unpack") end
+  if first > last then return end
+  return unpack(...)
 end
 
-local function safe_unpack(items, first, last)
-  -- Lua 5.1 overflows an integer on a range as long as this.
-  if math.abs(first or 1) > 2 ^ 29 or math.abs(last or 1) > 2 ^ 29 then raise("too many results to unpack") end
-  return unpack(items, first, last)
+local function guarded_rep(...)
+  local text, count = ...
+  if text == "" and tonumber(count) then return "" end -- the time limit could not stop Lua from repeating nothing
+  return rep(...)
 end
 
--- Lua's own generator has one state for the whole process. This is the Park-Miller generator.
-local function random(low, high)
-  random_state = random_state * 16807 % 2147483647
-  local fraction = (random_state - 1) / 2147483646
-  if not low then return fraction end
-  if not high then low, high = 1, low end
-  if low - high > 0 then raise("bad argument to 'random' (interval is empty)") end
-  return math.floor(fraction * (high - low + 1)) + low
+-- Returns a version of a function that walks over a table in C, where the time limit can't stop it. It refuses a walk
+-- that is long only because the table has gaps, or because it begins at a position far below 1.
+local function bound_walk(action)
+  return transparent(function(...)
+    local items, position = ...
+    local first = action == insert and select("#", ...) == 3 and checks.to_int(tonumber(position) or 1) or 1
+    if type(items) == "table" and #items - first > MAX_TABLE_STEPS then checks.fail("too many table positions") end
+    return action(...)
+  end)
 end
 
-local function randomseed(seed) random_state = math.floor(seed) % 2147483646 + 1 end
+local insert_anywhere = bound_walk(insert)
 
--- The library `redis`
-
-local function run_command(...)
-  local args, size = { ... }, 0
-  if select("#", ...) == 0 then return { err = "ERR Please specify at least one argument for this redis lib call" } end
-  for index = 1, select("#", ...) do
-    if type(args[index]) == "number" then args[index] = format("%.17g", args[index]) end
-    if type(args[index]) ~= "string" then
-      return { err = "ERR Lua redis lib command arguments must be strings or integers" }
-    end
-    size = size + #args[index]
-  end
-  return (resp.decode(host.call_command(args, size, is_resp3), 1))
+local function guarded_insert(...)
+  if select("#", ...) == 2 and type((...)) == "table" then return insert(...) end -- appending is the fast path
+  insert_anywhere(...)
 end
 
-local redis = {
-  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
-  REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
-  REDIS_VERSION = host.redis_version,
-  pcall = run_command,
-}
-local major, minor, patch = match(host.redis_version, "(%d+)%.(%d+)%.(%d+)")
-redis.REDIS_VERSION_NUM = major * 0x10000 + minor * 0x100 + patch
-
-function redis.call(...)
-  local reply = run_command(...)
-  if type(reply) == "table" and reply.err then error(reply) end
-  return reply
+local function guarded_xpcall(...)
+  if select("#", ...) < 2 then checks.bad_argument(2, "value expected") end
+  return guards.xpcall(...)
 end
-
-function redis.error_reply(text)
-  return error_table(type(text) == "string" and text or "ERR wrong number or type of arguments")
-end
-
-function redis.status_reply(text) return type(text) == "string" and { ok = text } or redis.error_reply() end
-
-function redis.sha1hex(...)
-  if select("#", ...) ~= 1 then error({ err = "ERR wrong number of arguments" }) end
-  local text = ...
-  return host.sha1hex((type(text) == "string" or type(text) == "number") and tostring(text) or "")
-end
-
-function redis.log(level, ...)
-  if select("#", ...) == 0 then error({ err = "ERR redis.log() requires two arguments or more." }) end
-  if type(level) ~= "number" or level < 0 or level > 3 then error({ err = "ERR Invalid debug level." }) end
-  local words = {}
-  for _, word in ipairs({ ... }) do
-    if type(word) == "string" or type(word) == "number" then words[#words + 1] = word end
-  end
-  host.log(level == redis.LOG_WARNING, sub(table.concat(words, " "), 1, 500))
-end
-
-function redis.setresp(version)
-  if version ~= 2 and version ~= 3 then error({ err = "ERR RESP version must be 2 or 3." }) end
-  is_resp3 = version == 3
-end
-
--- A node always replicates a script's writes, and never the script.
-function redis.replicate_commands() return true end
-
-function redis.set_repl() end
 
 -- A script's globals
 
@@ -108,24 +67,28 @@ local function copy(items, changes)
   return changes
 end
 
-local safe_string = copy(string, {
-  dump = false,
-  find = bound_pattern(find),
-  match = bound_pattern(match),
-  gmatch = bound_pattern(string.gmatch),
-  gfind = bound_pattern(string.gmatch),
-  gsub = bound_nesting(bound_pattern(gsub), 10),
-  rep = function(text, count) return text == "" and "" or rep(text, count) end,
-})
-safe_string.dump = nil
+local safe_string = copy(string, checks.export({
+  find = transparent(bound_pattern(string.find, true)),
+  match = transparent(bound_pattern(string.match)),
+  gmatch = transparent(bound_pattern(string.gmatch)),
+  gsub = transparent(bound_nesting(bound_pattern(string.gsub), 10)),
+  rep = transparent(guarded_rep),
+}))
+safe_string.gfind, safe_string.dump = safe_string.gmatch, nil
 copy({ __metatable = false }, getmetatable("")).__index = safe_string
 
-local GLOBALS = {
+local safe_table = copy(table, checks.export({
+  insert = guarded_insert,
+  remove = bound_walk(table.remove),
+  foreachi = bound_walk(table.foreachi),
+  sort = bound_walk(bound_nesting(table.sort, 4)),
+}))
+
+local GLOBALS = copy(checks.export({ unpack = transparent(guarded_unpack), xpcall = guarded_xpcall }), {
   _VERSION = _VERSION, assert = assert, error = error, getmetatable = getmetatable, ipairs = ipairs, next = next,
   pairs = pairs, rawequal = rawequal, rawget = rawget, rawset = rawset, select = select, setmetatable = setmetatable,
-  tonumber = tonumber, tostring = tostring, type = type,
-  pcall = safe_pcall, xpcall = safe_xpcall, unpack = safe_unpack,
-}
+  tonumber = tonumber, tostring = tostring, type = type, pcall = guards.pcall,
+})
 
 local function refuse_change() raise("Attempt to modify a readonly table") end
 
@@ -133,12 +96,12 @@ local function read_only(library) return { __index = library, __newindex = refus
 
 -- The metatable for a script's view of each library.
 local LIBRARIES = {
-  redis = read_only(redis),
-  cjson = read_only(cjson),
-  bit = read_only(bit),
+  redis = read_only(load_module("redis", host, resp, run)),
+  cjson = read_only(checks.export(load_module("cjson", checks))),
+  bit = read_only(checks.export(load_module("bit", checks))),
   string = read_only(safe_string),
-  table = read_only(copy(table, { sort = bound_nesting(sort, 4) })),
-  math = read_only(copy(math, { random = random, randomseed = randomseed })),
+  table = read_only(safe_table),
+  math = read_only(copy(math, checks.export(random))),
 }
 
 -- Globals that scripts have in Redis, but not here. Their error has a code that client libraries raise.
@@ -161,12 +124,12 @@ local library = {}
 
 -- Forgets the state of the last run, and returns the globals for a new one.
 function library.begin_run(keys, args, seed)
-  is_resp3 = false
-  randomseed(seed)
+  run.is_resp3 = false
+  random.randomseed(seed)
   return setmetatable({ KEYS = keys, ARGV = args }, ENVIRONMENT)
 end
 
 -- Returns a script's result as RESP.
-function library.encode_result(result, is_client_resp3) return resp.encode(result, is_client_resp3, is_resp3) end
+function library.encode_result(result, is_client_resp3) return resp.encode(result, is_client_resp3, run.is_resp3) end
 
 return library

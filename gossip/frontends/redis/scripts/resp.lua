@@ -3,9 +3,19 @@
 -- Commands' replies and scripts' results cross the border to Python as RESP, so no script gets hold of a Python object.
 -- Invariant: tables are read with raw access, so encoding a result runs none of the script's code.
 
-local find, format, gsub, sub, concat = string.find, string.format, string.gsub, string.sub, table.concat
+local find, format, gsub, match, sub = string.find, string.format, string.gsub, string.match, string.sub
+local concat = table.concat
 
 local MAX_DEPTH = 100
+
+-- Returns a text without the line ends before and after it.
+local function trim_line_ends(text)
+  local first = find(text, "[^\r\n]")
+  return first and match(text, "^.*[^\r\n]", first) or ""
+end
+
+-- Returns the part of a text that Redis sees where it reads a C string.
+local function before_zero_byte(text) return match(text, "^%Z*") end
 
 -- Returns the Lua value of the reply that begins at the index `at` of `text`, and the index behind the reply.
 local function decode(text, at)
@@ -13,7 +23,7 @@ local function decode(text, at)
   local kind, line = sub(text, at, at), sub(text, at + 1, line_end - 1)
   at = line_end + 2
   if kind == "+" then return { ok = line }, at end
-  if kind == "-" then return { err = line }, at end
+  if kind == "-" then return { err = line, ignore_error_stats_update = true }, at end
   if kind == "_" then return nil, at end
   local number = tonumber(line)
   if kind == ":" then return number, at end
@@ -60,13 +70,25 @@ local function encode(result, is_client_resp3, is_script_resp3)
     end
   end
 
+  local function add_verbatim(extension, text, depth)
+    if not is_client_resp3 then return add_value(text, depth) end
+    add("=" .. #text + 4 .. "\r\n" .. sub(before_zero_byte(extension) .. "   ", 1, 3) .. ":" .. text .. "\r\n")
+  end
+
   local function add_table(value, depth)
     local err, ok, double = rawget(value, "err"), rawget(value, "ok"), rawget(value, "double")
+    local big_number, verbatim = rawget(value, "big_number"), rawget(value, "verbatim_string")
     local map, set = rawget(value, "map"), rawget(value, "set")
-    if type(err) == "string" then return add_line("-", err) end
-    if type(ok) == "string" then return add_line("+", ok) end
+    if type(err) == "string" then return add_line("-", sub(trim_line_ends("-" .. before_zero_byte(err)), 2)) end
+    if type(ok) == "string" then return add_line("+", before_zero_byte(ok)) end
     if type(double) == "number" and is_client_resp3 then return add_line(",", format("%.17g", double)) end
     if type(double) == "number" then return add_value(format("%.17g", double), depth) end
+    if type(big_number) == "string" and is_client_resp3 then return add_line("(", big_number) end
+    if type(big_number) == "string" then return add_value(gsub(big_number, "[\r\n]", " "), depth) end
+    if type(verbatim) == "table" then
+      local extension, text = rawget(verbatim, "format"), rawget(verbatim, "string")
+      if type(extension) == "string" and type(text) == "string" then return add_verbatim(extension, text, depth) end
+    end
     if type(map) == "table" then return add_unordered(map, true, depth) end
     if type(set) == "table" then return add_unordered(set, false, depth) end
     local count = 0
@@ -100,4 +122,4 @@ local function encode(result, is_client_resp3, is_script_resp3)
   return concat(chunks)
 end
 
-return { decode = decode, encode = encode }
+return { decode = decode, encode = encode, trim_line_ends = trim_line_ends }
