@@ -95,7 +95,8 @@ def test_value_that_is_too_long_does_not_run_as_commands_while_a_write_waits(por
     value = b"x\r\nDEL other\r\ndelete other\r\n" * 10_000
     if port is Redis:
         first, long = encode("SET", "small", "1"), encode("SET", "big", value)
-        ok, error = b"+OK\r\n", b"-OVERLIMIT a key or value is too long: 280000 bytes (limit 1000)\r\n"
+        ok, error = b"+OK\r\n", b"-OVERLIMIT a key or value is too long: 280000 bytes (limit 1000); "
+        error += b"write a shorter one, or raise MAX_VALUE_BYTES\r\n"
     else:
         first, long = b"set small 0 0 1\r\n1\r\n", b"set big 0 0 280000\r\n%b\r\n" % value
         ok, error = b"STORED\r\n", b"SERVER_ERROR object too large for cache\r\n"

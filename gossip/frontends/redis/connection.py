@@ -13,7 +13,7 @@ from typing import Any
 from gossip.frontends.connection.command_connection import BACKLOG, NO_MAJORITY, CommandConnection, FastCommand
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import ClientMemory
-from gossip.frontends.connection.output import SHARED_BYTES
+from gossip.frontends.connection.output import SHARED_BYTES, Chunk
 from gossip.frontends.connection.port import Port, open_command_port
 from gossip.frontends.redis import strings
 from gossip.frontends.redis.arguments import parse_integer
@@ -21,6 +21,7 @@ from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT, keys_of
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.multi import TransactionRunner
+from gossip.frontends.redis.oversized import discard_outdated
 from gossip.frontends.redis.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
 from gossip.frontends.redis.replies import (
     OK,
@@ -92,6 +93,8 @@ class RedisConnection(CommandConnection[Request, Reply]):
     # Dispatching
 
     def _dispatch(self, request: Request) -> Reply | Pending[Reply]:
+        if isinstance(request, OversizedCommand) and self._login.is_valid():
+            discard_outdated(self._session.database, self._executor, request)
         command, args = self._admit(request)
         if self._transactions.open and command.in_transaction is not InTransaction.RUNS:
             return self._transactions.queue(command, args)
@@ -231,7 +234,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
     def _encoded_error(self, line: bytes) -> Reply:
         return CommandError(line[1:-2].decode(), 503)
 
-    def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
+    def _encode(self, reply: Reply) -> tuple[Sequence[Chunk], int]:
         # The replies to GET, SET and INCR need no check for errors or size limits.
         if type(reply) is bytes and len(reply) < SHARED_BYTES:
             return (b"$%d\r\n%b\r\n" % (len(reply), reply),), 200

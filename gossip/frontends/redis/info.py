@@ -1,4 +1,4 @@
-"""INFO: the node's statistics under Redis' names, for client libraries, `redis-cli --stat` and redis_exporter.
+"""INFO and CONFIG GET: statistics and settings under Redis' names, for libraries, `redis-cli` and redis_exporter.
 
 Invariants:
 
@@ -9,19 +9,25 @@ Invariants:
 import os
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from gossip import __version__
 from gossip.clock import MICROS
+from gossip.frontends.redis.arguments import check_pattern
 from gossip.frontends.redis.database import DATABASES
+from gossip.frontends.redis.replies import OverLimit
 from gossip.frontends.services import Services
 from gossip.metrics import OTHER_METHOD, resident_bytes
+from gossip.store.patterns import compile_pattern
 
 VERSION = "7.2.0"
 """The Redis version that HELLO and INFO report. Some clients refuse to work with older versions."""
 
 SAMPLE_ENTRIES = 1_000
 """Number of entries that the section `Keyspace` examines. For a larger map, it extrapolates from these entries."""
+
+_MAX_CONFIG_PATTERNS = 100
+"""The most patterns in one CONFIG GET, which compiles them on the event loop."""
 
 Fields = Mapping[str, object]
 
@@ -40,6 +46,19 @@ def render_info(services: Services, section_names: Iterable[bytes]) -> bytes:
         if is_all or title.lower() in wanted
     )
     return "\r\n".join(sections).encode()
+
+
+def find_settings(services: Services, patterns: Sequence[bytes]) -> dict[bytes, bytes]:
+    """Returns the reply to CONFIG GET: those of Redis' settings that a node has, and that match a glob pattern."""
+    if len(patterns) > _MAX_CONFIG_PATTERNS:
+        raise OverLimit(f"ask for up to {_MAX_CONFIG_PATTERNS} settings at once")
+    settings = {
+        b"databases": b"%d" % DATABASES,
+        b"maxmemory": b"%d" % services.store.limits.store_bytes,
+        b"maxmemory-policy": services.store.eviction_policy.encode(),
+    }
+    compiled = [compile_pattern(check_pattern(pattern.lower())) for pattern in patterns]
+    return {name: value for name, value in settings.items() if any(each.fullmatch(name) for each in compiled)}
 
 
 def _server(services: Services) -> Fields:

@@ -4,13 +4,15 @@ Invariant: an oversized request is skipped to its end by its length prefixes, so
 """
 
 import re
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import NamedTuple
 
+from gossip import near_limit
 from gossip.frontends.connection.cross_protocol import is_request_line
 from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Reading
 from gossip.frontends.redis.inline import split_inline
 from gossip.frontends.redis.replies import bulk_header
+from gossip.near_limit import Limit
 from gossip.net.limits import SMALL_BODY_BYTES
 
 MAX_ARGS = 250_000
@@ -46,6 +48,8 @@ class OversizedCommand(NamedTuple):
 
     name: bytes
     reason: str
+    args: Sequence[bytes | None] = ()
+    """The arguments, with None for each that is too long. Empty if the command as a whole is too long."""
 
 
 Request = list[bytes] | OversizedCommand
@@ -136,12 +140,13 @@ class RedisParser(Parser[Request]):
                 "a client was disconnected, because REDIS_PORT is not for HTTP or TLS; use CLIENT_PORT"
             )
         args = split_inline(line)
-        too_long = (len(argument) for argument in args if len(argument) > self._max_value_bytes)
-        return OversizedCommand(args[0], self._too_long(size)) if (size := next(too_long, 0)) else args
+        too_long = {index: len(arg) for index, arg in enumerate(args) if len(arg) > self._max_value_bytes}
+        return self._with_long_args(args, too_long) if too_long else args
 
     def _read_array(self, count: int) -> Generator[NeedsMemory | None, None, Request]:
         limit = self._max_command_bytes if self._is_authenticated() else _MAX_UNAUTHENTICATED_BYTES
         args: list[bytes] = []
+        too_long: dict[int, int] = {}
         refusal, has_memory, may_split = "", False, True
         number = 0
         while number < count:
@@ -154,13 +159,17 @@ class RedisParser(Parser[Request]):
                     continue
             number += 1
             size = _length((yield from self._read_short_line()), b"$", _MAX_SKIPPED_BYTES)
-            needed = self.command_bytes + size + ARG_OVERHEAD_BYTES
-            if not refusal and (size > self._max_value_bytes or needed > limit):
-                is_value = size > self._max_value_bytes
-                refusal = self._too_long(size) if is_value else f"the command is too long (limit {limit} bytes)"
+            is_too_long = size > self._max_value_bytes
+            needed = self.command_bytes + (0 if is_too_long else size) + ARG_OVERHEAD_BYTES
+            if not refusal and needed > limit:
+                refusal = f"the command is too long (limit {limit} bytes)"
                 args, self.command_bytes = [name[:100] for name in args[:1]], 0
             if refusal:
                 yield from self._skip(size)
+            elif is_too_long:
+                yield from self._skip(size)
+                too_long[len(args)] = size
+                args.append(b"")
             else:
                 if needed > SMALL_BODY_BYTES and not has_memory:
                     # A command acquires memory only once, for an estimate of its whole size: two commands that
@@ -172,7 +181,12 @@ class RedisParser(Parser[Request]):
             if (yield from self._read(2)) != b"\r\n":
                 raise ProtocolError("Protocol error: a key or value is longer than its length says")
             self.command_bytes = 0 if refusal else needed
-        return OversizedCommand(b"".join(args), refusal) if refusal else args
+        if refusal:
+            return OversizedCommand(b"".join(args), refusal)
+        if has_memory:
+            near_limit.note(Limit.COMMAND_SIZE, self.command_bytes, limit)
+            near_limit.note(Limit.COMMAND_SIZE, count, MAX_ARGS)
+        return self._with_long_args(args, too_long) if too_long else args
 
     def _split_args(self, max_count: int, max_bytes: int) -> list[bytes] | None:
         """Splits the input at CRLF, which is fast, and consumes and returns the next arguments of a long command.
@@ -198,8 +212,14 @@ class RedisParser(Parser[Request]):
             raise ProtocolError("Protocol error: a line is too long")
         return line
 
-    def _too_long(self, size: int) -> str:
-        return f"a key or value is too long: {size} bytes (limit {self._max_value_bytes})"
+    def _with_long_args(self, args: Sequence[bytes], sizes: Mapping[int, int]) -> OversizedCommand:
+        """Returns the refusal of a command. `sizes` has the bytes of each too long one of `args`, by its index."""
+        reason = (
+            f"a key or value is too long: {max(sizes.values())} bytes (limit {self._max_value_bytes}); write a shorter "
+            "one, or raise MAX_VALUE_BYTES"
+        )
+        kept = [None if index in sizes else arg for index, arg in enumerate(args)]
+        return OversizedCommand(args[0][:100], reason, kept[1:])
 
 
 def _length(line: bytes, kind: bytes, limit: int) -> int:

@@ -6,7 +6,7 @@ from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.arguments import check_pattern
 from gossip.frontends.redis.database import Database
-from gossip.frontends.redis.info import VERSION, render_info
+from gossip.frontends.redis.info import VERSION, find_settings, render_info
 from gossip.frontends.redis.replies import OK, CommandError, MultiReply, OverLimit, Reply, SimpleString, Unsupported
 from gossip.frontends.redis.scripts.engine import ScriptEngine
 from gossip.frontends.redis.subscriber import Subscriber
@@ -196,14 +196,17 @@ class Session:
         """INFO: returns the node's statistics, all or of the named sections."""
         return render_info(self._services, sections)
 
-    def config(self, action: bytes, *_: bytes) -> Reply:
-        """CONFIG: returns no settings for GET, and refuses other subcommands.
+    def config(self, action: bytes, *patterns: bytes) -> Reply:
+        """CONFIG: returns the settings that match a glob pattern for GET, and refuses other subcommands.
 
         The error's code is ERR, not UNSUPPORTED, because libraries try CONFIG SET on connect and go on after ERR.
         """
         if action.upper() == b"GET":
-            return {}
-        raise CommandError("ERR Gossipcar has no CONFIG SET, and none of the settings of Redis", is_reported=True)
+            return find_settings(self._services, patterns)
+        raise CommandError(
+            "ERR Gossipcar has no CONFIG SET; its settings, such as EVICTION_POLICY, are environment variables",
+            is_reported=True,
+        )
 
     def command(self, *args: bytes) -> Reply:
         """COMMAND: returns an empty command table. Tools such as redis-cli ask for it, and work without it."""

@@ -234,7 +234,7 @@ def _edit(database: Database, name: bytes, edit: Callable[[bytes | None], bytes 
 def _check_length(database: Database, length: int) -> None:
     limit = database.keyspace.max_value_bytes
     if length > limit:
-        raise OverLimit(f"the value would be too long (limit {limit} bytes); raise MAX_VALUE_BYTES on all nodes")
+        raise OverLimit(f"the value would be too long (limit {limit} bytes); raise MAX_VALUE_BYTES")
 
 
 # Counters

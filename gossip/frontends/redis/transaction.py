@@ -4,6 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from gossip import near_limit
 from gossip.frontends.redis.command_table import PUBLISH, SELECT, keys_of
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.parser import ARG_OVERHEAD_BYTES
@@ -12,6 +13,7 @@ from gossip.frontends.redis.spec import CommandSpec
 from gossip.keyspace.effect import ATOMIC, CONDITIONAL, NONE, READ, Effect
 from gossip.keyspace.keys import check_key
 from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES
+from gossip.near_limit import Limit
 
 MAX_COMMANDS, MAX_BYTES = 100_000, 48 * 2**20
 """The most commands, and bytes, in one transaction. The bytes include the memory overhead of each argument."""
@@ -83,6 +85,8 @@ class Transaction:
         WriteRefused for a key that Redis accepts but Gossipcar does not, so that the whole transaction fails instead of
         being applied in part.
         """
+        near_limit.note(Limit.TRANSACTION_SIZE, self.size, MAX_BYTES)
+        near_limit.note(Limit.TRANSACTION_SIZE, len(self.commands), MAX_COMMANDS)
         read: set[bytes] = set()
         written: set[bytes] = set()
         sizes: dict[bytes, int] = {}

@@ -86,7 +86,8 @@ def test_oversized_value_in_a_pipeline_gets_one_error(
         client.stream.write(big[100:])
         client.send([("GET", "small")])
         replies = [client.read() for _ in range(3)]
-    assert replies == ["+OK", "-OVERLIMIT a key or value is too long: 1190000 bytes (limit 1048576)", b"1"]
+    error = "a key or value is too long: 1190000 bytes (limit 1048576); write a shorter one, or raise MAX_VALUE_BYTES"
+    assert replies == ["+OK", f"-OVERLIMIT {error}", b"1"]
     assert [pod.mget("other", "small", "big") for pod in pods] == [[b"kept", b"1", None]] * 3
 
 

@@ -114,7 +114,8 @@ def test_long_value_changes_nothing_and_is_skipped(size: int) -> None:
     with serving(store_limits=StoreLimits(value_bytes=100)) as redis:
         long = encode("SET", "a", b"\r\n*1\r\n$4\r\nQUIT\r\n".ljust(size, b"x"))
         replies = redis.talk(encode("SET", "a", b"x" * 100), long, encode("STRLEN", "a"))
-        assert replies == (b"+OK\r\n-OVERLIMIT a key or value is too long: %d bytes (limit 100)\r\n:100\r\n" % size)
+        error = b"a key or value is too long: %d bytes (limit 100); write a shorter one, or raise MAX_VALUE_BYTES"
+        assert replies == b"+OK\r\n-OVERLIMIT %b\r\n:100\r\n" % (error % size)
 
 
 @pytest.mark.parametrize(

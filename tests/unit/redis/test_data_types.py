@@ -59,7 +59,7 @@ def test_collection_over_the_size_limit_is_refused_and_unchanged():
         assert client.ask("SADD", "other", b"x" * 600) == 1
         assert client.ask("SMOVE", "other", "s", b"x" * 600).startswith("-OVERLIMIT the set would be too large")
         assert client.ask("SETRANGE", "t", 2**62, "x") == (
-            "-OVERLIMIT the value would be too long (limit 1000 bytes); raise MAX_VALUE_BYTES on all nodes"
+            "-OVERLIMIT the value would be too long (limit 1000 bytes); raise MAX_VALUE_BYTES"
         )
         assert ask(client, "HKEYS h", "SCARD s", "SCARD other", "EXISTS t") == [[b"a"], 1, 1, 0]
 

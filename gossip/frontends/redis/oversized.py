@@ -1,0 +1,41 @@
+"""Deletes the values that a write was meant to replace, if the write is refused because a value is too long.
+
+Caches often ignore a failed write, and would then serve the old value for good. Only `allkeys-lru` allows the delete:
+there, clients must expect each value to vanish at any time. For the same reason, the delete happens at once in a
+transaction, too, which the refusal aborts.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from gossip.frontends.redis.database import Database
+from gossip.frontends.redis.parser import OversizedCommand
+from gossip.keyspace.effect import READ
+from gossip.keyspace.executor import Executor
+from gossip.keyspace.keyspace import MAX_SHORT_WRITES
+from gossip.store.errors import WriteRefused
+
+
+def discard_outdated(database: Database, executor: Executor, command: OversizedCommand) -> None:
+    """Under `allkeys-lru`, deletes the values that the command would have overwritten. Raises NeedsThread.
+
+    The values of HTTP clients stay, because they are never evicted.
+    """
+    names = _overwritten(command.name.upper(), command.args) if database.keyspace.policy.evicts_all else []
+    if names:
+        with suppress(WriteRefused):  # the client must learn of the size, which is the error that it can mend
+            keyspace = executor.admit(READ, is_slow=len(names) > MAX_SHORT_WRITES)
+            keyspace.delete([*filter(keyspace.is_flushable, database.keys(names))])
+
+
+def _overwritten(command: bytes, args: Sequence[bytes | None]) -> list[bytes]:
+    """Returns the keys that a command writes whatever they hold; none for any other command."""
+    if command == b"MSET":
+        names = args[::2]
+    elif command in (b"SETEX", b"PSETEX", b"GETSET") or (
+        command == b"SET" and not any(arg and arg.upper() in (b"NX", b"XX") for arg in args[2:])
+    ):
+        names = args[:1]
+    else:
+        names = ()
+    return [name for name in names if name is not None]
