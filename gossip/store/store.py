@@ -36,7 +36,7 @@ from gossip.store.merge import Merger, MergeResult
 from gossip.store.merkle import ROOT, fingerprint
 from gossip.store.outbox import BULK_KEYS
 from gossip.store.pn_counter import COUNTER, encode_shard
-from gossip.store.table import LOCK_BATCH_SIZE, Extension, Listeners, StoreLimits, Table
+from gossip.store.table import LOCK_BATCH_SIZE, ChangeListener, Extension, Listeners, StoreLimits, Table
 from gossip.store.tombstone_rules import encode_deleted
 from gossip.store.tombstones import Tombstones
 from gossip.store.ttl import BaseMissing, TtlChanger
@@ -477,7 +477,11 @@ class Store:
                     table.recent.append(key)
         table.after_change()
 
-    # Internal entries of other packages
+    # Hooks and internal entries of other packages
+
+    def on_change(self, listener: ChangeListener) -> None:
+        """Has `listener` called for each change of an entry, with the store's lock held."""
+        self._table.subscribe(Listeners(change=[listener]))
 
     def attach(self, extension: Extension) -> None:
         """Registers `extension`, to be told when its entries change. Call this once, while the store is empty."""
