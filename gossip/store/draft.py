@@ -80,9 +80,10 @@ class Draft:
         """Whether the current command has changed any key."""
 
     def _read(self, key: bytes) -> _Key:
-        entry = self._store.get(key)
-        # The timestamp is read second, so that a write in between overtakes the draft instead of going unnoticed.
-        return _Key(entry, entry is not None, self._store.written_at(key))
+        # With the timestamp of a later write, an increment of the old value would also be added to that write's value.
+        with self._store.lock:
+            entry = self._store.get(key)
+            return _Key(entry, entry is not None, self._store.written_at(key))
 
     def _use(self, key: bytes, condition: Condition | None = None) -> _Key:
         state = self._keys.get(key)

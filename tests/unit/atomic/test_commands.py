@@ -1,6 +1,7 @@
 """`AtomicCommands` on one node. `tests/simulation/test_atomic.py` has the races between nodes."""
 
 import itertools
+import threading
 
 import pytest
 
@@ -9,6 +10,7 @@ from gossip.atomic.errors import TooManyKeys
 from gossip.atomic.reservations import MAX_RESERVED_KEYS, Holder, Reservations
 from gossip.clock import MICROS
 from gossip.store.attributes import NO_EVICT, encode_attributes, expiry_of, replace_expiry
+from gossip.store.draft import Draft
 from gossip.store.entry import Entry
 from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.table import StoreLimits
@@ -174,3 +176,23 @@ def test_ttl_change_does_not_land_on_a_write_that_arrives_after_the_increment_be
     api.store.add = add_then_merge
     run(api, [b"n"], command)
     assert (api.store.get(b"n").value, api.store.get(b"n").expires_at) == (b"100", 0)
+
+
+def test_increment_is_not_added_to_a_write_that_arrives_while_the_draft_reads_the_key():
+    api = Api()
+    api.store.write(b"n", b"5", NO_EVICT)
+    get, overwrite = api.store.get, threading.Thread(target=api.store.write, args=(b"n", b"100", NO_EVICT))
+
+    def get_then_overwrite(key):
+        entry = get(key)
+        if not overwrite.ident:
+            overwrite.start()
+            overwrite.join(0.05)
+        return entry
+
+    api.store.get = get_then_overwrite
+    draft = Draft(api.store, [b"n"], api.store.issue_timestamp())
+    overwrite.join()
+    total = draft.add(b"n", 1, NO_EVICT, None, None)
+    draft.apply()
+    assert (total, get(b"n").value) == (6, b"100")
