@@ -3,7 +3,8 @@
 The *command* here is a whole group of jobs (`group.py`).
 
 1. *Reserve*: take a timestamp, the *ballot*, and ask the peers to reserve the keys. Merge the entries that they return.
-2. *Run* the command on a draft of the map, and store its writes with the ballot as their timestamp.
+2. *Run* the command on a draft of the map, and store its writes with the ballot as their timestamp. While a long
+   command runs, *renew* its lease by repeating the reserve.
 3. *Commit*: send the writes to the peers, and release the keys in the same message.
 
 There is no leader, and nodes may disagree about the membership. Invariants:
@@ -14,21 +15,26 @@ There is no leader, and nodes may disagree about the membership. Invariants:
   participant unless neither coordinator reaches the other. Commands that need a majority share one even then.
 - Ballot above all: the ballot is above each entry that the command overwrites, and above each participant's floor. So
   the late write of a failed command never replaces the write of a command that ran after it.
+- Unbroken lease: a command stores nothing once a renewal shows that another command may have had its keys.
 - No deadlock: a command that waits for one participant keeps no reservation at participants with higher node IDs.
 """
 
+import math
 import random
 from collections.abc import Callable, Collection, Generator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 from gossip.address import Address
 from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoMajority
+from gossip.atomic.execution import Execution
 from gossip.atomic.messages import Request, Step, Vote
 from gossip.atomic.participant import Entries, Participant, checksums, entry_keys
-from gossip.atomic.reservations import LEASE_SECONDS, Reservations
+from gossip.atomic.reservations import LEASE_SECONDS, MAX_HOLD_SECONDS, Reservations
 from gossip.atomic.turns import Turns
+from gossip.clock import UnixMicros
 from gossip.store.draft import Draft
 from gossip.store.store import Store
 from gossip.sync.acks import Acks
@@ -42,6 +48,9 @@ MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.001, 0.02
 RETRY_SECONDS = 0.05
 """Seconds before peers are asked again after a failure. This outlasts the probe that a link makes after a timeout,
 during which the link fails requests without sending them."""
+
+RENEW_AHEAD_SECONDS = 1.25
+"""Seconds before its end at which a lease is renewed. This outlasts the second that a peer has for its ack."""
 
 COMMIT_SECONDS = 3.0
 """Seconds that a commit waits for acks at most. A peer that hangs is usually reported as failed after one second."""
@@ -71,6 +80,8 @@ class Ask(NamedTuple):
     others: Collection[Address]
     """Peers that get the request, too, but whose replies are neither awaited nor returned."""
     deadline: float
+    shown_time: UnixMicros = 0
+    """If not 0, a time that the peers' clocks must have passed before they handle the request."""
 
 
 class Sleep(NamedTuple):
@@ -79,11 +90,14 @@ class Sleep(NamedTuple):
     seconds: float
 
 
-class BeforeRun:
-    """Announces that the command is about to run, so that the caller can choose the thread for it."""
+class Execute(NamedTuple):
+    """Starts an execution on a suitable thread, unless it has started, and waits until it is done or `seconds` pass."""
+
+    execution: Execution
+    seconds: float
 
 
-Steps = Generator[Ask | Sleep | BeforeRun, Replies, T]
+Steps = Generator[Ask | Sleep | Execute, Replies, T]
 """A part of the protocol that returns a T. It is sent the result of each action that it yields, or an empty dict."""
 
 
@@ -151,6 +165,10 @@ class Coordinator:
         """A time before which no participant lets another command take the keys, in monotonic seconds."""
         self._asked: set[Address | None] = set()
         """The participants that may hold a reservation for this command. None stands for this node."""
+        self._grants: set[int] = set()
+        """Node IDs of the participants that have held the keys since the command began; empty if the lease is lost."""
+        self._shown_time: UnixMicros = 0
+        """The latest time that the command has read. The next command on its keys must not read an earlier one."""
         self._differing: set[bytes] = set()
         """Keys whose entries differed between participants. The release carries these entries, so that a value which
         the command has read survives the loss of one node."""
@@ -164,29 +182,67 @@ class Coordinator:
     def run(self) -> Steps[Commit]:
         """Runs the command, and replicates its writes. Raises WriteRefused or KeysRefused; nothing was written then."""
         try:
-            grants, written = yield from self._reserve_and_run()
+            written = yield from self._reserve_and_run()
         except Exception:
             yield from self._release(self._asked)
             raise
         if written:
-            return (yield from self._commit(grants, written))
+            return (yield from self._commit(written))
         yield from self._release(self._asked)
-        return Commit(Acks(len(grants) - 1, is_enough=True), is_confirmed=True)
+        return Commit(Acks(max(0, len(self._grants) - 1), is_enough=True), is_confirmed=True)
 
-    def _reserve_and_run(self) -> Steps[tuple[set[int], list[bytes]]]:
-        """Returns the node IDs that have reserved the keys, and the keys that the command has written."""
+    def _reserve_and_run(self) -> Steps[list[bytes]]:
+        """Returns the keys that the command has written."""
         while True:
-            grants = yield from self._reserve()
-            yield BeforeRun()
+            self._grants = yield from self._reserve()
             with self._node.isolate(self._keys):
                 draft = Draft(self._node.store, self._keys, self._ballot)
-            self._command(draft)
+            yield from self._execute(Execution(partial(self._command, draft)))
+            self._shown_time = draft.shown_time
             if not draft.has_writes:
-                return grants, []
-            if self._node.now() < self._lease_end or (yield from self._renew(grants)):
+                return []
+            if (yield from self._holds_keys()):
                 with self._node.isolate(self._keys):
                     if not draft.is_outdated:
-                        return grants, draft.apply()
+                        return draft.apply()
+
+    # Running
+
+    def _execute(self, execution: Execution) -> Steps[None]:
+        """Runs the command to its end, and meanwhile renews the lease for up to `MAX_HOLD_SECONDS`."""
+        now = self._node.now
+        renews_until = now() + MAX_HOLD_SECONDS
+        while not execution.is_done:
+            seconds = max(RETRY_SECONDS, self._lease_end - RENEW_AHEAD_SECONDS - now())
+            yield Execute(execution, seconds if self._grants and now() + seconds < renews_until else math.inf)
+            if not execution.is_done:
+                yield from self._renew()
+        if execution.error:
+            raise execution.error
+
+    def _holds_keys(self) -> Steps[bool]:
+        """Returns whether the command may store its writes. Renews a lease that has ended, to save a further run."""
+        if self._grants and self._node.now() < self._lease_end:
+            return True
+        return bool(self._grants) and (yield from self._renew())
+
+    def _renew(self) -> Steps[bool]:
+        """Repeats the reserve with the same ballot. Returns whether enough participants have held the keys throughout.
+
+        A participant that has given the keys to another command meanwhile refuses, or reports a floor. The lease is
+        then lost. If participants only fail to answer, a majority goes on without them, or a later renewal decides.
+        """
+        voters = [address for address in self._asked if self._node_id_of(address) in self._grants]
+        replies = yield from self._ask_to_reserve(voters, [], self._node.now() + LEASE_SECONDS)
+        votes = {reply.node_id: reply.vote for reply in replies.values() if reply and reply.node_id in self._grants}
+        if not all(vote.is_yes and not vote.floor for vote in votes.values()):
+            self._grants = set()
+            yield from self._release(self._asked)
+        elif votes.keys() == self._grants or self._is_still_majority(votes):
+            self._grants = {*votes}
+            return True
+        self._lease_end = 0.0
+        return False
 
     # Reserving
 
@@ -205,7 +261,7 @@ class Coordinator:
             asks_one = self._is_contended and not self._asked and len(voters) > 1
             asked_now = [min(voters, key=self._node_id_of)] if asks_one else voters
             self._ballot = node.store.issue_timestamp()
-            replies = yield from self._ask_to_reserve(asked_now, self._deadline)
+            replies = yield from self._ask_to_reserve(asked_now, self._repairs, self._deadline)
             answers = [reply for reply in replies.values() if reply]
             if busy := [reply.node_id for reply in answers if not reply.vote.is_yes]:
                 yield from self._back_off(replies, lowest_busy=min(busy))
@@ -226,16 +282,6 @@ class Coordinator:
             yield Sleep(RETRY_SECONDS)
         raise failure
 
-    def _renew(self, grants: set[int]) -> Steps[bool]:
-        """Renews a lease that has ended while the command ran, so that a slow command need not run again.
-
-        Returns whether all participants in `grants`, a set of node IDs, still held the keys for this command. One that
-        has given them to another command meanwhile reports a floor.
-        """
-        replies = yield from self._ask_to_reserve([*self._asked], self._node.now() + LEASE_SECONDS)
-        intact = {reply.node_id for reply in replies.values() if reply and reply.vote.is_yes and not reply.vote.floor}
-        return grants <= intact
-
     def _voters(self) -> list[Address | None]:
         """Returns the participants to ask. Peers whose latest request has failed are asked only for a majority."""
         peers = self._node.peers
@@ -247,6 +293,10 @@ class Coordinator:
     def _is_majority(self, nodes: Collection[object]) -> bool:
         return is_majority(len(nodes), self._node.peers)
 
+    def _is_still_majority(self, node_ids: Collection[int]) -> bool:
+        # Nodes that have joined since the reservation could not vote, so they don't raise the majority.
+        return 2 * len(node_ids) > min(self._cluster_size, 1 + self._node.peers.size())
+
     def _has_new_failure(self, replies: Replies) -> bool:
         """Whether any failure in `replies` is the first in a row at its peer, and that peer may still be running."""
         failed = [self._node.peers[address] for address, reply in replies.items() if address and not reply]
@@ -256,8 +306,13 @@ class Coordinator:
         """Returns a participant's node ID; for a peer whose ID is unknown, a number above all IDs."""
         return (self._node.peers[address].node_id or 2**64) if address else self._node.store.node_id
 
-    def _ask_to_reserve(self, voters: Sequence[Address | None], deadline: float) -> Steps[Replies]:
-        """Asks the voters to reserve the keys. Returns the replies that come by `deadline` (monotonic seconds)."""
+    def _ask_to_reserve(
+        self, voters: Sequence[Address | None], repairs: list[bytes], deadline: float
+    ) -> Steps[Replies]:
+        """Asks the voters to reserve the keys, and sends them the entries of `repairs`.
+
+        Returns the replies that come by `deadline` (monotonic seconds).
+        """
         node, store = self._node, self._node.store
         self._lease_end = node.now() + LEASE_SECONDS
         request = Request(Step.RESERVE, self._command_id, self._ballot, self._keys, checksums(store, self._keys))
@@ -266,7 +321,7 @@ class Coordinator:
         if None in voters:
             replies[None] = Reply(store.node_id, node.participant.vote(store.node_id, request), entries=[])
         if peers := [address for address in voters if address]:
-            replies |= yield Ask(request, self._repairs, peers, (), deadline)
+            replies |= yield Ask(request, repairs, peers, (), deadline)
         return replies
 
     def _back_off(self, replies: Replies, lowest_busy: int) -> Steps[None]:
@@ -310,17 +365,16 @@ class Coordinator:
             self._node.participant.vote(self._node.store.node_id, request)
         self._asked = self._asked.difference(participants)
         if peers:
-            yield Ask(request, entry_keys(self._node.store, self._differing), (), peers, self._deadline)
+            yield Ask(
+                request, entry_keys(self._node.store, self._differing), (), peers, self._deadline, self._shown_time
+            )
 
     def _release_request(self) -> Request:
         return Request(Step.RELEASE, self._command_id, self._ballot, self._keys, checksums=[0] * len(self._keys))
 
-    def _commit(self, grants: set[int], written: Collection[bytes]) -> Steps[Commit]:
-        """Sends the written keys' entries to all peers, and releases the keys.
-
-        `grants` has the node IDs of the participants that had reserved the keys when the command ran.
-        """
-        node, request = self._node, self._release_request()
+    def _commit(self, written: Collection[bytes]) -> Steps[Commit]:
+        """Sends the written keys' entries to all peers, and releases the keys."""
+        node, grants, request = self._node, self._grants, self._release_request()
         keys, deadline = entry_keys(node.store, self._differing.union(written)), node.now() + COMMIT_SECONDS
         node.store.flush_counters()
         node.store.outbox.discard(keys)  # the entries travel with the commit, and need no push of their own
@@ -330,7 +384,7 @@ class Coordinator:
         awaited.update(address for address in self._asked if address and self._node_id_of(address) in grants)
         others = {address for address in (*self._asked, *node.peers.push_targets()) if address} - awaited
         while (awaited or others) and node.now() < deadline:
-            replies |= yield Ask(request, keys, awaited, others, deadline)
+            replies |= yield Ask(request, keys, awaited, others, deadline, self._shown_time)
             # Repeat the commit for nodes that have joined meanwhile: they may have copied the map before this write.
             awaited, others = {*healthy_peers(node.peers)} - replies.keys(), set()
 
@@ -340,8 +394,7 @@ class Coordinator:
         confirmed = stored & grants
         # Once the lease has ended, a participant that has not confirmed may have given the keys to another command.
         is_exclusive = confirmed == grants or node.now() < self._lease_end
-        # Nodes that have joined since the reservation could not vote, so they don't raise the majority.
-        has_majority = 2 * len(confirmed) > min(self._cluster_size, 1 + node.peers.size())
+        has_majority = self._is_still_majority(confirmed)
         is_confirmed = not has_lost_keys and (has_majority or (is_exclusive and not self._needs_majority))
         peers = stored - {own.node_id}
         has_all = node.peers.awaited().keys() <= peers and (bool(peers) or node.peers.is_alone())

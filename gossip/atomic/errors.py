@@ -26,8 +26,8 @@ class EntriesRefused(AtomicFailed):
 
     def __init__(self) -> None:
         super().__init__(
-            "this pod can't store the key's latest value; nothing was written; compare the pods' clocks, "
-            "MAX_VALUE_BYTES and MAX_STORE_BYTES"
+            "this pod can't store the key's latest value; nothing was written; compare the pods' clocks and "
+            "MAX_STORE_BYTES"
         )
 
 

@@ -80,6 +80,8 @@ class Group:
                 if job.has_run and job.shows_version:
                     shown.update(filter(draft.is_changed, draft.used_keys))
                 value_bytes += used_bytes
+                # A script that is alone may have written more than the scheduler's thread should store and encode.
+                self.is_slow = self.is_slow or (job.is_script and used_bytes >= MAX_USED_BYTES)
                 if value_bytes >= MAX_USED_BYTES or cpu_seconds() >= ends_at:
                     return
 

@@ -52,10 +52,12 @@ class Participant:
         self.last_request = -math.inf
         """When another node's request last arrived, in seconds on the monotonic clock."""
 
-    def answer(self, node_id: int, encoded: bytes) -> tuple[bytes, Entries]:
+    def answer(self, node_id: int, encoded: bytes, max_value_bytes: float = math.inf) -> tuple[bytes, Entries]:
         """Returns the encoded vote on a peer's request, and the entries to send with it. Raises MalformedMessage.
 
-        The caller must first merge the entries that came with the request.
+        The caller must first merge the entries that came with the request. `max_value_bytes` is the size of the longest
+        value that the peer accepts. If it needs a longer one, the vote is never complete, so its command fails instead
+        of using an outdated value.
         """
         request, self.last_request = decode_request(encoded), time.monotonic()
         vote, entries = self.vote(node_id, request), []
@@ -64,8 +66,9 @@ class Participant:
                 own = checksums(self._store, request.keys)
             if differing := [index for index, checksum in enumerate(own) if checksum != request.checksums[index]]:
                 queue = deque(entry_keys(self._store, (request.keys[index] for index in differing)))
-                entries = self._anti_entropy.push_message(queue).entries
-                vote = vote._replace(differing=differing, is_truncated=bool(queue))
+                needed = self._anti_entropy.push_message(queue).entries
+                entries = [(key, entry) for key, entry in needed if len(entry.value or b"") <= max_value_bytes]
+                vote = vote._replace(differing=differing, is_truncated=bool(queue) or len(entries) < len(needed))
         return encode_vote(vote), entries
 
     def vote(self, node_id: int, request: Request) -> Vote:

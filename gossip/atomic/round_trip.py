@@ -29,6 +29,9 @@ class RoundTrip:
         while keys:
             messages.append(anti_entropy.push_message(keys))
         messages[-1].atomic = encode_request(ask.request)
+        if ask.shown_time:  # pushes otherwise repeat older metadata, which peers decode only once
+            sender = messages[-1].sender
+            messages[-1].sender = sender._replace(latest_time=max(sender.latest_time, ask.shown_time))
         for message in messages:
             message.relay_to = NO_RELAY
             message.encoded = codec.encode(message)

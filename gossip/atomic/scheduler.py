@@ -4,7 +4,8 @@ The replicator's thread calls `step`, so a job needs no thread while it waits fo
 
 - Batching: while one group talks to the peers, the next jobs queue up, and then form one group. Under load, that group
   also waits briefly for the next commands of the clients that were just answered.
-- Non-blocking: a step of a coordinator that may block or take long runs on a thread of its own.
+- Non-blocking: a step of a coordinator that may block or take long runs on a thread of its own. So does a script
+  or a slow command, whose coordinator meanwhile goes on to renew the lease.
 - At most once: a job is queued again only if its group has stored nothing of it.
 - Always an outcome: each submitted job ends with a result or an error.
 """
@@ -19,9 +20,9 @@ from gossip.atomic.coordinator import (
     MAX_BACKOFF_SECONDS,
     MIN_BACKOFF_SECONDS,
     Ask,
-    BeforeRun,
     Commit,
     Coordinator,
+    Execute,
     KeysRefused,
     LocalNode,
     Replies,
@@ -29,6 +30,7 @@ from gossip.atomic.coordinator import (
     Steps,
 )
 from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority
+from gossip.atomic.execution import Execution
 from gossip.atomic.group import MAX_GROUP_JOBS, MAX_SHARED_REFUSALS, Group
 from gossip.atomic.job import Job
 from gossip.atomic.job_queue import JobQueue
@@ -48,7 +50,7 @@ COMMIT_DELAY_SECONDS, COMMIT_SIBLINGS = 0.001, 3
 `COMMIT_DELAY_SECONDS` for the same number of jobs. Otherwise busy clients would split into two groups that alternate,
 at twice the cost in messages."""
 
-_Progress = RoundTrip | Sleep | BeforeRun | Commit | Exception
+_Progress = RoundTrip | Sleep | Execute | Commit | Exception
 """The next action of a coordinator, or the way in which it has ended."""
 
 
@@ -79,9 +81,17 @@ class _Running:
     group: Group
     steps: Steps[Commit]
     round_trip: RoundTrip | None = None
+    execution: Execution | None = None
+    """The latest execution that was started on another thread."""
+    awaits_execution: bool = False
     sent_at: MonotonicSeconds = 0.0
     resume_at: MonotonicSeconds = math.inf
-    """When the coordinator's sleep or round trip ends at the latest; infinite while the coordinator works."""
+    """When the coordinator's wait ends at the latest; infinite while the coordinator works."""
+
+    @property
+    def has_executed(self) -> bool:
+        """Whether the coordinator waits for an execution that is done."""
+        return self.awaits_execution and self.execution is not None and self.execution.is_done
 
 
 class Scheduler:
@@ -147,7 +157,7 @@ class Scheduler:
             if round_trip and not round_trip.missing_acks:
                 self._node.turns.note_round_trip(now - running.sent_at)
                 self._resume(running, round_trip.replies())
-            elif now >= running.resume_at:
+            elif now >= running.resume_at or running.has_executed:
                 self._resume(running, round_trip.replies() if round_trip else {})
         self._start_groups(now)
         self._wake_clients()
@@ -189,19 +199,16 @@ class Scheduler:
 
     # Driving a coordinator
 
-    def _resume(self, running: _Running, replies: Replies | None, runs_script: bool = False) -> None:
+    def _resume(self, running: _Running, replies: Replies | None) -> None:
         """Passes the result of its last action to a coordinator, or None to start it, and begins its next action."""
-        running.round_trip, running.resume_at = None, math.inf
-        if runs_script or running.group.is_slow or self._environment.keys_are_locked():
+        running.round_trip, running.awaits_execution, running.resume_at = None, False, math.inf
+        if running.group.is_slow or self._environment.keys_are_locked():
             self._environment.start_thread(partial(self._advance_on_thread, running, replies))
         else:
             self._proceed(running, self._advance(running, replies))
 
     def _advance_on_thread(self, running: _Running, replies: Replies | None) -> None:
-        progress = self._advance(running, replies)
-        if isinstance(progress, BeforeRun):
-            progress = self._advance(running, {})
-        self._from_threads.append((running, progress))
+        self._from_threads.append((running, self._advance(running, replies)))
         self._environment.wake()
 
     def _advance(self, running: _Running, replies: Replies | None) -> _Progress:
@@ -222,12 +229,24 @@ class Scheduler:
             running.round_trip, running.sent_at, running.resume_at = progress, self._node.now(), progress.deadline
             if not progress.missing_acks:
                 self._resume(running, progress.replies())
-        elif isinstance(progress, BeforeRun):
-            self._resume(running, {}, runs_script=running.group.has_script)
+        elif isinstance(progress, Execute):
+            self._execute(running, *progress)
         elif isinstance(progress, Sleep):
             running.resume_at = self._node.now() + progress.seconds
         else:
             self._end(running, progress)
+
+    def _execute(self, running: _Running, execution: Execution, seconds: float) -> None:
+        if execution is not running.execution:
+            if running.group.is_slow or running.group.has_script:
+                running.execution, execution.on_done = execution, self._environment.wake
+                self._environment.start_thread(execution)
+            else:
+                execution()
+        if execution.is_done:
+            self._resume(running, {})
+        else:
+            running.awaits_execution, running.resume_at = True, self._node.now() + seconds
 
     # Ending
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 
+from gossip.clock import UnixMicros
 from gossip.keyspace.isolation import Keys
 from gossip.keyspace.keys import check_key, is_valid
 from gossip.keyspace.keyspace import Keyspace
@@ -50,6 +51,13 @@ class DraftKeyspace(Keyspace):
         if entry is None:
             return False
         return is_flushable(entry.attributes) or (self.is_counter(key) and super().is_flushable(key))
+
+    def time(self) -> UnixMicros:
+        """Returns a time above each that earlier atomic commands on the same keys have got, at any node.
+
+        It is ahead of `now`, by which values expire, while the clock of a peer is.
+        """
+        return self._draft.time()
 
     # Listing
 

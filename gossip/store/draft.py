@@ -78,6 +78,8 @@ class Draft:
         """The keys that the current command has used although the snapshot lacked them."""
         self.command_has_written = False
         """Whether the current command has changed any key."""
+        self.shown_time: UnixMicros = 0
+        """The latest result of `time`; 0 if no command has asked."""
 
     def _read(self, key: bytes) -> _Key:
         # With the timestamp of a later write, an increment of the old value would also be added to that write's value.
@@ -126,6 +128,11 @@ class Draft:
     def is_changed(self, key: bytes) -> bool:
         """Whether any command has changed the key on this draft."""
         return key in self._keys and self._keys[key].is_changed
+
+    def time(self) -> UnixMicros:
+        """Returns the time of the hybrid clock, which is above each time that this node has issued or heard of."""
+        self.shown_time = self._store.issue_timestamp()
+        return self.shown_time
 
     # Writing
 

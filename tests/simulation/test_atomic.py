@@ -193,8 +193,10 @@ FAULTS = {
 }
 
 
-def simulate(seed, wait, faults, nodes=3):
+def simulate(seed, wait, faults, nodes=3, long_share=0.0):
     world = World(seed, nodes, skew_seconds=5)
+    if long_share:
+        world.run_seconds = lambda: world.rng.uniform(0.5, 6) if world.rng.random() < long_share else 0.0
     clients = Clients(world, wait)
     world.run(1.5)
     faults(world, clients)
@@ -207,6 +209,13 @@ def test_faults_cause_no_double_winner_and_lose_no_update(seed, wait, faults, no
     clients, broken = simulate(seed, wait, FAULTS[wait][faults], nodes)
     assert broken == []
     assert sum(outcome.is_acked for outcome in clients.outcomes) > 50
+
+
+@pytest.mark.parametrize(("wait", "faults"), [(wait, name) for wait in FAULTS for name in FAULTS[wait]])
+def test_faults_during_long_commands_lose_no_update(seed, wait, faults):
+    clients, broken = simulate(seed, wait, FAULTS[wait][faults], long_share=0.3)
+    assert broken == []
+    assert sum(outcome.is_acked for outcome in clients.outcomes) > 10
 
 
 @pytest.mark.parametrize("wait", ["all", "majority"])
@@ -283,31 +292,108 @@ def test_last_node_goes_on_at_once_with_all():
     assert outcome.result is True
 
 
-def slow_append(world, meanwhile):
-    """Returns the outcome of an append that takes 10 s and calls `meanwhile` after 3 s, and the final list."""
+def slow_append(seconds, wait="all"):
+    """Returns a world in which the first node has begun an append that takes this long, and the append's outcome."""
+    world = World(seed=1)
+    world.run(2)
+    world.run_seconds = lambda: seconds
+    first = next(iter(world.nodes.values()))
+    outcome = first.submit([b"list"], partial(append, [b"list"], b"slow"), wait, is_slow=True)
+    world.run(0.1)
+    return world, outcome
 
-    def command(draft):
-        append([b"list"], b"slow", draft)
-        world.later(3, meanwhile)
-        world.run(10)
 
-    outcome = next(iter(world.nodes.values())).submit([b"list"], command, "all", is_slow=True)
+def fast_append(world, wait="all"):
+    *_, last = world.nodes.values()
+    return last.submit([b"list"], partial(append, [b"list"], b"fast"), wait)
+
+
+def final_tokens(world):
     world.heal()
-    return outcome, world.pick().store.get(b"list").value
+    return world.pick().store.get(b"list").value
 
 
-def test_command_that_outlasts_its_lease_succeeds_if_nobody_has_taken_its_keys():
-    world = World(seed=1)
-    *_, other = world.nodes.values()
-    outcome, tokens = slow_append(world, partial(other.submit, [b"job"], partial(set_if_absent, b"job"), "all"))
-    assert (outcome.is_acked, tokens) == (True, b"slow ")
+def test_long_command_keeps_its_keys():
+    world, slow = slow_append(25)
+    world.run(18)
+    refused = fast_append(world)
+    world.run(5)
+    waiting = fast_append(world)
+    assert final_tokens(world) == b"slow fast "
+    assert (slow.is_acked, type(refused.error), waiting.is_acked) == (True, KeysBusy, True)
 
 
-def test_command_that_outlasts_its_lease_writes_nothing_if_another_has_taken_its_keys():
-    world = World(seed=1)
-    *_, other = world.nodes.values()
-    outcome, tokens = slow_append(world, partial(other.submit, [b"list"], partial(append, [b"list"], b"fast"), "all"))
-    assert (type(outcome.error), tokens) == (KeysBusy, b"fast ")
+@pytest.mark.parametrize("stop", [World.leave, World.crash])
+def test_long_command_outlasts_a_peer(stop):
+    world, slow = slow_append(10)
+    stop(world, [*world.nodes.values()][1])
+    assert (final_tokens(world), slow.is_acked) == (b"slow ", True)
+
+
+def test_long_command_outlasts_a_partition_if_nobody_has_taken_its_keys():
+    world, slow = slow_append(10, "majority")
+    world.partition([*world.nodes.values()][:1])
+    world.run(5)
+    assert (final_tokens(world), slow.is_acked) == (b"slow ", True)
+
+
+def test_stuck_command_frees_its_keys_and_then_writes_nothing():
+    world, slow = slow_append(40)
+    world.run(30)
+    fast = fast_append(world)
+    assert (final_tokens(world), fast.is_acked, type(slow.error)) == (b"fast ", True, KeysBusy)
+
+
+def test_command_that_outlasts_its_renewals_succeeds_if_nobody_has_taken_its_keys():
+    world, slow = slow_append(40)
+    world.run(20)
+    assert (final_tokens(world), slow.is_acked) == (b"slow ", True)
+
+
+def tokens_after_a_lost_lease(fault):
+    """Returns the list and the long append's error, after another append has taken the keys during a fault."""
+    world, slow = slow_append(10, "majority")
+    first = next(iter(world.nodes.values()))
+    if fault == "partition":
+        world.partition([first])
+    else:
+        first.pause(6, stops_clock=fault == "suspended machine")
+    fast_append(world, "majority")
+    world.run(6)
+    return final_tokens(world), type(slow.error)
+
+
+@pytest.mark.parametrize("fault", ["partition", "pause", "suspended machine"])
+def test_long_command_writes_nothing_after_it_has_lost_its_lease(fault):
+    assert tokens_after_a_lost_lease(fault) == (b"fast ", KeysBusy)
+
+
+def times_that_went_back(seed):
+    """Returns how often a script has read an earlier time than the script before it, while nodes are replaced."""
+    world, outcomes = World(seed, skew_seconds=0.5), []
+    world.run_seconds = lambda: world.rng.uniform(0, 0.01)
+
+    def read_time(is_writing, draft):
+        old = draft.get(b"time")
+        if is_writing:
+            draft.write(b"time", b"%d" % draft.time(), NO_EVICT, None)
+        return draft.time() < int(old.value if old else 0)
+
+    for _ in range(3):
+        for _ in range(60):
+            command = partial(read_time, world.rng.random() < 0.7)
+            outcomes.append(world.pick().submit([b"time"], command, "all", is_script=True))
+            world.run(world.rng.uniform(0, 0.03))
+        world.join()
+        world.leave(next(iter(world.nodes.values())))
+        world.run(0.3)
+        world.update_dns()
+    assert sum(outcome.is_acked for outcome in outcomes) > 150
+    return sum(outcome.result is True for outcome in outcomes)
+
+
+def test_scripts_on_one_key_never_see_time_go_back(seed):
+    assert times_that_went_back(seed) == 0
 
 
 def tokens_lost_to_a_late_write(seed):
@@ -406,6 +492,12 @@ def test_simulation_catches_nodes_that_ignore_their_turns(monkeypatch):
 def test_simulation_catches_participants_without_a_floor(monkeypatch):
     monkeypatch.setattr(Reservations, "floor", property(always(0), always(None)), raising=False)
     assert tokens_lost_to_a_late_write(seed=0) > 0
+    assert tokens_after_a_lost_lease("pause")[1] is not KeysBusy
+
+
+def test_simulation_catches_a_release_without_the_time(monkeypatch):
+    monkeypatch.setattr(Draft, "time", lambda draft: draft._store.issue_timestamp())
+    assert times_that_went_back(seed=0) > 0
 
 
 def test_simulation_catches_participants_that_ignore_the_ballot(monkeypatch):

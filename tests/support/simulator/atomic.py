@@ -17,6 +17,7 @@ from types import SimpleNamespace
 from gossip.address import Address
 from gossip.atomic.coordinator import LocalNode
 from gossip.atomic.errors import Unconfirmed
+from gossip.atomic.execution import Execution
 from gossip.atomic.job import Job
 from gossip.atomic.participant import Participant
 from gossip.atomic.reservations import Reservations
@@ -66,6 +67,8 @@ class World:
         """The probabilities that a message is lost, arrives seconds late, or arrives twice."""
         self.cut = set()
         """The (source, destination) addresses between which all messages are lost."""
+        self.run_seconds = lambda: 0.0
+        """Returns how long the next script or slow command runs."""
         self._events, self._numbers, self._hosts = [], itertools.count(), itertools.count(1)
         for _ in range(nodes):
             self.start_node()
@@ -172,7 +175,7 @@ class Node:
         environment = Environment(
             send=self._send_request,
             wake=self._wake,
-            start_thread=lambda work: self._after(world.rng.uniform(0, 0.001), work),
+            start_thread=self._start_thread,
             keys_are_locked=lambda: False,
             cpu_seconds=self.now,
             view=lambda draft: draft,
@@ -201,6 +204,10 @@ class Node:
 
     def _after(self, seconds, action):
         self.world.later(seconds, partial(self._do, action))
+
+    def _start_thread(self, work):
+        seconds = self.world.run_seconds() if isinstance(work, Execution) else 0.0
+        self._after(seconds + self.world.rng.uniform(0, 0.001), work)
 
     def _gossip(self):
         """Sends the whole map to a random peer, which spreads even the writes of failed commands."""

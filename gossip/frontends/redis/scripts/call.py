@@ -4,6 +4,7 @@ Invariants:
 
 - As in Redis, the writes that a script has made before an error stay. A script that exceeds a limit writes nothing.
 - A script may run again on a new draft. So it publishes its messages, and reports its refusals, only after the commit.
+- TIME reads the hybrid clock. With the pods' wall clocks, a token bucket would be refilled at each change of pod.
 - A script that shares its group with other jobs must be *brief* (`limits.py`). Otherwise it is stopped, and runs again
   in a group of its own.
 """
@@ -11,6 +12,7 @@ Invariants:
 from collections.abc import Sequence
 from functools import partial
 
+from gossip.clock import MICROS
 from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.arguments import parse_integer
@@ -23,6 +25,7 @@ from gossip.frontends.redis.scripts.limits import MAX_BRIEF_BYTES, Budget, Scrip
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.spec import Args, CommandSpec
 from gossip.frontends.redis.unsupported import UNSUPPORTED
+from gossip.keyspace.draft_keyspace import DraftKeyspace
 from gossip.keyspace.effect import ATOMIC
 from gossip.keyspace.executor import SCRIPT, Executor
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
@@ -76,6 +79,8 @@ class ScriptCall:
         self._broker = port.services.broker
         self._session = session
         self._runner = runner
+        assert isinstance(database.keyspace, DraftKeyspace)
+        self._draft = database.keyspace
         self._database = database
         self._budget = budget
         self._is_read_only = False
@@ -138,6 +143,8 @@ class ScriptCall:
         if command is SELECT:
             self._database = self._database.select(args[0])
             return OK
+        if command.label == "time":
+            return [b"%d" % part for part in divmod(self._draft.time(), MICROS)]
         if command.label in _WITHOUT_EFFECT:
             return self._runner.call(command, args)
         if not (command.is_on_database or command.label == "publish"):
