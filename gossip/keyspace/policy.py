@@ -25,10 +25,10 @@ class EvictionPolicy:
         self.name = name
         self.evicts_all = evicts_all
         """Whether values without a TTL are cache entries, too."""
-        self.without_ttl = self.attributes(0)
+        self.without_ttl = self.make_attributes(0)
         """The attributes of a new string without a TTL."""
 
-    def attributes(self, expires_at: UnixMicros, value_type: ValueType = STRING) -> Attributes:
+    def make_attributes(self, expires_at: UnixMicros, value_type: ValueType = STRING) -> Attributes:
         """Returns the attributes of a new value, which never expires if `expires_at` is 0."""
         if expires_at:
             return make_attributes(expires_at, evictable=True, value_type=value_type)
@@ -47,7 +47,7 @@ class EvictionPolicy:
             is_remarked = attributes == NO_EVICT or (flags_of(attributes) == 0 and not expires_at)
         else:
             is_remarked = not (entry.is_evictable and expires_at)
-        return self.attributes(expires_at, value_type) if is_remarked else replace_expiry(attributes, expires_at)
+        return self.make_attributes(expires_at, value_type) if is_remarked else replace_expiry(attributes, expires_at)
 
     def must_convert(self, entry: Entry) -> bool:
         """Whether the entry is a Redis client's value that was written under the other policy."""

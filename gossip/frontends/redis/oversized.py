@@ -30,12 +30,9 @@ def discard_outdated(database: Database, executor: Executor, command: OversizedC
 
 def _overwritten(command: bytes, args: Sequence[bytes | None]) -> list[bytes]:
     """Returns the keys that a command writes whatever they hold; none for any other command."""
-    if command == b"MSET":
-        names = args[::2]
-    elif command in (b"SETEX", b"PSETEX", b"GETSET") or (
-        command == b"SET" and not any(arg and arg.upper() in (b"NX", b"XX") for arg in args[2:])
-    ):
-        names = args[:1]
+    if command == b"SET":
+        overwrites = not any(option and option.upper() in (b"NX", b"XX") for option in args[2:])
     else:
-        names = ()
-    return [name for name in names if name is not None]
+        overwrites = command in (b"SETEX", b"PSETEX", b"GETSET", b"MSET")
+    names = args[::2] if command == b"MSET" else args[:1]
+    return [name for name in names if name is not None] if overwrites else []

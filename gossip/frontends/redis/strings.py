@@ -107,7 +107,7 @@ def set_(database: Database, name: bytes, value: bytes, *args: bytes) -> Reply:
     condition, returns_old = options.get("condition"), "result" in options
     keeps_ttl = options.get("expiry") == b"KEEPTTL"
     if not (condition or returns_old or keeps_ttl):
-        keyspace.put(database.key(name), value, keyspace.policy.attributes(expires_at))
+        keyspace.put(database.key(name), value, keyspace.policy.make_attributes(expires_at))
         return OK
 
     def change(old: Entry | None) -> Item | None:
@@ -115,7 +115,7 @@ def set_(database: Database, name: bytes, value: bytes, *args: bytes) -> Reply:
             raise WrongType
         if (condition == b"NX" and old) or (condition == b"XX" and not old):
             return None
-        return Item(value, keyspace.policy.attributes(stored_expiry(old) if keeps_ttl else expires_at))
+        return Item(value, keyspace.policy.make_attributes(stored_expiry(old) if keeps_ttl else expires_at))
 
     old, new = keyspace.update(database.key(name), change)
     if returns_old:
@@ -144,7 +144,7 @@ def setex(
 ) -> Reply:
     """SETEX, or with the unit `PX` PSETEX: stores a value with a TTL. `command` is the name for error messages."""
     expires_at = parse_expiry(database, ttl, unit, command)
-    database.keyspace.put(database.key(name), value, database.keyspace.policy.attributes(expires_at))
+    database.keyspace.put(database.key(name), value, database.keyspace.policy.make_attributes(expires_at))
     return OK
 
 
@@ -225,7 +225,7 @@ def _edit(database: Database, name: bytes, edit: Callable[[bytes | None], bytes 
         after = edit(before)
         if after is None or after == before:
             return None
-        return Item(after, database.keyspace.policy.attributes(stored_expiry(old)))
+        return Item(after, database.keyspace.policy.make_attributes(stored_expiry(old)))
 
     old, new = database.keyspace.update(database.key(name), change)
     return _string(new or old) or b""
