@@ -18,7 +18,8 @@ from collections.abc import Collection, Iterable
 from itertools import chain
 from operator import itemgetter
 
-from gossip.store.entry import INTERNAL, Entry
+from gossip.store.entry import Entry
+from gossip.store.merkle import LEAVES
 from gossip.store.pn_counter import client_key
 from gossip.store.table import Table
 
@@ -124,12 +125,11 @@ class KeyListing:
         Keys without a value may be included, and a counter's key may be returned more than once. Any other key that
         exists throughout a whole scan is returned exactly once. Needs no lock.
         """
-        leaves, found = self._table.leaves, list[bytes]()
-        for number in range(first_leaf, len(leaves)):
-            if leaf := leaves[number]:
-                found += [key if key[0] != INTERNAL else client_key(key) for key in [*leaf]]
-                if len(found) >= limit:
-                    return [*filter(None, found)], (number + 1) % len(leaves)
+        found: list[bytes] = []
+        for number in range(first_leaf, LEAVES):
+            found += map(client_key, self._table.keys_in(number, number + 1))
+            if len(found) >= limit:
+                return [*filter(None, found)], (number + 1) % LEAVES
         return [*filter(None, found)], 0
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:

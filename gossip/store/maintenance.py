@@ -86,7 +86,7 @@ class Maintenance:
         self.refresh()
         for index in table.occupied_leaves(subtree, first):
             with table.lock:
-                items = [*(table.leaves[index] or {}).items()]
+                items = table.leaf_items(index)
                 if evictor.is_flushing:
                     items = [(key, entry) for key, entry in items if not evictor.is_flushed(entry)]
             yield from items

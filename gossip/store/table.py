@@ -10,11 +10,14 @@ Invariants:
 
 - Lock-free reads: a read is two atomic lookups and returns an immutable entry. Methods that change the table are called
   with the lock held, unless they say otherwise.
+- Packed entries: a small entry is stored as one `bytes` object, and each read makes a new `Entry` of it. So compare
+  entries with `==`, never with `is`. No other module sees the packed form.
 - One write path: every change goes through `Table.set`, which calls the listeners.
 - Lazy hashing: changed keys are hashed when the Merkle tree is read, or when many keys have changed. So a hot key, such
   as a counter, is hashed once per update of the tree, however often it has changed.
 """
 
+import struct
 import threading
 import time
 from collections import deque
@@ -24,7 +27,7 @@ from itertools import compress, islice
 from typing import NamedTuple, Protocol, TypeVar
 
 from gossip.clock import MICROS, HybridClock, UnixMicros
-from gossip.store.entry import INTERNAL, Entry, entry_size, expiry_and_last_use
+from gossip.store.entry import INTERNAL, Entry, entry_size, expiry_and_last_use, new_entry
 from gossip.store.merkle import FANOUT, FIRST_LEAF, LEAVES, MerkleTree, fingerprint, leaf_index, leaf_indexes
 from gossip.store.outbox import Outbox
 from gossip.store.tombstone_rules import add_shadowed_expiry, last_expiry
@@ -61,6 +64,29 @@ COUNTER_OVERHEAD = 110
 
 _LEAVES_PER_BRANCH = LEAVES // FANOUT
 """Number of leaves below each child of the Merkle tree's root."""
+
+MAX_PACKED_VALUE_BYTES = 512
+"""Size of the largest value whose entry is packed. Packing saves about 170 bytes, the overhead of the entry's five
+objects, but each read then copies the value."""
+
+_Stored = bytes | Entry
+"""An entry as a leaf holds it. The packed form is a format byte, the stamp, the origin, the attributes and the value.
+The format byte is the length of the attributes, plus `_TOMBSTONE` for a tombstone."""
+
+_TOMBSTONE = 128
+_HEADS = [struct.Struct(f"<xQQ{length}s") for length in range(_TOMBSTONE)] * 2
+"""By format byte: decodes (stamp, origin, attributes) in one call."""
+_pack_head = struct.Struct("<BQQ").pack
+
+
+def _unpack(stored: _Stored) -> Entry:
+    """Returns the entry that a leaf holds in this form."""
+    if not isinstance(stored, bytes):
+        return stored
+    form = stored[0]
+    head = _HEADS[form]
+    stamp, origin, attributes = head.unpack_from(stored)
+    return new_entry((stamp, origin, stored[head.size :] if form < _TOMBSTONE else None, attributes))
 
 
 class StoreLimits(NamedTuple):
@@ -172,7 +198,7 @@ class Table:
         self.merkle_tree = MerkleTree()
         self.hashed_changes = 0
         """Number of changed keys that were hashed into the Merkle tree since the start."""
-        self.leaves: list[dict[bytes, Entry] | None] = [None] * LEAVES
+        self._leaves: list[dict[bytes, _Stored] | None] = [None] * LEAVES
         """The entries of each Merkle leaf. This is a list, because resizing a dict would copy megabytes at a time."""
         self._extension: Extension | None = None
         self._dirty: dict[bytes, Entry | None] = {}
@@ -195,18 +221,26 @@ class Table:
 
     def find(self, key: bytes) -> Entry | None:
         """Returns the key's stored entry, which may be a tombstone or expired; None if the key has no entry."""
-        leaf = self.leaves[leaf_index(key)]
-        return leaf.get(key) if leaf else None
+        leaf = self._leaves[leaf_index(key)]
+        return _unpack(stored) if leaf and (stored := leaf.get(key)) else None
 
     def find_all(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
         """Returns (key, stored entry) for each of the keys that has an entry, in the order of `keys`."""
-        leaves = self.leaves
+        leaves = self._leaves
         found = []
+        unpacked: dict[bytes, tuple[bytes, Entry]] = {}  # a client that repeats a key must not multiply its value
         for key in keys:
-            leaf = leaves[leaf_index(key)]
-            if leaf and (entry := leaf.get(key)):
-                found.append((key, entry))
+            if key in unpacked:
+                found.append(unpacked[key])
+            elif (leaf := leaves[leaf_index(key)]) and (stored := leaf.get(key)):
+                unpacked[key] = item = key, _unpack(stored)
+                found.append(item)
         return found
+
+    def leaf_items(self, index: int) -> list[tuple[bytes, Entry]]:
+        """Returns (key, stored entry) for each key of a Merkle leaf. Needs no lock, because copying a leaf is atomic."""
+        leaf = self._leaves[index]
+        return [(key, _unpack(stored)) for key, stored in leaf.copy().items()] if leaf else []
 
     def occupied_leaves(self, subtree: int, first: int) -> Iterator[int]:
         """Yields the index of each non-empty leaf of a subtree. The Merkle tree must be up to date.
@@ -221,15 +255,22 @@ class Table:
                 branch = start // _LEAVES_PER_BRANCH
                 end = min(stop, (branch + 1) * _LEAVES_PER_BRANCH)
                 if self.merkle_tree.fingerprint(1 + branch):  # skips an empty subtree, whose Merkle hash is 0
-                    yield from compress(range(start, end), self.leaves[start:end])
+                    yield from compress(range(start, end), self._leaves[start:end])
                 start = end
+
+    def keys_in(self, first: int, stop: int) -> list[bytes]:
+        """Returns the keys of the Merkle leaves from `first` up to `stop`, internal ones too. Needs no lock."""
+        keys: list[bytes] = []
+        for leaf in filter(None, self._leaves[first:stop]):
+            keys += leaf  # atomic, unlike a loop over the leaf
+        return keys
 
     def keys(self, step: int = 1) -> Iterator[bytes]:
         """Yields all keys except internal ones, unordered. With a `step`, yields those of every `step`-th leaf only.
 
         Needs no lock, because copying a leaf is atomic.
         """
-        return (key for leaf in self.leaves[::step] if leaf for key in [*leaf] if key[0] != INTERNAL)
+        return (key for leaf in self._leaves[::step] if leaf for key in [*leaf] if key[0] != INTERNAL)
 
     @property
     def max_time(self) -> UnixMicros:
@@ -254,21 +295,32 @@ class Table:
     def set(self, key: bytes, new: Entry | None) -> None:
         """Replaces the key's entry and calls the listeners. None removes the entry and leaves no tombstone."""
         index = leaf_index(key)
-        leaf = self.leaves[index]
+        leaf = self._leaves[index]
         if leaf is None:
-            leaf = self.leaves[index] = {}
-        old = leaf.get(key)
+            leaf = self._leaves[index] = {}
+        old = None
+        old_size = new_size = 0
+        # `entry_size` and the packing are inlined here, because each write runs this at each node.
+        if stored := leaf.get(key):
+            _, _, value, attributes = old = _unpack(stored)
+            old_size = len(key) + len(value or b"") + len(attributes)
+        else:
+            self.entries += 1
         if new is None:
             del leaf[key]
             if not leaf:
-                self.leaves[index] = None  # otherwise short-lived keys would leave an empty dict in every leaf
+                self._leaves[index] = None  # otherwise short-lived keys would leave an empty dict in every leaf
             self.entries -= 1
         else:
-            leaf[key] = new
-        if old is None:
-            self.entries += 1
-        old_size = entry_size(key, old) if old else 0
-        new_size = entry_size(key, new) if new else 0
+            stamp, origin, value, attributes = new
+            form, length = len(attributes), len(value or b"")
+            new_size = len(key) + length + form
+            if length > MAX_PACKED_VALUE_BYTES or form >= _TOMBSTONE:
+                leaf[key] = new
+            elif value is None:
+                leaf[key] = _pack_head(form + _TOMBSTONE, stamp, origin) + attributes
+            else:
+                leaf[key] = _pack_head(form, stamp, origin) + attributes + value
         growth = new_size - old_size
         self.total_bytes += growth
 
@@ -345,7 +397,7 @@ class Table:
 
     def write(self, key: bytes, value: bytes | None, attributes: bytes) -> Entry:
         """Stores a value, or a tombstone for None, with a new timestamp, and replicates it. Returns the new entry."""
-        entry = Entry(self.clock.issue(), self.node_id, value, attributes)
+        entry = new_entry((self.clock.issue(), self.node_id, value, attributes))
         self.set_and_replicate(key, entry)
         return entry
 
@@ -398,17 +450,17 @@ class Table:
         deltas: dict[int, int] = {}
         for key, hashed_entry in self._dirty.items():
             index = leaf_index(key)
-            leaf, subtree = self.leaves[index] or {}, FIRST_LEAF + index
+            leaf, subtree = self._leaves[index] or {}, FIRST_LEAF + index
             if len(leaf) <= 1:
                 # `delta` is XORed into the leaf's hash. Starting from that hash cancels it, which saves hashing the
                 # replaced entry; only the leaf's one entry, if any, is hashed.
                 delta = self.merkle_tree.fingerprint(subtree)
                 for only_key in leaf:
-                    delta ^= fingerprint(only_key, leaf[only_key])
+                    delta ^= fingerprint(only_key, _unpack(leaf[only_key]))
             else:
                 delta = deltas.get(subtree, 0)
                 if key in leaf:
-                    delta ^= fingerprint(key, leaf[key])
+                    delta ^= fingerprint(key, _unpack(leaf[key]))
                 if hashed_entry is not None:
                     delta ^= fingerprint(key, hashed_entry)
             deltas[subtree] = delta
