@@ -16,6 +16,9 @@ from collections.abc import Iterator
 from itertools import groupby
 from typing import TypeVar
 
+from gossip import near_limit
+from gossip.near_limit import Limit
+
 K = TypeVar("K")
 V = TypeVar("V")
 
@@ -61,6 +64,9 @@ class PatternIndex:
             self._prefix_lengths[len(prefix)] += 1
         self._by_prefix[prefix][pattern] = compiled
         self._account(pattern, 1)
+        near_limit.note(Limit.PATTERNS, self._count, MAX_PATTERNS)
+        near_limit.note(Limit.PATTERNS, self._bytes, MAX_PATTERN_BYTES)
+        near_limit.note(Limit.PATTERNS, self._searched_bytes, MAX_SEARCHED_BYTES)
 
     def remove(self, pattern: bytes) -> None:
         """Removes a glob pattern, which must be in the index."""
