@@ -95,7 +95,10 @@ class StoreLimits(NamedTuple):
     store_bytes: int = 64 * 1024 * 1024
     """Maximum bytes of all keys, values and attributes together."""
     value_bytes: int = 1024 * 1024
-    """Maximum bytes of one value."""
+    """Maximum bytes of a value that a client of this node writes."""
+    peer_value_bytes: int = 16 * 1024 * 1024
+    """Maximum bytes of a value from a peer. It is the most that `value_bytes` can be set to, so that nodes with
+    different settings hold the same entries."""
     skew_micros: int = 60 * MICROS
     """Microseconds by which the timestamp of a peer's entry may be ahead of this node's wall clock."""
     tombstone_micros: int = 24 * 3600 * MICROS
@@ -238,7 +241,7 @@ class Table:
         return found
 
     def leaf_items(self, index: int) -> list[tuple[bytes, Entry]]:
-        """Returns (key, stored entry) for each key of a Merkle leaf. Needs no lock, because copying a leaf is atomic."""
+        """Returns (key, stored entry) for each key of a Merkle leaf. Needs no lock."""
         leaf = self._leaves[index]
         return [(key, _unpack(stored)) for key, stored in leaf.copy().items()] if leaf else []
 
