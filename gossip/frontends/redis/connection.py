@@ -318,7 +318,8 @@ def open_redis_port(
     """Listens on REDIS_PORT, and returns the servers, not yet started; none if REDIS_PORT is not set."""
     port = Port("redis", services, memory, credentials.tokens, settings.redis_wait, bool(settings.access_log))
     requests = services.metrics.redis_commands
-    connection_class = partial(RedisConnection, port, itertools.count(1), ScriptEngine(settings.scripts_refusal))
+    scripts = ScriptEngine(settings.scripts_refusal, settings.script_cpu_seconds)
+    connection_class = partial(RedisConnection, port, itertools.count(1), scripts)
     return open_command_port(
         settings, services, "REDIS_PORT", settings.redis_port, requests, connection_class, client_servers
     )

@@ -14,10 +14,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from gossip import __version__
 from gossip.clock import MICROS
 from gossip.frontends.redis.arguments import check_pattern
-from gossip.frontends.redis.database import DATABASES
 from gossip.frontends.redis.replies import OverLimit
 from gossip.frontends.services import Services
 from gossip.metrics import OTHER_METHOD, resident_bytes
+from gossip.store.databases import DATABASES
 from gossip.store.patterns import compile_pattern
 
 VERSION = "7.2.0"

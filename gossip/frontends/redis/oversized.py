@@ -17,15 +17,20 @@ from gossip.store.errors import WriteRefused
 
 
 def discard_outdated(database: Database, executor: Executor, command: OversizedCommand) -> None:
-    """Under `allkeys-lru`, deletes the values that the command would have overwritten. Raises NeedsThread.
-
-    The values of HTTP clients stay, because they are never evicted.
-    """
-    names = _overwritten(command.name.upper(), command.args) if database.keyspace.policy.evicts_all else []
-    if names:
+    """Deletes the `outdated_keys` of a command that the parser has refused. Raises NeedsThread."""
+    if database.keyspace.policy.evicts_all and _overwritten(command.name.upper(), command.args):
         with suppress(WriteRefused):  # the client must learn of the size, which is the error that it can mend
-            keyspace = executor.admit(READ, is_slow=len(names) > MAX_SHORT_WRITES)
-            keyspace.delete([*filter(keyspace.is_flushable, database.keys(names))])
+            keyspace = executor.admit(READ, is_slow=len(command.args) > MAX_SHORT_WRITES)
+            keyspace.delete(outdated_keys(database, command.name, command.args))
+
+
+def outdated_keys(database: Database, command: bytes, args: Sequence[bytes | None]) -> list[bytes]:
+    """Returns the map's keys to delete after a refused command, whose too long `args` are None. Raises Unsupported.
+
+    There are none under `volatile-lru`. The values of HTTP clients stay, because they are never evicted.
+    """
+    names = _overwritten(command.upper(), args) if database.keyspace.policy.evicts_all else []
+    return [*filter(database.keyspace.is_flushable, database.keys(names))]
 
 
 def _overwritten(command: bytes, args: Sequence[bytes | None]) -> list[bytes]:

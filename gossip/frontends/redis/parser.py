@@ -56,6 +56,11 @@ Request = list[bytes] | OversizedCommand
 """A parsed command, as its name followed by its arguments, or a command that was skipped for its size."""
 
 
+def too_long_reason(size: int, limit: int) -> str:
+    """Returns the error message for an argument of `size` bytes, which exceeds MAX_VALUE_BYTES, `limit`."""
+    return f"a key or value is too long: {size} bytes (limit {limit}); write a shorter one, or raise MAX_VALUE_BYTES"
+
+
 def parse_get(packet: bytes) -> bytes | None:
     """Returns the key if a packet is exactly one GET command; otherwise None."""
     if get := _GET(packet):
@@ -214,12 +219,8 @@ class RedisParser(Parser[Request]):
 
     def _with_long_args(self, args: Sequence[bytes], sizes: Mapping[int, int]) -> OversizedCommand:
         """Returns the refusal of a command. `sizes` has the bytes of each too long one of `args`, by its index."""
-        reason = (
-            f"a key or value is too long: {max(sizes.values())} bytes (limit {self._max_value_bytes}); write a shorter "
-            "one, or raise MAX_VALUE_BYTES"
-        )
         kept = [None if index in sizes else arg for index, arg in enumerate(args)]
-        return OversizedCommand(args[0][:100], reason, kept[1:])
+        return OversizedCommand(args[0][:100], too_long_reason(max(sizes.values()), self._max_value_bytes), kept[1:])
 
 
 def _length(line: bytes, kind: bytes, limit: int) -> int:
