@@ -12,6 +12,7 @@ Invariants:
 
 from collections.abc import Callable
 
+from gossip.atomic.found_keys import settle_found_keys
 from gossip.atomic.job import Job
 from gossip.net.blocking import blocking_allowed
 from gossip.net.errors import NeedsThread
@@ -68,7 +69,7 @@ class Group:
         # A command that could keep other jobs waiting raises NeedsThread, and gets a group of its own next time.
         with blocking_allowed(self.is_slow or (self.has_script and len(self.jobs) == 1)):
             for job in self.jobs:
-                if job.previous and not (job.previous.has_run or job.previous.is_done):
+                if job.previous and not _has_taken_effect(job.previous):
                     continue
                 draft.begin_command()
                 job.has_run = _try(job, draft, view) and shown.isdisjoint(draft.used_keys)
@@ -76,6 +77,7 @@ class Group:
                 job.pipeline_bytes = used_bytes + (job.previous.pipeline_bytes if job.previous else 0)
                 if not job.has_run or job.error:
                     draft.undo_command()
+                    job.late_deletes = ()
                 job.has_written = draft.command_has_written
                 if job.has_run and job.shows_version:
                     shown.update(filter(draft.is_changed, draft.used_keys))
@@ -90,16 +92,22 @@ class Group:
         for job in self.jobs:
             job.has_run = job.has_written = job.is_overtaken = False
             job.result = job.error = None
+            job.late_deletes = ()
 
 
 def _may_share(job: Job) -> bool:
     return not job.is_slow and job.refusals < MAX_SHARED_REFUSALS
 
 
+def _has_taken_effect(job: Job) -> bool:
+    """Whether the jobs behind this one in its pipeline would see all its writes."""
+    return job.is_done or (job.has_run and not job.late_deletes)
+
+
 def _try(job: Job, draft: Draft, view: object) -> bool:
     """Calls a job's command, and stores its result or error in the job. Returns False if the job must be deferred."""
     try:
-        job.result = job.command(view)
+        job.result = job.command(draft if job.takes_draft else view)
         draft.check_capacity()
     except NeedsThread:
         job.is_slow = True
@@ -108,10 +116,10 @@ def _try(job: Job, draft: Draft, view: object) -> bool:
         job.error = error.with_traceback(None)  # the traceback's frames refer to the job, a reference cycle
     except Exception as error:
         job.error = error
+    if job.error and job.is_script:  # it could not start or has exceeded a limit, so more runs would only take long
+        return True
     # This also hides an error of the command, which may come from the outdated value of an unreserved key.
-    if draft.other_keys:
-        job.keys = job.keys.union(draft.other_keys)
-        job.key_extensions += 1
+    if (draft.other_keys or job.optional_keys) and not settle_found_keys(job, draft):
         job.is_slow = job.is_slow or len(job.keys) > MAX_GROUP_KEYS
         return False
     job.is_overtaken = job.error is None and draft.command_is_overtaken

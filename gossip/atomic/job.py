@@ -1,7 +1,7 @@
 """A job: one client's atomic command, as the client's thread hands it to the scheduler and gets it back."""
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Set
 from dataclasses import dataclass
 from typing import Any
 
@@ -21,6 +21,8 @@ class Job:
     """The keys to reserve. The scheduler adds each further key that the command turns out to use."""
     command: Callable[[Any], object]
     """Gets a view of a draft. It may be called several times, so it must change nothing else."""
+    takes_draft: bool = False
+    """Whether the command gets the draft itself instead of a view."""
     needs_majority: bool
     timeout_seconds: float
     """Seconds for which the job may wait for its keys."""
@@ -47,6 +49,8 @@ class Job:
     """When the backoff after the latest refusal ends."""
     key_extensions: int = 0
     """How often the command has used keys that were not reserved."""
+    optional_keys: Set[bytes] = frozenset()
+    """Those of `keys` that the command has found and only deleted (`found_keys.py`)."""
 
     # The outcome
 
@@ -58,9 +62,12 @@ class Job:
     """Whether `result` or `error` comes from the command itself."""
     is_overtaken: bool = False
     """Whether the latest run was dropped, because a plain write with a later timestamp would have won over it."""
+    late_deletes: Collection[bytes] = ()
+    """The keys that the command has deleted without a reservation. Their deletes follow its commit."""
     has_written: bool = False
     is_confirmed: bool = True
-    """False if the job's writes were sent after their reservation had ended, or reached no required majority."""
+    """False if the job's writes were sent after their reservation had ended, or reached no required majority; or if
+    its late deletes could not reserve their keys."""
     acks: Acks = Acks(0, is_enough=True)  # noqa: RUF009 - immutable
     """The peers' acks of the job's writes."""
     pipeline_bytes: int = 0

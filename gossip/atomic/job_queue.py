@@ -90,7 +90,7 @@ class JobQueue:
         if not fit_one_reservation(job.keys):
             return TooManyKeys(f"an atomic command may use at most {MAX_KEYS} keys of {MAX_KEYS_BYTES} bytes in all")
         if job.key_extensions >= MAX_KEY_EXTENSIONS:
-            return TooManyKeys("the command uses other keys each time that it runs; pass all its keys as arguments")
+            return TooManyKeys("the command reads or writes other keys each time; pass all its keys as arguments")
         if self._node.store.draining:
             return StoreDraining()
         return job.failure() if now >= job.deadline else None

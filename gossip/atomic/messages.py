@@ -4,7 +4,7 @@ They travel in the atomic section of a push and of its ack, next to any entries.
 """
 
 import struct
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -59,6 +59,18 @@ YES, NO = Vote(is_yes=True), Vote(is_yes=False)
 def fit_one_reservation(keys: Collection[bytes]) -> bool:
     """Whether one request can reserve all of these keys."""
     return len(keys) <= MAX_KEYS and sum(map(len, keys)) <= MAX_KEYS_BYTES
+
+
+def keys_that_fit(keys: Iterable[bytes], beside: Collection[bytes] = ()) -> set[bytes]:
+    """Returns the first of the keys, as many as one request can reserve together with the keys `beside`."""
+    fitting: set[bytes] = set()
+    free_keys, free_bytes = MAX_KEYS - len(beside), MAX_KEYS_BYTES - sum(map(len, beside))
+    for key in keys:
+        free_bytes -= len(key)
+        if free_bytes < 0 or len(fitting) >= free_keys:
+            break
+        fitting.add(key)
+    return fitting
 
 
 def encode_request(request: Request) -> bytes:

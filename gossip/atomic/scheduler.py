@@ -13,6 +13,7 @@ The replicator's thread calls `step`, so a job needs no thread while it waits fo
 import math
 from collections import deque
 from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -34,6 +35,7 @@ from gossip.atomic.execution import Execution
 from gossip.atomic.group import MAX_GROUP_JOBS, MAX_SHARED_REFUSALS, Group
 from gossip.atomic.job import Job
 from gossip.atomic.job_queue import JobQueue
+from gossip.atomic.late_deletes import MAX_BATCH_KEYS, LateDeletes
 from gossip.atomic.round_trip import RoundTrip, Send
 from gossip.clock import MonotonicSeconds
 from gossip.store.draft import Draft
@@ -106,7 +108,9 @@ class Scheduler:
         self._running: dict[_Running, None] = {}
         self._from_threads: deque[tuple[_Running, _Progress]] = deque()
         """The progress that coordinators have made on other threads."""
-        self._done: list[Job] = []
+        self._deleted_locally: deque[Job] = deque()
+        """The jobs whose late deletes have fallen back to the local replica on other threads."""
+        self._done: deque[Job] = deque()
         """The jobs that the current step has finished. Their clients are woken together at its end."""
         self._latest: _Running | None = None
         """The running group behind which new jobs gather."""
@@ -148,10 +152,12 @@ class Scheduler:
     def step(self, now: MonotonicSeconds) -> MonotonicSeconds:
         """Resumes the groups that can go on, and starts new ones. Returns when to call this again at the latest."""
         queue = self._queue
-        if not (self._submitted or self._running or queue.jobs):
+        if not (self._submitted or self._running or queue.jobs or self._deleted_locally):
             return math.inf
         while self._from_threads:
             self._proceed(*self._from_threads.popleft())
+        while self._deleted_locally:
+            self._finish_late(self._deleted_locally.popleft())
         for running in [*self._running]:
             round_trip = running.round_trip
             if round_trip and not round_trip.missing_acks:
@@ -262,7 +268,7 @@ class Scheduler:
             siblings = len(group.jobs) + len(self._queue.jobs) + len(self._submitted)
             self._expected_jobs = min(siblings, MAX_GROUP_JOBS) if siblings >= COMMIT_SIBLINGS else 0
             self._gather_until = self._node.now() + COMMIT_DELAY_SECONDS
-        self._queue.end_group(group, unfinished=[job for job in group.jobs if not job.is_done])
+        self._queue.end_group(group, unfinished=[job for job in group.jobs if not (job.has_run or job.is_done)])
         self._has_changed = bool(self._queue.jobs)
         # On a contended key, this node's place in the line has changed.
         self._is_urgent = self._is_urgent or self._node.turns.is_contended(group.keys)
@@ -273,7 +279,9 @@ class Scheduler:
                 job.acks, job.is_confirmed = commit
             else:
                 job.acks = commit.acks._replace(is_enough=True)
-            if job.has_run:
+            if job.late_deletes:
+                self._submit_batch(LateDeletes(job))
+            elif job.has_run:
                 self._finish(job)
             elif not job.is_overtaken:
                 job.deadline = math.inf  # the job has had its keys, so its time must not run out behind other jobs
@@ -314,8 +322,40 @@ class Scheduler:
         self._done.append(job)
 
     def _wake_clients(self) -> None:
-        done, self._done = self._done, []
-        for job in done:
+        while self._done:  # a batch's callback may finish a further job
+            job = self._done.popleft()
             if on_done := job.on_done:
                 job.on_done = None  # refers to the client's connection, which refers to the job
                 on_done()
+
+    # Late deletes
+
+    def _submit_batch(self, deletes: LateDeletes) -> None:
+        batch = deletes.next_batch()
+        batch.on_done = partial(self._on_batch_done, deletes, batch)
+        self._submitted.append(batch)
+        self._is_urgent = True
+
+    def _on_batch_done(self, deletes: LateDeletes, batch: Job) -> None:
+        if not deletes.note_outcome(batch):
+            self._environment.start_thread(partial(self._delete_locally, deletes))
+        elif deletes.remaining:
+            self._submit_batch(deletes)
+        else:
+            self._finish_late(deletes.job)
+
+    def _delete_locally(self, deletes: LateDeletes) -> None:
+        """Makes the remaining deletes as plain writes, as DEL does if it can't reserve its keys. Blocks."""
+        try:
+            with suppress(WriteRefused):  # the node is stopping, and the job is unconfirmed already
+                for start in range(0, len(deletes.remaining), MAX_BATCH_KEYS):
+                    keys = deletes.remaining[start : start + MAX_BATCH_KEYS]
+                    with self._node.isolate(keys):
+                        self._node.store.delete(keys)
+        finally:
+            self._deleted_locally.append(deletes.job)
+            self._environment.wake()
+
+    def _finish_late(self, job: Job) -> None:
+        self._finish(job)
+        self._has_changed = bool(self._queue.jobs)  # the job's pipeline may go on

@@ -29,6 +29,11 @@ class DraftKeyspace(Keyspace):
         super().__init__(store, bootstrap)
         self._draft = draft
 
+    @property
+    def held_bytes(self) -> int:
+        """Memory that the commands make the node hold until their commit."""
+        return self._draft.held_bytes
+
     # Reading
 
     def get(self, key: bytes, touch: bool = True) -> Entry | None:

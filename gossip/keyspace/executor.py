@@ -37,15 +37,17 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
+from gossip import near_limit
 from gossip.atomic.errors import AtomicFailed, NoMajority, TooManyKeys, Unconfirmed
 from gossip.atomic.job import Job
-from gossip.atomic.messages import fit_one_reservation
+from gossip.atomic.messages import MAX_KEYS, MAX_KEYS_BYTES, fit_one_reservation
 from gossip.keyspace.atomic import FALLBACK_SECONDS, RESERVE_SECONDS, AtomicCommands, NeedsReservation
 from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, NONE, READ, Effect
 from gossip.keyspace.keys import is_valid
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
 from gossip.keyspace.pending import Pending
 from gossip.keyspace.write_record import WAIT_SECONDS, WriteRecord
+from gossip.near_limit import Limit
 from gossip.net.blocking import require_worker
 from gossip.store.errors import StoreDraining, WriteRefused
 from gossip.sync.acks import Acks
@@ -273,10 +275,14 @@ class Executor:
             if pending.is_atomic and isinstance(job.error, AtomicFailed):
                 self._atomic.note_fallback(type(job.error))
             return job.command(keyspace)
+        if effect is ATOMIC and job.is_slow:  # only these commands fail for too many keys
+            required = job.keys - job.optional_keys
+            near_limit.note(Limit.ATOMIC_KEYS, len(required), MAX_KEYS)
+            near_limit.note(Limit.ATOMIC_KEYS, sum(map(len, required)), MAX_KEYS_BYTES)
         if pending.is_atomic:
             self._atomic.count(job, time.monotonic() - pending.started)
         if job.has_written and job.acks.peers < self._peers.size():
-            self._keyspace.note_unacked(job.keys)
+            self._keyspace.note_unacked([*job.keys, *job.late_deletes])
         if not (job.is_confirmed or has_fallback):
             raise Unconfirmed
         if job.error:

@@ -25,6 +25,9 @@ _SHARD_BYTES = 38
 """The fewest bytes that a shard takes besides its key and its amount. A draft refuses no increment that the store would
 take, and so may exceed the store's limit by a few bytes, once."""
 
+_KEY_STATE_BYTES = 400
+"""About the memory that a draft takes for the state of a key."""
+
 _Item = tuple[bytes | None, bytes]
 """A value and the attributes that clients control. The value None is a delete."""
 _ChangeAttributes = Callable[[Entry], bytes]
@@ -58,6 +61,10 @@ class _Key(NamedTuple):
         return _Increment in map(type, self.replays)
 
 
+_ABSENT, _DELETED = _Key(None, False, 0), _Key(None, False, 0, (None, b""))
+"""The states of a key outside the snapshot that was deleted unread. They are shared, because there can be many."""
+
+
 class Draft:
     """The keys of atomic commands. Its methods behave like those of `Store`, but change nothing until `apply`."""
 
@@ -76,6 +83,10 @@ class Draft:
         """The state of each key that the current command has used, from before the command."""
         self.other_keys: list[bytes] = []
         """The keys that the current command has used although the snapshot lacked them."""
+        self.only_deleted_keys: dict[bytes, None] = {}
+        """The keys that the current command has deleted, and has not used in any other way."""
+        self._read_keys = 0
+        """Number of keys that were read from the store after the snapshot."""
         self.command_has_written = False
         """Whether the current command has changed any key."""
         self.shown_time: UnixMicros = 0
@@ -92,7 +103,9 @@ class Draft:
         if state is None:
             state = self._keys[key] = self._read(key)
             self.other_keys.append(key)
+            self._read_keys += 1
         self._before.setdefault(key, state)
+        self.only_deleted_keys.pop(key, None)
         if condition and not condition(state.entry):
             raise ConditionFailed
         return state
@@ -150,11 +163,19 @@ class Draft:
 
     def delete(self, key: bytes) -> bool:
         """Deletes the key. Returns whether it had a value."""
-        state = self._use(key)
-        if state.entry is None:
-            return False
-        self._overwrite(key, state, None)
-        return True
+        is_only_use = key not in self._before or key in self.only_deleted_keys
+        if key in self._keys:
+            state = self._use(key)
+            if had_value := state.entry is not None:
+                self._overwrite(key, state, None)
+        else:
+            self._keys[key] = self._before[key] = _ABSENT
+            self.other_keys.append(key)
+            if had_value := self._store.get(key) is not None:
+                self._set(key, _DELETED)
+        if is_only_use:
+            self.only_deleted_keys[key] = None
+        return had_value
 
     def _overwrite(self, key: bytes, state: _Key, entry: Entry | None) -> None:
         if entry and has_value(entry, self._now):
@@ -210,7 +231,7 @@ class Draft:
 
     def begin_command(self) -> None:
         """Starts the next command; earlier changes can no longer be undone. The first command needs no such call."""
-        self._before, self.other_keys, self.command_has_written = {}, [], False
+        self._before, self.other_keys, self.only_deleted_keys, self.command_has_written = {}, [], {}, False
 
     def undo_command(self) -> None:
         """Takes back the changes of the current command."""
@@ -219,6 +240,16 @@ class Draft:
         for key in self.other_keys:
             del self._keys[key]
         self.command_has_written = False
+
+    def undo_keys(self, keys: Iterable[bytes]) -> None:
+        """Takes back the current command's changes of some keys that it has used, as if it had not used them."""
+        other_keys = dict.fromkeys(self.other_keys)
+        for key in keys:
+            self._set(key, self._before.pop(key))
+            if key in other_keys:
+                del self._keys[key], other_keys[key]
+        self.other_keys = [*other_keys]
+        self.command_has_written = any(self._keys[key] is not before for key, before in self._before.items())
 
     @property
     def used_keys(self) -> Collection[bytes]:
@@ -233,9 +264,18 @@ class Draft:
         return size
 
     @property
+    def held_bytes(self) -> int:
+        """Memory that the commands have added to the snapshot: their values, and the further keys that they read."""
+        return self._written_bytes + self._read_keys * _KEY_STATE_BYTES
+
+    def is_overtaken(self, key: bytes) -> bool:
+        """Whether a key of the snapshot was written later than the draft's timestamp, so that a write would lose."""
+        return self._keys[key].written_at >= self._stamp
+
+    @property
     def command_is_overtaken(self) -> bool:
         """Whether the current command overwrites a value that is newer than the draft, and so would lose."""
-        return any(self._keys[key].item and before.written_at >= self._stamp for key, before in self._before.items())
+        return any(self._keys[key].item and self.is_overtaken(key) for key in self._before)
 
     def check_capacity(self) -> None:
         """Raises StoreFull if the current command has written, and the store can't take the draft's changes now."""
@@ -284,7 +324,7 @@ class Draft:
             elif state.item:
                 value, attributes = state.item
                 if value is not None or ((stored := self._store.get_stored(key)) and stored.value is not None):
-                    sizes[key] = len(value or b"") + len(attributes)
+                    sizes[key] = self._store.capacity.size_of(key, value, attributes)
         return sizes
 
     def _replay(self, key: bytes, state: _Key) -> None:

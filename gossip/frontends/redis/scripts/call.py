@@ -20,7 +20,7 @@ from gossip.frontends.redis.command_table import COMMANDS, SELECT, keys_of
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.parser import ARG_OVERHEAD_BYTES
-from gossip.frontends.redis.replies import OK, CommandError, EncodedReply, Reply, Unsupported, error_for
+from gossip.frontends.redis.replies import OK, CommandError, EncodedReply, OverLimit, Reply, Unsupported, error_for
 from gossip.frontends.redis.scripts.limits import MAX_BRIEF_BYTES, Budget, ScriptStopped
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.spec import Args, CommandSpec
@@ -137,7 +137,8 @@ class ScriptCall:
         if command is None and name in UNSUPPORTED:
             raise Unsupported(UNSUPPORTED[name])
         if command is None:
-            raise CommandError("ERR Unknown Redis command called from script", is_reported=True)
+            shown = name[:50].decode("ascii", "backslashreplace")
+            raise CommandError(f"ERR Unknown Redis command called from script: '{shown}'", is_reported=True)
         if not command.min_args <= len(args) <= command.max_args:
             raise CommandError("ERR Wrong number of args calling Redis command from script")
         if command is SELECT:
@@ -149,18 +150,40 @@ class ScriptCall:
             return self._runner.call(command, args)
         if not (command.is_on_database or command.label == "publish"):
             raise CommandError("ERR This Redis command is not allowed from script")
-        if command.writes or command.label == "publish":
-            if self._is_read_only:
-                raise CommandError("ERR Write commands are not allowed from read-only scripts.")
-            self._budget.spend_bytes(sum(map(len, args)) + ARG_OVERHEAD_BYTES * len(args))
+        if self._is_read_only and (command.writes or command.label == "publish"):
+            raise CommandError("ERR Write commands are not allowed from read-only scripts.")
         if command.label == "publish":
+            self._budget.spend_bytes(_held_bytes(args))
             return self._publish_later(*args)
+        return self._run_on_keys(command, args)
+
+    def _run_on_keys(self, command: CommandSpec, args: Args) -> Reply:
+        """Runs a command on the draft, and charges the budget for its arguments or for what it stores, if more."""
+        paid_bytes = self._draft.held_bytes
+        if command.writes:
+            self._check_lengths(args)
+            self._budget.spend_bytes(size := _held_bytes(args))
+            paid_bytes += size
         if not may_block() and command.is_slow(self._database, args):
             raise NeedsThread
         assert command.run
-        return command.run(self._database, *args)
+        reply = command.run(self._database, *args)
+        if self._draft.held_bytes > paid_bytes:  # as after COPY
+            self._budget.spend_bytes(self._draft.held_bytes - paid_bytes)
+        return reply
+
+    def _check_lengths(self, args: Args) -> None:
+        """Raises OverLimit for an argument that the parser would have refused."""
+        size, limit = max(map(len, args), default=0), self._draft.max_value_bytes
+        if size > limit:
+            advice = "write a shorter one, or raise MAX_VALUE_BYTES"
+            raise OverLimit(f"a key or value is too long: {size} bytes (limit {limit}); {advice}")
 
     def _publish_later(self, channel: bytes, data: bytes) -> int:
         self._broker.must_wait(channel, data)  # raises if the broker would refuse the message
         self._publications.append((channel, data))
         return self._broker.count_receivers(channel)
+
+
+def _held_bytes(args: Args) -> int:
+    return sum(map(len, args)) + ARG_OVERHEAD_BYTES * len(args)

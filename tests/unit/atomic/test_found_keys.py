@@ -1,0 +1,135 @@
+"""Commands that find their keys as they go: which keys they reserve, and how they delete the others."""
+
+import itertools
+
+import pytest
+
+from gossip.atomic import found_keys, late_deletes, messages
+from gossip.atomic.errors import TooManyKeys, Unconfirmed
+from gossip.atomic.messages import Step
+from gossip.keyspace import executor
+from gossip.keyspace.effect import ATOMIC
+from tests.support.nodes import wait_until
+from tests.unit.keyspace.cluster import Cluster
+
+KEYS = [b"a", b"b", b"c", b"d", b"e", b"f", b"g"]
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    """Three nodes with values for `KEYS`, whose reservations hold three keys, and whose batches hold two."""
+    monkeypatch.setattr(messages, "MAX_KEYS", 3)
+    monkeypatch.setattr(late_deletes, "MAX_BATCH_KEYS", 2)
+    cluster = Cluster(3)
+    for key in KEYS:
+        cluster.write(key, b"old")
+    return cluster
+
+
+def remaining(cluster):
+    return [b" ".join(sorted(node.keyspace.all_keys())) for node in cluster.nodes]
+
+
+def delete_all(draft):
+    return draft.delete(sorted(draft.all_keys()))
+
+
+def test_found_keys_that_fit_are_deleted_in_one_commit(cluster):
+    assert cluster.first.run_atomic([], lambda draft: draft.delete([b"a", b"b"])) == 2
+    assert (cluster.reserved, remaining(cluster)) == (["", "a b"], [b"c d e f g"] * 3)
+
+
+def test_keys_that_do_not_fit_are_deleted_in_reserved_batches_before_the_reply(cluster):
+    assert cluster.first.run_atomic([], delete_all) == 7
+    assert (cluster.reserved, remaining(cluster)) == (["", "a b c", "d e", "f g"], [b""] * 3)
+
+
+def test_keys_that_are_read_or_written_are_reserved_first(cluster):
+    def command(draft):
+        delete_all(draft)
+        draft.put(b"f", b"new")
+        return draft.get(b"g")
+
+    assert cluster.first.run_atomic([], command) is None
+    assert (cluster.reserved, remaining(cluster)) == (["", "a f g", "b c", "d e"], [b"f"] * 3)
+
+
+def test_command_that_reads_more_keys_than_fit_deletes_nothing(cluster):
+    with pytest.raises(TooManyKeys):
+        cluster.first.run_atomic([], lambda draft: [draft.get(key) and draft.delete([key]) for key in KEYS])
+    assert remaining(cluster) == [b"a b c d e f g"] * 3
+
+
+def test_command_that_fails_deletes_nothing(cluster):
+    with pytest.raises(ZeroDivisionError):
+        cluster.first.run_atomic([], lambda draft: delete_all(draft) / 0)
+    assert remaining(cluster) == [b"a b c d e f g"] * 3
+
+
+def test_command_that_finds_a_new_key_in_each_run_finishes(cluster):
+    keys = iter(KEYS)
+    assert cluster.first.run_atomic([], lambda draft: draft.delete([next(keys)])) == 1
+    assert (cluster.reserved, remaining(cluster)) == (["", "a", "b", "c"], [b"a b d e f g"] * 3)
+
+
+def test_late_delete_reaches_a_value_that_only_a_peer_with_a_fast_clock_has(cluster):
+    cluster.last.wall.now += 10**6
+    cluster.last.store.put(b"z", b"not replicated")
+    cluster.first.run_atomic([], lambda draft: draft.delete([*KEYS, b"z"]))
+    assert remaining(cluster) == [b""] * 3
+
+
+def test_command_finishes_although_a_found_key_is_overwritten_at_each_reservation(cluster):
+    values = itertools.count()
+
+    def overwrite(node_id, step):
+        if node_id == 3 and step is Step.RESERVE:
+            cluster.last.wall.now += 1000
+            cluster.last.store.put(b"a", b"%d" % next(values))
+        return False
+
+    cluster.is_lost = overwrite
+    assert cluster.first.run_atomic([], lambda draft: draft.delete([b"a", b"b"])) == 2
+    assert (cluster.reserved, remaining(cluster)) == (["", "a b", "a b", "a", "a"], [b"a c d e f g"] * 3)
+
+
+def test_late_deletes_that_get_no_reservation_are_made_locally_and_the_client_is_told(cluster):
+    def command(draft):
+        if cluster.reserved[1:]:  # the last run, which has its keys
+            job.timeout_seconds = 0
+        return delete_all(draft)
+
+    cluster.hold(b"d")
+    client = cluster.first.executor()
+    pending = client.run(command, [], ATOMIC, is_slow=True)
+    job = pending.job
+    client.submit([pending])
+    pending.wait()
+    with pytest.raises(Unconfirmed):
+        pending.result()
+    assert remaining(cluster)[0] == b""
+
+
+def test_next_command_of_a_pipeline_runs_after_the_late_deletes(cluster, monkeypatch):
+    monkeypatch.setattr(found_keys, "MAX_RERUNS_FOR_DELETES", 0)
+    client = cluster.first.executor()
+    first = client.run(lambda draft: draft.delete([b"a"]), [], ATOMIC, traits=executor.SCRIPT)
+    second = client.run_behind(first, lambda draft: b"a" in draft.all_keys(), [b"b"], ATOMIC)
+    client.submit([first, second])
+    second.wait()
+    assert (first.result(), second.result()) == (1, False)
+
+
+def test_late_deletes_go_on_after_the_client_has_gone(cluster):
+    client = cluster.first.executor()
+    pending = client.run(delete_all, [], ATOMIC, is_slow=True)
+    client.submit([pending])
+    client.dismiss(pending)
+    wait_until(lambda: remaining(cluster) == [b""] * 3)
+
+
+def test_scan_returns_reserved_keys_in_its_usual_batches():
+    cluster, keys = Cluster(1), [b"%d" % number for number in range(1000)]
+    cluster.first.keyspace.put_all(dict.fromkeys(keys, (b"", b"")))
+    batch, _ = cluster.first.run_atomic(keys, lambda draft: draft.scan(0, 10))
+    assert 10 <= len(batch) < 100
