@@ -409,10 +409,9 @@ def test_many_superseded_shards_are_replaced_in_batches() -> None:
 def test_growing_number_of_counters_is_kept_from_the_garbage_collector() -> None:
     """Without `gc.freeze`, a full garbage collection over 150,000 counters stalls the node for about 100 ms."""
     store = make_store()
-    before = gc.get_freeze_count()
-    for number in range(10_000):
+    for number in range(30_000):
         store.add(b"%d" % number, 1)
-    assert gc.get_freeze_count() - before > 10_000
+    assert len(gc.get_objects()) < 10_000, "the objects that a full collection scans"
 
 
 def test_counter_that_counts_again_is_listed() -> None:
