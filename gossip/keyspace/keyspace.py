@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
-from itertools import chain, islice
+from itertools import islice
 from operator import eq
 from typing import NamedTuple, TypeVar
 
@@ -23,12 +23,15 @@ from gossip.keyspace.isolation import KeyLocks, Keys
 from gossip.keyspace.keys import check_key, is_internal, is_valid
 from gossip.keyspace.policy import POLICIES
 from gossip.keyspace.write_record import WriteRecord
+from gossip.store.databases import database_prefix
 from gossip.store.entry import INTERNAL, Entry, has_value, write_of
 from gossip.store.errors import ConditionFailed, StoreDraining
 from gossip.store.eviction import FLUSH_KEY
+from gossip.store.key_filter import ALL_KEYS, KeyFilter
 from gossip.store.merkle import LEAVES
-from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
+from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES, client_key
 from gossip.store.store import Condition, Store
+from gossip.store.usage import stored_bytes
 from gossip.sync.bootstrap import Bootstrap
 
 T = TypeVar("T")
@@ -163,6 +166,11 @@ class Keyspace:
         total = entry.value if self.is_counter(key) else None
         return write_of(entry), entry.expires_at, total
 
+    def size_of(self, key: bytes) -> int | None:
+        """Returns the bytes that a key counts against the store's limit; None if the key has no value."""
+        entry = self.peek(key)
+        return stored_bytes(self._store, key, entry) if entry else None
+
     def is_counter(self, key: bytes) -> bool:
         """Whether a key is a counter (a PN-counter CRDT), whose value is the sum of one shard per node."""
         return key in self._store.counter_keys
@@ -185,37 +193,46 @@ class Keyspace:
 
     # Listing
 
-    def scan(self, cursor: int, count: int) -> tuple[list[bytes], int]:
-        """Returns about `count` keys that have a value, unordered, and the next cursor, which is 0 at the end.
+    def scan(self, cursor: int, count: int, wanted: KeyFilter = ALL_KEYS) -> tuple[list[bytes], int]:
+        """Returns about `count` wanted keys that have a value, unordered, and the next cursor, which is 0 at the end.
 
-        A full scan, from cursor 0 back to 0, returns each key at least once that has a value throughout. A counter's
-        key may be returned several times.
+        A full scan, from cursor 0 back to 0, returns each wanted key once that has a value throughout.
         """
-        keys, cursor = self._store.scan(cursor, count)
+        keys, cursor = self._store.scan(cursor, count, wanted)
         return [*self._with_value(keys)], cursor
 
-    def all_keys(self) -> Iterator[bytes]:
-        """Yields each key that has a value once, unordered."""
-        # Counters are listed separately, because a counter may consist only of one internal entry per node, without an
-        # entry under its own key.
-        counters = self._store.counter_keys.copy()
-        others = (key for key in self._store.unordered_keys() if key not in counters)
-        return self._with_value(chain(counters, others))
+    def all_keys(self, wanted: KeyFilter = ALL_KEYS) -> Iterator[bytes]:
+        """Yields each wanted key that has a value once, unordered."""
+        cursor = 0
+        while True:
+            keys, cursor = self._store.scan(cursor, MAX_SHORT_READS, wanted)
+            yield from self._with_value(keys)
+            if not cursor:
+                return
+            time.sleep(0)
+
+    def count_keys(self, database: bytes) -> int:
+        """Returns the number of keys that have a value in the Redis database with this prefix. Blocks."""
+        with self._mutex:
+            self._locks.wait_to_read(None)
+            listed, unswept = self._store.count_keys(database)
+        doubtful = {key for key in map(client_key, unswept) if key and database_prefix(key) == database}
+        return listed - len(doubtful) + sum(1 for _ in self._with_value(doubtful))
 
     def _with_value(self, keys: Iterable[bytes]) -> Iterator[bytes]:
         """Yields those of the keys that have a value in the store."""
         for batch in _batches(keys, MAX_SHORT_READS):
             yield from (key for key, _ in self._peek_batch(batch))
 
-    def find_keys(self, matches: Callable[[bytes], object], limit: int) -> list[bytes]:
-        """Returns up to `limit` keys that have a value and for which `matches` is true, unordered. Blocks."""
+    def find_keys(self, wanted: KeyFilter, limit: int) -> list[bytes]:
+        """Returns up to `limit` wanted keys that have a value, unordered. Blocks."""
         with self._locks.listing_lock():
-            return [*islice(filter(matches, self.all_keys()), limit)]
+            return [*islice(self.all_keys(wanted), limit)]
 
-    def keys_from(self, cursor: int) -> Iterator[bytes]:
-        """Yields the keys that have a value, unordered, from `cursor`, a position that `scan` returned, to the end."""
+    def keys_from(self, cursor: int, wanted: KeyFilter = ALL_KEYS) -> Iterator[bytes]:
+        """Yields the wanted keys that have a value, unordered, from `cursor`, a position of `scan`, to the end."""
         while True:
-            keys, cursor = self.scan(cursor, MAX_SHORT_WRITES)
+            keys, cursor = self.scan(cursor, MAX_SHORT_WRITES, wanted)
             yield from keys
             if not cursor:
                 return
@@ -367,9 +384,9 @@ class Keyspace:
         if condition and not all(condition(self.peek(key)) for key in keys):
             raise ConditionFailed
 
-    def flush(self, includes: Callable[[bytes], bool]) -> None:
-        """Deletes each value that a Redis or memcached client wrote and for whose key `includes` is true. Blocks."""
-        for batch in _batches(filter(includes, self.all_keys()), MAX_SHORT_WRITES):
+    def flush(self, wanted: KeyFilter) -> None:
+        """Deletes the value of each wanted key that a Redis or memcached client wrote. Blocks."""
+        for batch in _batches(self.all_keys(wanted), MAX_SHORT_WRITES):
             with self._locks.lock(batch):
                 self.delete([*filter(self.is_flushable, batch)])
 

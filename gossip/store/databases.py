@@ -4,6 +4,9 @@ import re
 
 DATABASES = 16
 
+FIRST_PREFIX_BYTE = ord("d")
+"""A key that begins with any other byte belongs to database 0, which hot paths can tell without a call."""
+
 _PREFIX = re.compile(rb"db(?:[1-9]|1[0-5]):")
 
 

@@ -5,7 +5,8 @@ sortedcontainers.
 
 Invariants:
 
-- Built on demand: a store has no index until a client lists keys, because the index makes each new key a third slower.
+- Built on demand: a store has no index until a client lists keys in order or by prefix, because the index makes each
+  new key a third slower.
 - Built without the lock: the first listing starts a thread that sorts all keys in steps of about a millisecond.
   Meanwhile, a set collects the keys that change. Afterwards, the store's lock guards the index.
 """
@@ -18,9 +19,6 @@ from collections.abc import Collection, Iterable
 from itertools import chain
 from operator import itemgetter
 
-from gossip.store.entry import Entry
-from gossip.store.merkle import LEAVES
-from gossip.store.pn_counter import client_key
 from gossip.store.table import Table
 
 MAX_LIST_LENGTH = 2_000
@@ -89,9 +87,24 @@ class KeyIndex:
                 break
         return found
 
+    def with_prefix(self, prefix: bytes, limit: int) -> list[bytes] | None:
+        """Returns the keys that begin with `prefix`, in order; None if there are more than `limit`."""
 
-class KeyListing:
-    """Lists a store's keys as clients name them: keys with a value or a tombstone, and the keys of counters."""
+        def beginning(key: bytes) -> bytes:
+            return key[: len(prefix)]
+
+        first = bisect_left(self._lists, prefix, key=_last)
+        last = bisect_right(self._lists, prefix, lo=first, key=lambda keys: beginning(keys[-1]))
+        if sum(map(len, self._lists[first + 1 : last])) > limit:
+            return None
+        found: list[bytes] = []
+        for keys in self._lists[first : last + 1]:
+            found += keys[bisect_left(keys, prefix) : bisect_right(keys, prefix, key=beginning)]
+        return found if len(found) <= limit else None
+
+
+class SortedKeys:
+    """A store's listed keys (see `gossip.store.listing`) in order. Builds their index when it is first needed."""
 
     def __init__(self, table: Table, counter_keys: Collection[bytes]) -> None:
         self._table = table
@@ -105,13 +118,13 @@ class KeyListing:
     def keys_from(self, first: bytes, limit: int, exclusive: bool = False) -> list[bytes]:
         """Returns up to `limit` sorted keys from `first` on, or after it if `exclusive`.
 
-        Keys of tombstones are included. The first call starts a thread that builds the sorted index, at about a million
-        keys per second. Until the index is complete, each call scans all keys, which takes about 0.2 s per million.
+        The first call starts a thread that builds the sorted index, at about a million keys per second. Until the index
+        is complete, each call scans all keys, which takes about 0.3 s per million.
         """
         if self._full_index:
             with self._table.lock:
                 return self._full_index.keys_from(first, limit, exclusive)
-        keys = chain(self._table.keys(), [*self._counter_keys])
+        keys = chain(self._table.keys_with_value(), [*self._counter_keys])
         following = (key for key in keys if key > first or (key == first and not exclusive))
         # A key that is both in the table and among the counters is twice in `following`, so take twice the limit and
         # remove duplicates.
@@ -119,33 +132,28 @@ class KeyListing:
         self._start()
         return found[:limit]
 
-    def scan(self, first_leaf: int, limit: int) -> tuple[list[bytes], int]:
-        """Returns about `limit` unordered keys from the Merkle leaf `first_leaf` on, and the next leaf; 0 at the end.
+    def with_prefix(self, prefix: bytes, limit: int) -> list[bytes] | None:
+        """Returns the keys that begin with `prefix`; None if there are more than `limit`, or the index isn't ready.
 
-        Keys without a value may be included, and a counter's key may be returned more than once. Any other key that
-        exists throughout a whole scan is returned exactly once. Needs no lock.
+        The first call starts the thread that builds the index.
         """
-        found: list[bytes] = []
-        for number in range(first_leaf, LEAVES):
-            found += map(client_key, self._table.keys_in(number, number + 1))
-            if len(found) >= limit:
-                return [*filter(None, found)], (number + 1) % LEAVES
-        return [*filter(None, found)], 0
+        if self._full_index:
+            with self._table.lock:
+                return self._full_index.with_prefix(prefix, limit)
+        self._start()
+        return None
 
-    def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Updates the sorted index, if there is one, after a key's entry was stored or removed."""
-        if self._index is None or not (name := client_key(key)):
+    def update(self, key: bytes, is_listed: bool) -> None:
+        """Adds a key to the index or removes it, if there is an index. The caller holds the store's lock."""
+        if self._index is None:
             return
-        if isinstance(self._index, set):
-            self._index.add(name)
-        elif new is None:
-            if not self._is_listed(name):
-                self._index.discard(name)
-        elif old is None or old.value is None:
-            self._index.add(name)
+        if is_listed or isinstance(self._index, set):  # the set collects each change
+            self._index.add(key)
+        else:
+            self._index.discard(key)
 
     def _is_listed(self, key: bytes) -> bool:
-        return key in self._counter_keys or self._table.find(key) is not None
+        return key in self._counter_keys or ((entry := self._table.find(key)) is not None and entry.value is not None)
 
     def _start(self) -> None:
         """Starts the thread that builds the sorted index, unless it was started before."""
@@ -173,8 +181,8 @@ class KeyListing:
         try:
             # Sample the keys of every 251st Merkle leaf. A key's leaf comes from its CRC-32, which is linear, so a step
             # that is a power of two would pick similar keys. A prime step avoids that bias.
-            sample = [*table.keys(251)]
-            index.fill(table.keys(), sample)
+            sample = [*table.keys_with_value(251)]
+            index.fill(table.keys_with_value(), sample)
             with table.lock:
                 self._index = index
             table.in_batches([*changed, *self._counter_keys], update)

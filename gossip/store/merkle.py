@@ -10,7 +10,7 @@ Invariants:
 """
 
 import struct
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from hashlib import blake2b
 from mmap import mmap
 from zlib import crc32
@@ -37,6 +37,11 @@ _EMPTY_HASH = blake2b(digest_size=8)
 def leaf_index(key: bytes) -> int:
     """Returns the index of the Merkle leaf that holds the key, from 0 to 65,535."""
     return crc32(key) >> 16
+
+
+def keys_of_leaves(keys: Iterable[bytes], first: int, stop: int) -> list[bytes]:
+    """Returns those of the keys whose `leaf_index` is from `first` up to `stop`."""
+    return [key for key in keys if first <= crc32(key) >> 16 < stop]
 
 
 def leaf_of(key: bytes) -> int:

@@ -31,7 +31,9 @@ bytes are searched for within a channel name or key, which takes up to the produ
 
 _ANY = b"."
 _NONE = b"[^\\x00-\\xff]"
-_SPECIAL = re.compile(rb"[*?\[\\]")
+_LITERAL = re.compile(rb"([^*?\[\\]+)|\\(.)|\[([^^\]\\])\]|\[\\(.)\]", re.DOTALL)
+"""Matches a part of a glob pattern that matches only one string, which is its last group: plain bytes, a byte after a
+backslash, or a set of one byte, as in `[*]`."""
 
 _MAX_CACHED_BYTES = 256
 """A regular expression longer than this is purged from the cache of `re`, which would keep 512 of them in memory."""
@@ -58,7 +60,7 @@ class PatternIndex:
 
     def add(self, pattern: bytes, compiled: re.Pattern[bytes]) -> None:
         """Adds a glob pattern with its compiled form. The pattern must not be in the index yet."""
-        prefix = _literal_prefix(pattern)
+        prefix = literal_prefix(pattern)
         if prefix not in self._by_prefix:
             self._by_prefix[prefix] = {}
             self._prefix_lengths[len(prefix)] += 1
@@ -70,7 +72,7 @@ class PatternIndex:
 
     def remove(self, pattern: bytes) -> None:
         """Removes a glob pattern, which must be in the index."""
-        prefix = _literal_prefix(pattern)
+        prefix = literal_prefix(pattern)
         discard_and_shrink(self._by_prefix[prefix], pattern)
         if not self._by_prefix[prefix]:
             del self._by_prefix[prefix]
@@ -107,8 +109,12 @@ def discard_and_shrink(table: dict[K, V], key: K) -> None:
         table.update(items)
 
 
-def _literal_prefix(pattern: bytes) -> bytes:
-    return _SPECIAL.split(pattern, maxsplit=1)[0]
+def literal_prefix(pattern: bytes) -> bytes:
+    """Returns the bytes before a glob pattern's first wildcard, unescaped. Each matching name begins with them."""
+    prefix, at = b"", 0
+    while literal := _LITERAL.match(pattern, at):
+        prefix, at = prefix + literal[literal.lastindex or 0], literal.end()
+    return prefix
 
 
 def _searched_bytes(pattern: bytes) -> int:

@@ -29,7 +29,8 @@ from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, OutOfR
 from gossip.store.eviction import LruEvictor
 from gossip.store.expiry import Expiry
 from gossip.store.gc_freeze import GcFreezer
-from gossip.store.key_index import KeyListing
+from gossip.store.key_filter import ALL_KEYS, KeyFilter
+from gossip.store.listing import KeyListing
 from gossip.store.lru_index import LruIndex
 from gossip.store.maintenance import Maintenance
 from gossip.store.merge import Merger, MergeResult
@@ -114,7 +115,7 @@ class Store:
     @property
     def key_count(self) -> int:
         """Number of keys that have a value. An expired key counts until the background sweep removes it."""
-        return self._table.entries - self.tombstones.count - self._counters.surplus_entries
+        return self._listing.total
 
     @property
     def total_bytes(self) -> int:
@@ -178,23 +179,27 @@ class Store:
         """
         return self._maintenance.items(subtree, first)
 
-    def unordered_keys(self, step: int = 1) -> Iterator[bytes]:
-        """Yields the non-internal keys that have an entry, unordered.
-
-        With a `step`, samples about one key in `step`.
-        """
-        return self._table.keys(step)
-
     def keys_from(self, first: bytes, limit: int, exclusive: bool = False) -> list[bytes]:
         """Returns up to `limit` sorted keys from `first` on, or after it if `exclusive`. Some may have no value."""
-        return self._listing.keys_from(first, limit, exclusive)
+        return self._listing.sorted.keys_from(first, limit, exclusive)
 
-    def scan(self, first_leaf: int, limit: int) -> tuple[list[bytes], int]:
-        """Returns about `limit` unordered keys from the cursor `first_leaf` on, and the next cursor; 0 at the end.
+    def scan(self, cursor: int, count: int, wanted: KeyFilter = ALL_KEYS) -> tuple[list[bytes], int]:
+        """Returns about `count` wanted keys from `cursor` on, unordered, and the next cursor; 0 at the end.
 
-        Some keys may have no value, and a counter's key may be returned more than once.
+        Some keys may have no value.
         """
-        return self._listing.scan(first_leaf, limit)
+        return self._listing.scan(cursor, count, wanted)
+
+    def count_keys(self, database: bytes) -> tuple[int, list[bytes]]:
+        """Returns the number of keys in the Redis database with this prefix, as `key_count` counts them.
+
+        Also returns the internal and client keys, of any database, that await the sweep and so may have no value.
+        """
+        with self.lock:
+            unswept = self.expiry.queue.until(self.clock.wall(), self.entries)
+            if self.cache.is_flushing:
+                unswept += self._lru.by_use.until(self.cache.flushed_until, self.entries)
+            return self._listing.count(database), unswept
 
     # Writes of this node's clients
 

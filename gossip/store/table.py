@@ -268,12 +268,16 @@ class Table:
             keys += leaf  # atomic, unlike a loop over the leaf
         return keys
 
-    def keys(self, step: int = 1) -> Iterator[bytes]:
-        """Yields all keys except internal ones, unordered. With a `step`, yields those of every `step`-th leaf only.
+    def keys_with_value(self, step: int = 1) -> Iterator[bytes]:
+        """Yields the keys whose entry is no tombstone, except internal ones, unordered. Needs no lock.
 
-        Needs no lock, because copying a leaf is atomic.
+        With a `step`, yields those of every `step`-th leaf only.
         """
-        return (key for leaf in self._leaves[::step] if leaf for key in [*leaf] if key[0] != INTERNAL)
+        for leaf in filter(None, self._leaves[::step]):
+            for key, stored in leaf.copy().items():
+                has_value = stored[0] < _TOMBSTONE if isinstance(stored, bytes) else stored.value is not None
+                if has_value and key[0] != INTERNAL:
+                    yield key
 
     @property
     def max_time(self) -> UnixMicros:

@@ -60,9 +60,14 @@ def parse_cursor(arg: bytes) -> int:
 class ScanOptions(NamedTuple):
     """The options MATCH, COUNT and TYPE of SCAN, HSCAN and SSCAN."""
 
-    matches: Callable[[bytes], object]
+    pattern: bytes
     batch_size: int
     type_name: bytes | None
+
+    @property
+    def matches(self) -> Callable[[bytes], object]:
+        """A test for whether a name matches the pattern. Each access compiles the pattern."""
+        return compile_pattern(self.pattern).fullmatch
 
 
 def parse_scan_options(args: Sequence[bytes], allows_type: bool = False) -> ScanOptions:
@@ -71,7 +76,7 @@ def parse_scan_options(args: Sequence[bytes], allows_type: bool = False) -> Scan
         raise CommandError(SYNTAX_ERROR)
     named = dict(zip(map(bytes.upper, args[::2]), args[1::2], strict=True))
     options = ScanOptions(
-        matches=compile_pattern(check_pattern(named.pop(b"MATCH", b"*"))).fullmatch,
+        pattern=check_pattern(named.pop(b"MATCH", b"*")),
         batch_size=parse_integer(named.pop(b"COUNT", b"10")),
         type_name=named.pop(b"TYPE", None) if allows_type else None,
     )

@@ -13,18 +13,17 @@ Invariants:
   isolates it.
 """
 
-import re
 from collections.abc import Iterable, Sequence
 
 from gossip.frontends.redis.arguments import parse_integer
 from gossip.frontends.redis.replies import CommandError, Unsupported
 from gossip.keyspace.keyspace import Keyspace
 from gossip.metrics import Metrics
+from gossip.store.databases import DATABASES as DATABASES
+from gossip.store.databases import database_prefix, prefix_of_database
 from gossip.store.entry import Entry
-
-DATABASES = 16
-
-_OTHER_DATABASES = re.compile(rb"db(?:[1-9]|1[0-5]):").match
+from gossip.store.key_filter import KeyFilter
+from gossip.store.patterns import compile_pattern, literal_prefix
 
 
 class Database:
@@ -34,7 +33,7 @@ class Database:
         self.keyspace = keyspace
         self.metrics = metrics
         self.number = number
-        self.prefix = b"db%d:" % number if number else b""
+        self.prefix = prefix_of_database(number)
         """The prefix of this database's keys in the map, such as `db1:`; empty for database 0."""
 
     def select(self, number: bytes) -> "Database":
@@ -54,8 +53,8 @@ class Database:
         """
         if self.prefix:
             return self.prefix + name
-        if name[:2] == b"db" and (other := _OTHER_DATABASES(name)):
-            prefix = other[0].decode()
+        if name[:2] == b"db" and (other := database_prefix(name)):
+            prefix = other.decode()
             raise Unsupported(
                 f"keys that begin with '{prefix}' are those of database {prefix[2:-1]} here; use SELECT, or another "
                 "prefix"
@@ -66,9 +65,13 @@ class Database:
         """Returns the map's keys for a client's keys. Raises Unsupported as `key` does."""
         return {*map(self.key, names)}
 
-    def includes(self, key: bytes) -> bool:
-        """Whether a key of the map belongs to this database."""
-        return key.startswith(self.prefix) if self.prefix else not _OTHER_DATABASES(key)
+    def matching(self, pattern: bytes = b"*") -> KeyFilter:
+        """Returns the filter for the keys of this database whose names match a glob pattern."""
+        matches = compile_pattern(self.prefix + pattern).fullmatch
+        prefix = self.prefix + literal_prefix(pattern)
+        if self.prefix:
+            return KeyFilter(prefix, matches)
+        return KeyFilter(prefix, lambda key: matches(key) and not database_prefix(key))
 
     def stored_bytes(self, key: bytes) -> int:
         """Returns the length of the value under a key, which includes the database's prefix; 0 without a value."""

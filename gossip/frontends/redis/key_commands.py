@@ -28,7 +28,7 @@ from gossip.store.collection import encoded_bytes
 
 Handler = Callable[..., Reply]
 
-_FIRST_TWO_ARGS, _LATER_ARGS = slice(2), slice(1, None)
+_SECOND_ARG, _FIRST_TWO_ARGS, _LATER_ARGS = slice(1, 2), slice(2), slice(1, None)
 _MAX_INTEGER_BYTES = 20
 _OPTIONS_THAT_READ = frozenset((b"NX", b"XX", b"GET", b"KEEPTTL"))
 """The options of SET that make it depend on the key's current value."""
@@ -188,6 +188,7 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"EXISTS": _read(keys.exists, 1, ANY_NUMBER, ALL_ARGS),
     b"TOUCH": _read(keys.touch, 1, ANY_NUMBER, ALL_ARGS),
     b"TYPE": _read(keys.type_, 1, 1),
+    b"MEMORY": _read(keys.memory, 1, ANY_NUMBER, _SECOND_ARG),
     b"DEL": _write(keys.delete, 1, ANY_NUMBER, names=ALL_ARGS),
     b"UNLINK": _write(keys.delete, 1, ANY_NUMBER, names=ALL_ARGS),
     b"RENAME": _atomic(keys.rename, 2, 2, _copied, _FIRST_TWO_ARGS),

@@ -1,23 +1,30 @@
 """The Redis commands that work on keys of any type: existence, deletion, renaming, listing and flushing."""
 
 import random
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import islice
 
-from gossip.frontends.redis.arguments import SYNTAX_ERROR, check_pattern, parse_cursor, parse_scan_options
+from gossip import near_limit
+from gossip.frontends.redis.arguments import (
+    SYNTAX_ERROR,
+    check_pattern,
+    parse_cursor,
+    parse_integer,
+    parse_scan_options,
+)
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.replies import OK, CommandError, OverLimit, Reply, SimpleString, Unsupported
 from gossip.keyspace.attributes import (
     attributes_like,
 )
 from gossip.keyspace.keyspace import SCAN_CURSORS
+from gossip.near_limit import Limit
 from gossip.store.entry import Entry
-from gossip.store.patterns import compile_pattern
+from gossip.store.key_filter import ALL_KEYS
+from gossip.store.listing import MAX_SCAN_KEYS
 
 MAX_LISTED = 250_000
 """The most keys that KEYS returns. A longer listing is refused, because it would take too much memory."""
-_MAX_SCANNED = 1_000
-"""The most keys that one SCAN examines, even with a higher COUNT, which Redis defines as only a hint."""
 
 
 def exists(database: Database, *names: bytes) -> int:
@@ -38,6 +45,20 @@ def type_(database: Database, name: bytes) -> SimpleString:
 
 def _type_name(entry: Entry) -> bytes:
     return entry.value_type.name.encode()
+
+
+def memory(database: Database, subcommand: bytes, *args: bytes) -> Reply:
+    """MEMORY USAGE: returns the bytes that a key counts against the store's limit; None for a missing key."""
+    if subcommand.upper() != b"USAGE":
+        raise Unsupported("Gossipcar has only MEMORY USAGE; INFO memory shows the totals")
+    if not args:
+        raise CommandError("ERR wrong number of arguments for 'memory|usage' command")
+    name, *options = args
+    if len(options) % 2 or any(option.upper() != b"SAMPLES" for option in options[::2]):
+        raise CommandError(SYNTAX_ERROR)
+    if any(parse_integer(samples) < 0 for samples in options[1::2]):  # the size is exact, so it needs no samples
+        raise CommandError(SYNTAX_ERROR)
+    return database.keyspace.size_of(database.key(name))
 
 
 def delete(database: Database, *names: bytes) -> int:
@@ -105,12 +126,11 @@ def _write_copy(database: Database, source: bytes, entry: Entry, destination: by
 
 def keys(database: Database, pattern: bytes) -> Reply:
     """KEYS: returns the keys that match a glob pattern. Raises OverLimit for more than `MAX_LISTED` keys."""
-    matches = compile_pattern(check_pattern(pattern)).fullmatch
-    start = len(database.prefix)
-    found = database.keyspace.find_keys(lambda key: database.includes(key) and matches(key, start), MAX_LISTED + 1)
+    found = database.keyspace.find_keys(database.matching(check_pattern(pattern)), MAX_LISTED + 1)
+    near_limit.note(Limit.KEYS_RESULTS, len(found), MAX_LISTED)
     if len(found) > MAX_LISTED:
         raise OverLimit(f"there are more than {MAX_LISTED} keys; use SCAN")
-    return [key[start:] for key in found]
+    return _names(database, found)
 
 
 def scan(database: Database, cursor: bytes, *args: bytes) -> Reply:
@@ -119,29 +139,31 @@ def scan(database: Database, cursor: bytes, *args: bytes) -> Reply:
     The cursor encodes the position in the map, so the node keeps no state between calls.
     """
     position, options = parse_cursor(cursor), parse_scan_options(args, allows_type=True)
-    found, position = database.keyspace.scan(position, min(options.batch_size, _MAX_SCANNED))
+    count = min(options.batch_size, MAX_SCAN_KEYS)  # Redis defines COUNT as only a hint
+    found, position = database.keyspace.scan(position, count, database.matching(options.pattern))
     if options.type_name is not None:
         wanted = options.type_name.lower()
         found = [key for key in found if (entry := database.keyspace.peek(key)) and _type_name(entry) == wanted]
-    return [b"%d" % position, [*filter(options.matches, _names(database, found))]]
+    return [b"%d" % position, _names(database, found)]
 
 
 def dbsize(database: Database) -> int:
-    """DBSIZE: returns the number of keys in the database, by iterating over the whole map."""
-    return sum(map(database.includes, database.keyspace.all_keys()))
+    """DBSIZE: returns the number of keys in the database."""
+    return database.keyspace.count_keys(database.prefix)
 
 
 def randomkey(database: Database) -> bytes | None:
     """RANDOMKEY: returns one of the 10 keys that follow a random scan cursor; None if the database is empty."""
     for start in (random.randrange(SCAN_CURSORS), 0):
-        if names := [*islice(_names(database, database.keyspace.keys_from(start)), 10)]:
+        if names := _names(database, islice(database.keyspace.keys_from(start, database.matching()), 10)):
             return random.choice(names)
     return None
 
 
-def _names(database: Database, found: Iterable[bytes]) -> Iterator[bytes]:
-    """Yields the keys that belong to the database, without its prefix."""
-    return (key[len(database.prefix) :] for key in found if database.includes(key))
+def _names(database: Database, found: Iterable[bytes]) -> list[bytes]:
+    """Returns keys of the database without its prefix."""
+    start = len(database.prefix)
+    return [key[start:] for key in found]
 
 
 # Flushing
@@ -153,7 +175,7 @@ def flushdb(database: Database, *options: bytes) -> Reply:
     Values written over HTTP, such as feature flags, are kept.
     """
     _check_flush(options)
-    database.keyspace.flush(database.includes)
+    database.keyspace.flush(database.matching())
     return OK
 
 
@@ -161,7 +183,7 @@ def flushall(database: Database, *options: bytes) -> Reply:
     """FLUSHALL: deletes the values that Redis and memcached clients wrote, in all databases."""
     _check_flush(options)
     database.keyspace.flush_cache()
-    database.keyspace.flush(lambda _: True)
+    database.keyspace.flush(ALL_KEYS)
     return OK
 
 
