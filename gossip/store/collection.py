@@ -9,11 +9,16 @@ The bytes F5, F6 and F7 never occur in UTF-8. In binary data they are escaped as
 Invariants:
 
 - No work per field: the separators occur nowhere else, so one `bytes.find` locates a field, and one splice changes it.
+- No object per field: an operation on many fields decodes one *span* at a time, which is up to `SPAN_BYTES` of whole
+  fields, or one longer field. A decoded field takes about 100 bytes, however short it is.
 - Never empty: a key is deleted with the last field of its collection.
 """
 
+import io
+import random
 import struct
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, compress, islice, repeat
 
 from gossip.store.errors import WriteRefused
 
@@ -28,7 +33,19 @@ _HEADER = struct.Struct(">BII")
 _ESCAPE, _FIELD, _VALUE = b"\xf5", b"\xf6", b"\xf7"
 
 MAX_SEARCHES = 16
-"""The most fields that one operation locates one by one. For more fields, decoding the whole collection is faster."""
+"""The most fields that one operation locates one by one. For more fields, decoding each span is faster."""
+
+SPAN_BYTES = 16 * 1024
+"""A span of the shortest fields is decoded in less than a millisecond."""
+
+MAX_COMPARED_FIELDS = 50_000
+"""The most fields that a comparison keeps decoded. It reads the other collection once for each such group."""
+
+_NO_SEPARATOR = bytes(byte for byte in range(256) if byte not in _FIELD + _VALUE)
+_INVERT = bytes.maketrans(b"\0\1", b"\1\0")
+
+Span = tuple[int, int]
+"""The offsets of a span's start and end in the encoded collection."""
 
 
 def has_header(value: bytes) -> bool:
@@ -60,21 +77,141 @@ class Fields:
     def _join(cls, count: int, *parts: bytes | memoryview) -> "Fields":
         return cls(b"".join((_HEADER.pack(_VERSION, count, sum(map(len, parts))), *parts)))
 
+    @classmethod
+    def concatenate(cls, collections: Iterable["Fields"]) -> "Fields":
+        """Returns the fields of all the collections, which must share none. Holds one of them at a time."""
+        buffer, count = io.BytesIO(), 0  # unlike `join`, this needs no second copy of the result
+        buffer.seek(_HEADER.size)
+        for fields in collections:
+            count += len(fields)
+            buffer.write(memoryview(fields.encoded)[_HEADER.size :])
+        length = buffer.tell() - _HEADER.size
+        buffer.seek(0)
+        buffer.write(_HEADER.pack(_VERSION, count, length))
+        return cls(buffer.getvalue())
+
     def __len__(self) -> int:
         return int(_HEADER.unpack_from(self.encoded)[1])
 
-    def decode(self) -> dict[bytes, bytes]:
-        """Returns all fields with their values, in the order of insertion. Raises DamagedCollection."""
-        body = self.encoded[_HEADER.size :]
-        parts = body.replace(_VALUE, _FIELD).split(_FIELD)
-        if parts[0] or len(parts) != 2 * len(self) + 1:
+    # Reading all fields
+
+    def spans(self) -> Iterator[Span]:
+        """Yields the spans in order. Raises DamagedCollection, perhaps after it has yielded some."""
+        encoded, start, count = self.encoded, _HEADER.size, 0
+        while start < len(encoded):
+            end = len(encoded)
+            if end > start + SPAN_BYTES:
+                end = encoded.rfind(_FIELD, start + 1, start + SPAN_BYTES + 1)
+            if end < 0:
+                end = self._end_of_field(start)
+                count, is_intact = count + 1, encoded.count(_VALUE, start, end) == 1
+            else:
+                pairs, is_intact = _count_fields(encoded[start:end])
+                count += pairs
+            if not is_intact or encoded[start] != _FIELD[0] or count > len(self):
+                raise DamagedCollection
+            yield start, end
+            start = end
+        if count != len(self):
             raise DamagedCollection
-        if _ESCAPE[0] in body:
-            parts = [*map(_unescape, parts)]
-        fields = dict(zip(parts[1::2], parts[2::2], strict=True))
-        if len(fields) != len(self):
-            raise DamagedCollection
-        return fields
+
+    def strings(self, span: Span) -> list[bytes]:
+        """Returns the fields of a span, each followed by its value."""
+        start, end = span
+        body = self.encoded[start + 1 : end]
+        strings = body.replace(_VALUE, _FIELD).split(_FIELD)
+        return [*map(_unescape, strings)] if _ESCAPE[0] in body else strings
+
+    def long_strings(self, span: Span) -> list["LongString"]:
+        """Returns the field and the value of a span that is longer than `SPAN_BYTES`, without copying them."""
+        start, end = span
+        middle = self.encoded.index(_VALUE, start)
+        return [LongString(self.encoded, start + 1, middle), LongString(self.encoded, middle + 1, end)]
+
+    def batches(self) -> Iterator[dict[bytes, bytes]]:
+        """Yields the fields of each span with their values. Raises DamagedCollection."""
+        for strings in map(self.strings, self.spans()):
+            batch = dict(zip(strings[::2], strings[1::2], strict=True))
+            if 2 * len(batch) != len(strings):
+                raise DamagedCollection
+            yield batch
+
+    def names(self) -> Iterator[bytes]:
+        """Yields each field, without its value. Raises DamagedCollection."""
+        return chain.from_iterable(self.strings(span)[::2] for span in self.spans())
+
+    def items(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yields each field with its value. Raises DamagedCollection."""
+        return chain.from_iterable(map(dict.items, self.batches()))
+
+    def check(self) -> None:
+        """Raises DamagedCollection unless the fields match the header, and none occurs twice."""
+        for group in self._groups():
+            distinct = {*group}
+            if sum(map(distinct.__contains__, self.names())) != len(distinct):
+                raise DamagedCollection
+
+    # Choosing fields. A mask has one item for each field: 1 if the field is chosen, or else 0.
+
+    def select(self, mask: Iterable[object]) -> "Fields":
+        """Returns the collection of the fields for which `mask` has a true item."""
+        flags = iter(mask)
+
+        def select_in(span: Span) -> Fields:
+            chosen = [*compress(self.encoded[span[0] + 1 : span[1]].split(_FIELD), flags)]
+            return self._join(len(chosen), _FIELD.join([b"", *chosen]))
+
+        return self.concatenate(map(select_in, self.spans()))
+
+    def _found_in(self, other: "Fields") -> bytearray:
+        """Returns the mask of the fields that `other` has, too."""
+        if len(self) <= MAX_SEARCHES:
+            return bytearray(other._locate(field) is not None for field in self.names())
+        mask = bytearray()
+        for group in self._groups():
+            missing = {*group}
+            missing.difference_update(other.names())
+            mask += bytes(map(missing.__contains__, group)).translate(_INVERT)
+        return mask
+
+    def intersection(self, other: "Fields") -> "Fields":
+        """Returns the fields that `other` has, too. Call it on the smaller collection."""
+        return self.select(self._found_in(other)) if self else self
+
+    def difference(self, other: "Fields") -> "Fields":
+        """Returns the fields that `other` lacks."""
+        if len(other) <= MAX_SEARCHES:
+            return self.without([*other.names()])
+        return self.select(self._found_in(other).translate(_INVERT))
+
+    def _groups(self) -> Iterator[list[bytes]]:
+        names = self.names()
+        return iter(lambda: [*islice(names, MAX_COMPARED_FIELDS)], [])
+
+    def sample(self, count: int) -> "Fields":
+        """Returns up to `count` different random fields. Each is equally likely, whatever its length."""
+        if count >= len(self):
+            return self
+        # A random offset is the start of a field once in so many tries, so a few fields are found without a walk.
+        # A try takes about as long as a walk over four fields.
+        tries = count * len(self.encoded) // len(self)
+        if 4 * tries < len(self) and count <= MAX_COMPARED_FIELDS:
+            offsets = map(random.randrange, repeat(_HEADER.size, 100 * tries), repeat(len(self.encoded)))
+            starts: dict[int, None] = {}
+            for offset in offsets:
+                if self.encoded[offset] == _FIELD[0]:
+                    starts[offset] = None
+                    if len(starts) == count:
+                        break
+            if len(starts) == count:
+                return self.concatenate(self._join(1, self.encoded[at : self._end_of_field(at)]) for at in starts)
+        return self.select(_random_mask(len(self), count))
+
+    def _end_of_field(self, start: int) -> int:
+        end = self.encoded.find(_FIELD, start + 1)
+        return len(self.encoded) if end < 0 else end
+
+    # Named fields
 
     def get(self, field: bytes) -> bytes | None:
         """Returns a field's value, which is empty for a member of a set; None if the field is missing."""
@@ -85,25 +222,40 @@ class Fields:
         return _unescape(self.encoded[value_start:end])
 
     def get_many(self, fields: Sequence[bytes]) -> list[bytes | None]:
-        """Returns the value of each field, with None for each missing field."""
-        return [*map(self.decode().get if len(fields) > MAX_SEARCHES else self.get, fields)]
+        """Returns the value of each field, with None for each missing field. A repeated field is copied once."""
+        found: dict[bytes, bytes | None] = dict.fromkeys(fields)
+        if len(found) <= MAX_SEARCHES:
+            found = {field: self.get(field) for field in found}
+        else:
+            for batch in self.batches():
+                found.update((field, batch[field]) for field in found.keys() & batch.keys())
+        return [*map(found.get, fields)]
 
     def updated(self, fields: Mapping[bytes, bytes]) -> "Fields":
         """Returns the collection with these fields added or replaced. A replaced field keeps its position."""
-        if len(fields) > MAX_SEARCHES or not self:
-            return self.of({**self.decode(), **fields})
+        if not self:
+            return self.of(fields)
+        if len(fields) > MAX_SEARCHES:
+            return self.concatenate(self._updated_batches({**fields}))
         result = self
         for field, value in fields.items():
             result = result._splice(field, _FIELD + _escape(field) + _VALUE + _escape(value))
         return result
 
+    def _updated_batches(self, new: dict[bytes, bytes]) -> Iterator["Fields"]:
+        for span in self.spans():
+            strings = self.strings(span)
+            if replaced := new.keys() & strings[::2]:
+                batch = dict(zip(strings[::2], strings[1::2], strict=True))
+                yield self.of(batch | {field: new.pop(field) for field in replaced})
+            else:
+                yield self._join(len(strings) // 2, self.encoded[slice(*span)])
+        yield self.of(new)
+
     def without(self, fields: Collection[bytes]) -> "Fields":
         """Returns the collection without these fields. Missing fields are ignored."""
         if len(fields) > MAX_SEARCHES:
-            kept = self.decode()
-            for field in fields:
-                kept.pop(field, None)
-            return self.of(kept)
+            return self.select(bytes(map({*fields}.__contains__, self.names())).translate(_INVERT))
         result = self
         for field in fields:
             result = result._splice(field, b"")
@@ -126,13 +278,51 @@ class Fields:
         start = self.encoded.find(marked, _HEADER.size)
         if start < 0:
             return None
-        end = self.encoded.find(_FIELD, start + len(marked))
-        return start, start + len(marked), len(self.encoded) if end < 0 else end
+        return start, start + len(marked), self._end_of_field(start)
+
+
+class LongString:
+    """A field or a value within an encoded collection, which is decoded in pieces. Its `len` is the decoded length."""
+
+    def __init__(self, encoded: bytes, start: int, end: int) -> None:
+        self._encoded, self._start, self._end = encoded, start, end
+
+    def __len__(self) -> int:
+        return sum(map(len, self.pieces()))
+
+    def pieces(self) -> Iterator[bytes]:
+        """Yields the decoded string in pieces of up to `SPAN_BYTES`."""
+        start = self._start
+        while start < self._end:
+            end = min(start + SPAN_BYTES, self._end)
+            if end < self._end and self._encoded[end - 1] == _ESCAPE[0]:
+                end -= 1  # keeps an escape sequence in one piece
+            yield _unescape(self._encoded[start:end])
+            start = end
 
 
 def encoded_bytes(strings: Sequence[bytes]) -> int:
     """Returns the most bytes that a collection grows by when it gets these fields and values, or members."""
     return _HEADER.size + 2 * len(strings) + len(_escape(b"".join(strings)))
+
+
+def _count_fields(body: bytes) -> tuple[int, bool]:
+    """Returns the number of fields in a part of a collection, and whether each of them has exactly one value."""
+    separators = body.translate(None, _NO_SEPARATOR)
+    count = len(separators) // 2
+    return count, separators == (_FIELD + _VALUE) * count
+
+
+def _random_mask(length: int, count: int) -> bytearray:
+    """Returns a mask in which `count` random fields are chosen. `random.sample` would make an object for each."""
+    if count > length // 2:
+        return _random_mask(length, length - count).translate(_INVERT)
+    mask = bytearray(length)
+    while count:
+        index = random.randrange(length)
+        count -= not mask[index]
+        mask[index] = 1
+    return mask
 
 
 def _needs_escape(data: bytes) -> bool:

@@ -11,7 +11,9 @@ Invariants:
 """
 
 import base64
-from collections.abc import Callable, Mapping
+import io
+import json
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -32,26 +34,55 @@ class ValueType:
     """The name that Redis' TYPE returns."""
     content_type: bytes = b""
     """The content type that marks a value of this type; empty for a string, which may have any other."""
-    fields_to_json: Callable[[Mapping[bytes, bytes]], object] | None = None
+    fields_to_json: Callable[[Fields], bytes] | None = None
 
-    def to_json(self, value: bytes | None) -> object:
-        """Returns a collection of this type as HTTP clients see it; None for a string or a damaged collection."""
+    def to_json(self, value: bytes | None) -> bytes | None:
+        """Returns the JSON that HTTP clients see of a collection; None for a string or a damaged collection."""
         with suppress(DamagedCollection):
             if self.fields_to_json:
-                return self.fields_to_json(Fields(value).decode())
+                return self.fields_to_json(Fields(value))
         return None
 
+    def is_intact(self, value: bytes) -> bool:
+        """Whether a value of this type is a string, or a collection without damage."""
+        with suppress(DamagedCollection):
+            if self is not STRING:
+                Fields(value).check()
+            return True
+        return False
 
-def _hash_to_json(fields: Mapping[bytes, bytes]) -> object:
+
+def _hash_to_json(fields: Fields) -> bytes:
     """Returns an object, or an array of [field, value] pairs if a field's name is not UTF-8."""
-    try:
-        return {field.decode(): _text_or_base64(value) for field, value in fields.items()}
-    except UnicodeDecodeError:
-        return [[*map(_text_or_base64, pair)] for pair in fields.items()]
+    with suppress(UnicodeDecodeError):
+        return _join_json(b"{", map(_as_object, fields.batches()), b"}")
+    pairs = ([[*map(_text_or_base64, pair)] for pair in batch.items()] for batch in fields.batches())
+    return _join_json(b"[", pairs, b"]")
 
 
-def _set_to_json(members: Mapping[bytes, bytes]) -> object:
-    return [*map(_text_or_base64, members)]
+def _as_object(fields: Mapping[bytes, bytes]) -> object:
+    return dict(zip(map(bytes.decode, fields), _texts_or_base64(fields.values()), strict=True))
+
+
+def _set_to_json(members: Fields) -> bytes:
+    return _join_json(b"[", map(_texts_or_base64, members.batches()), b"]")
+
+
+def _join_json(opening: bytes, batches: Iterable[object], closing: bytes) -> bytes:
+    """Returns one line of JSON with the items of all batches. Holds one batch at a time, and the result only once."""
+    buffer, separator = io.BytesIO(), b""
+    buffer.write(opening)
+    for batch in batches:
+        buffer.writelines((separator, memoryview(json.dumps(batch, ensure_ascii=False).encode())[1:-1]))
+        separator = b", "
+    buffer.write(closing)
+    return buffer.getvalue()
+
+
+def _texts_or_base64(strings: Collection[bytes]) -> list[object]:
+    with suppress(UnicodeDecodeError):
+        return [*map(bytes.decode, strings)]  # needs no Python call for each string
+    return [*map(_text_or_base64, strings)]
 
 
 def _text_or_base64(data: bytes) -> str | dict[str, str]:

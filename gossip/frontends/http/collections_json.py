@@ -4,7 +4,6 @@
 - Off the event loop: decoding takes time and memory for each field, so a worker thread converts large collections.
 """
 
-import json
 from collections.abc import Iterable
 
 from gossip.net.http.response import HttpError
@@ -22,8 +21,7 @@ def refuse_marker(content_type: bytes) -> None:
 
 def collection_json(entry: Entry) -> bytes | None:
     """Returns a hash as a JSON object and a set as a JSON array, in one line; None for any other value."""
-    content = entry.value_type.to_json(entry.value)
-    return None if content is None else json.dumps(content, ensure_ascii=False).encode()
+    return entry.value_type.to_json(entry.value)
 
 
 def shown_value(entry: Entry) -> bytes:

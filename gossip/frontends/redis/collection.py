@@ -8,15 +8,12 @@ Invariants:
 """
 
 import random
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 
 from gossip.frontends.redis.arguments import parse_cursor, parse_scan_options
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.expiry import stored_expiry
 from gossip.frontends.redis.replies import OverLimit, WrongType
-from gossip.keyspace.attributes import (
-    volatile_attributes,
-)
 from gossip.keyspace.keyspace import MAX_SHORT_READS
 from gossip.store.collection import MAX_SEARCHES, Fields
 from gossip.store.entry import Entry
@@ -24,6 +21,9 @@ from gossip.store.value_types import STRING, ValueType
 
 MAX_SAMPLES = 100_000
 """The most elements that HRANDFIELD and SRANDMEMBER return for a negative count, which allows repetitions."""
+
+MAX_DECODED_FIELDS = 250_000
+"""The most fields that a command keeps decoded at once, as a union does."""
 
 
 def is_large(database: Database, names: Sequence[bytes], named_fields: int | None = None) -> bool:
@@ -84,30 +84,33 @@ def store(database: Database, name: bytes, value_type: ValueType, fields: Fields
     if len(fields.encoded) > keyspace.max_value_bytes and len(fields.encoded) > database.stored_bytes(key):
         raise OverLimit(
             f"the {value_type.name} would be too large (limit {keyspace.max_value_bytes} bytes); split it over "
-            "several keys, or raise MAX_VALUE_BYTES on all nodes"
+            "several keys, or raise MAX_VALUE_BYTES"
         )
-    keyspace.put(key, fields.encoded, volatile_attributes(expires_at, value_type))
+    keyspace.put(key, fields.encoded, keyspace.policy.make_attributes(expires_at, value_type))
 
 
-def scan(
-    database: Database, name: bytes, value_type: ValueType, cursor: bytes, args: Sequence[bytes]
-) -> dict[bytes, bytes]:
+def scan(database: Database, name: bytes, value_type: ValueType, cursor: bytes, args: Sequence[bytes]) -> Fields:
     """Returns all fields that match the options of HSCAN or SSCAN, as Redis does for a small collection.
 
     One batch is enough, because a collection is no larger than a string, and COUNT is only a hint.
     """
     parse_cursor(cursor)
-    fields = read(database, name, value_type).decode()
+    fields = read(database, name, value_type)
     if not fields:
-        return {}
-    matches = parse_scan_options(args).matches
-    return {field: value for field, value in fields.items() if matches(field)}
+        return fields
+    matching = fields.select(map(parse_scan_options(args).matches, fields.names()))
+    return fields if len(matching) == len(fields) else matching  # the readers of the stored value share it
 
 
-def sample(fields: Collection[bytes], count: int) -> list[bytes]:
-    """Returns up to `count` different random fields; for a negative count, exactly that many with repetitions."""
-    if count < -MAX_SAMPLES:
+def choices(fields: Fields, count: int) -> list[tuple[bytes, bytes]]:
+    """Returns exactly `count` random (field, value) pairs, with repetitions; none for an empty collection."""
+    if count > MAX_SAMPLES:
         raise OverLimit(f"value is out of range; ask for up to {MAX_SAMPLES} random elements at once")
-    if count >= 0 or not fields:
-        return random.sample([*fields], min(abs(count), len(fields)))
-    return random.choices([*fields], k=-count)
+    if not fields:
+        return []
+    # The random indexes only say which results are the same field. So no field has to be found by its index.
+    indexes = random.choices(range(len(fields)), k=count)
+    distinct = {*indexes}
+    pairs = [*fields.sample(len(distinct)).items()]
+    random.shuffle(pairs)
+    return [*map(dict(zip(distinct, pairs, strict=True)).__getitem__, indexes)]

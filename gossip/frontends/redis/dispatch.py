@@ -2,16 +2,20 @@
 
 from functools import partial
 
+from gossip import near_limit
 from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.memory import Account
+from gossip.frontends.connection.output import Chunk
 from gossip.frontends.connection.port import Port
-from gossip.frontends.redis.replies import CommandError, OverLimit, Reply, encode, error_for, size_of
+from gossip.frontends.redis.bulk_strings import StoredStrings
+from gossip.frontends.redis.replies import CommandError, OverLimit, Reply, encode_for_sending, error_for, size_of
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.spec import Args, CommandSpec
 from gossip.keyspace.effect import OVERWRITE, READ, Effect
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
+from gossip.near_limit import Limit
 from gossip.net.connection import COALESCE_BYTES
 from gossip.store.errors import WriteRefused
 
@@ -70,21 +74,19 @@ class CommandRunner:
             self._port.report_refusal(label, str(refusal))
         return refusal
 
-    def encode(self, reply: Reply, label: str, earlier_bytes: int = 0) -> list[bytes]:
+    def encode(self, reply: Reply, label: str, earlier_bytes: int = 0) -> list[Chunk]:
         """Encodes a reply, or an error in its place if the reply exceeds the clients' memory limits.
 
         `label` is the command's name, for logs and metrics. `earlier_bytes` is the total size of the earlier replies in
         the same transaction.
         """
-        if isinstance(reply, list) or (earlier_bytes > COALESCE_BYTES and type(reply) is bytes):
-            size = size_of(reply)
-            if earlier_bytes + size > COALESCE_BYTES and (
-                earlier_bytes + size > self._port.memory.max_reply_bytes or not self._account.charge(size)
-            ):
+        is_later_value = earlier_bytes > COALESCE_BYTES and type(reply) is bytes
+        is_checked = is_later_value or isinstance(reply, (list, StoredStrings))
+        if is_checked and earlier_bytes + (size := size_of(reply)) > COALESCE_BYTES:
+            near_limit.note(Limit.REPLY_BYTES, earlier_bytes + size, self._port.memory.max_reply_bytes)
+            if earlier_bytes + size > self._port.memory.max_reply_bytes or not self._account.charge(size):
                 reply = self.report(self.reply_too_large(), label)
-        chunks: list[bytes] = []
-        encode(reply, self._session.is_resp3, chunks)
-        return chunks
+        return encode_for_sending(reply, self._session.is_resp3)
 
     def reply_too_large(self) -> CommandError:
         """Returns the error that replaces a reply which exceeds the clients' memory limits."""

@@ -1,7 +1,6 @@
 """The Redis commands for hashes. Fields keep their order of insertion, and a missing key counts as an empty hash."""
 
 from collections.abc import Mapping
-from itertools import chain
 
 from gossip.frontends.redis import collection
 from gossip.frontends.redis.arguments import (
@@ -11,9 +10,10 @@ from gossip.frontends.redis.arguments import (
     parse_integer,
     parse_pairs,
 )
-from gossip.frontends.redis.collection import Edit, read, sample
+from gossip.frontends.redis.bulk_strings import NAMES, NAMES_AND_VALUES, VALUES, StoredStrings
+from gossip.frontends.redis.collection import Edit, choices, read
 from gossip.frontends.redis.database import Database
-from gossip.frontends.redis.replies import OK, CommandError, MapReply, PairsReply, Reply
+from gossip.frontends.redis.replies import OK, CommandError, HashPairsReply, HashReply, PairsReply, Reply
 from gossip.store.value_types import HASH
 
 # Reading
@@ -46,22 +46,22 @@ def hlen(database: Database, name: bytes) -> int:
 
 def hgetall(database: Database, name: bytes) -> Reply:
     """HGETALL: returns all fields with their values."""
-    return MapReply(chain.from_iterable(read(database, name, HASH).decode().items()))
+    return HashReply(read(database, name, HASH))
 
 
 def hkeys(database: Database, name: bytes) -> Reply:
     """HKEYS: returns the names of all fields."""
-    return [*read(database, name, HASH).decode()]
+    return StoredStrings(read(database, name, HASH), NAMES)
 
 
 def hvals(database: Database, name: bytes) -> Reply:
     """HVALS: returns the values of all fields."""
-    return [*read(database, name, HASH).decode().values()]
+    return StoredStrings(read(database, name, HASH), VALUES)
 
 
 def hscan(database: Database, name: bytes, cursor: bytes, *options: bytes) -> Reply:
     """HSCAN: returns the cursor 0, which ends the scan, and all matching fields with their values."""
-    return [b"0", [*chain.from_iterable(collection.scan(database, name, HASH, cursor, options).items())]]
+    return [b"0", StoredStrings(collection.scan(database, name, HASH, cursor, options), NAMES_AND_VALUES)]
 
 
 def hrandfield(database: Database, name: bytes, count: bytes | None = None, *options: bytes) -> Reply:
@@ -69,11 +69,14 @@ def hrandfield(database: Database, name: bytes, count: bytes | None = None, *opt
     wanted = 1 if count is None else parse_integer(count)
     if [*map(bytes.upper, options)] not in ([], [b"WITHVALUES"]):
         raise CommandError(SYNTAX_ERROR)
-    fields = read(database, name, HASH).decode()
-    chosen = sample(fields, wanted)
+    fields = read(database, name, HASH)
+    if wanted < 0:
+        pairs = choices(fields, -wanted)
+        return PairsReply(part for pair in pairs for part in pair) if options else [field for field, _ in pairs]
+    chosen = fields.sample(wanted)
     if count is None:
-        return chosen[0] if chosen else None
-    return PairsReply(part for field in chosen for part in (field, fields[field])) if options else chosen
+        return next(chosen.names(), None)
+    return HashPairsReply(chosen) if options else StoredStrings(chosen, NAMES)
 
 
 # Writing

@@ -14,8 +14,9 @@ from copy import copy
 from functools import partial
 
 from gossip.frontends.connection.jobs import Jobs
-from gossip.frontends.connection.output import coalesce
+from gossip.frontends.connection.output import Chunk, coalesce
 from gossip.frontends.connection.port import Port
+from gossip.frontends.redis.bulk_strings import StoredStrings
 from gossip.frontends.redis.command_table import RUNS_SCRIPT, SCRIPT, SELECT
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.dispatch import CommandRunner
@@ -176,6 +177,7 @@ class TransactionRunner:
     def _run_on_draft(self, transaction: Transaction, draft: Keyspace) -> Iterator[_Step]:
         """Runs the commands that use keys on the draft. Yields one step for each command, to run after the commit."""
         database, budget, reply_bytes = self._session.database.on(draft), Budget(), 0
+        kept_values: set[int] = set()
         for command, args in transaction.commands:
             if command is SELECT:
                 with suppress(CommandError):  # an invalid SELECT keeps the database
@@ -192,8 +194,13 @@ class TransactionRunner:
                 reply = command.run(database if command.is_on_database else self._session, *args)
             except WriteRefused as error:
                 reply = error_for(error)
-            if reply_bytes + (size := size_of(reply)) > self._port.memory.max_reply_bytes:
+            size = size_of(reply)
+            if isinstance(reply, StoredStrings) and id(reply.source) not in kept_values:
+                size = max(size, len(reply.source))  # a short reply, as to HKEYS, keeps a version of the whole hash
+            if reply_bytes + size > self._port.memory.max_reply_bytes:
                 reply, size = self._runner.reply_too_large(), 0
+            elif isinstance(reply, StoredStrings):
+                kept_values.add(id(reply.source))
             reply_bytes += size
             yield partial(_reply_or_raise, reply)
 
@@ -209,7 +216,8 @@ class TransactionRunner:
 
     def _finish(self, transaction: Transaction, steps: Iterable[_Step]) -> Reply:
         """Takes one step for each of the transaction's commands, and returns the array of their replies."""
-        chunks, size = [b"*%d\r\n" % len(transaction.commands)], 0
+        chunks: list[Chunk] = [b"*%d\r\n" % len(transaction.commands)]
+        size = 0
         for number, ((command, _), step) in enumerate(zip(transaction.commands, steps, strict=True), 1):
             try:
                 reply = step()

@@ -1,19 +1,19 @@
 """Reply types, and their encoding in RESP2 and RESP3, the two versions of the Redis protocol.
 
-Command handlers return a `Reply`, a plain Python object, and `encode` turns it into chunks of bytes.
+Command handlers return a `Reply`, a plain Python object, and `encode_for_sending` turns it into chunks.
 """
 
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias, cast
 
 from gossip.atomic.errors import AtomicFailed, KeysBusy, TooManyKeys
-from gossip.bounded import BoundedDict
-from gossip.frontends.connection.output import SHARED_BYTES, coalesce
+from gossip.frontends.connection.output import SHARED_BYTES, Chunk, coalesce
+from gossip.frontends.redis.bulk_strings import NAMES, NAMES_AND_VALUES, StoredStrings, encode_values
+from gossip.frontends.redis.bulk_strings import bulk_header as bulk_header
 from gossip.keyspace.executor import NotBootstrapped
 from gossip.keyspace.keys import InvalidKey, KeyProblem
-from gossip.net.connection import COALESCE_BYTES
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
-from gossip.store.collection import DamagedCollection
+from gossip.store.collection import DamagedCollection, Fields
 from gossip.store.errors import StoreDraining, WriteRefused
 from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
 
@@ -92,7 +92,10 @@ def error_for(error: WriteRefused) -> CommandError:
     if isinstance(error, PublishBufferFull):
         return OverLimit("too many messages were published at once; try again in a second")
     return CommandError(
-        "OOM the map is full; delete keys, or raise MAX_STORE_BYTES on all nodes", 507, is_reported=True
+        "OOM the map is full; set TTLs or EVICTION_POLICY=allkeys-lru, delete keys, or raise MAX_STORE_BYTES on all "
+        "nodes",
+        507,
+        is_reported=True,
     )
 
 
@@ -105,7 +108,13 @@ def _error_for_failure(failure: AtomicFailed) -> CommandError:
     return AtomicFailure(f"{code} {failure}")
 
 
-Reply: TypeAlias = bytes | int | CommandError | Sequence["Reply"] | Mapping[bytes, "Reply"] | None
+class EncodedReply(tuple[Chunk, ...]):
+    """A reply that is in RESP already, as chunks that are sent unchanged."""
+
+
+Reply: TypeAlias = (
+    bytes | int | CommandError | StoredStrings | EncodedReply | Sequence["Reply"] | Mapping[bytes, "Reply"] | None
+)
 """A reply before encoding: a bulk string, integer, error, array, map (a flat array in RESP2) or null."""
 
 
@@ -113,16 +122,32 @@ class SimpleString(bytes):
     """A RESP simple string, such as `+OK`. Plain `bytes` are encoded as a bulk string instead."""
 
 
-class MapReply(list[bytes]):
-    """Alternating names and values. Encoded as a map in RESP3, and as an array in RESP2."""
+class HashReply(StoredStrings):
+    """The fields of a hash with their values. Encoded as a map in RESP3, and as an array in RESP2."""
+
+    __slots__ = ()
+
+    def __init__(self, fields: Fields) -> None:
+        super().__init__(fields, NAMES_AND_VALUES)
+
+
+class HashPairsReply(HashReply):
+    """The fields of a hash with their values. Encoded as an array of pairs in RESP3, and as a flat array in RESP2."""
+
+    __slots__ = ()
+
+
+class SetReply(StoredStrings):
+    """The members of a set. Encoded as a set in RESP3, and as an array in RESP2."""
+
+    __slots__ = ()
+
+    def __init__(self, members: Fields) -> None:
+        super().__init__(members, NAMES)
 
 
 class PairsReply(list[bytes]):
     """Alternating names and values. Encoded as an array of pairs in RESP3, and as a flat array in RESP2."""
-
-
-class SetReply(list[bytes]):
-    """The members of a set. Encoded as a set in RESP3, and as an array in RESP2."""
 
 
 class Push(tuple[Reply, ...]):
@@ -133,10 +158,6 @@ class MultiReply(tuple[Reply, ...]):
     """Consecutive replies to one command, without an array header. SUBSCRIBE sends one for each channel."""
 
 
-class EncodedReply(tuple[bytes, ...]):
-    """A reply that is in RESP already, as chunks of bytes that are sent unchanged."""
-
-
 OK = SimpleString(b"OK")
 
 _NO_LINE_BREAKS = {ord("\r"): " ", ord("\n"): " "}
@@ -145,21 +166,24 @@ _VALUES_PER_BATCH = 100
 """Number of array elements that are encoded and joined at a time. A chunk for each small element would take several
 times the memory."""
 
-
-class _BulkHeaders(BoundedDict[int, bytes]):
-    """Cache of RESP bulk string headers, `$<length>`, by length. A hit is a dict lookup without a Python call."""
-
-    def __missing__(self, length: int) -> bytes:
-        line = self[length] = b"$%d" % length
-        return line
-
-
-bulk_header = _BulkHeaders(4096).__getitem__
-"""Returns the RESP header of a bulk string of the given length, such as `$5`, without CRLF."""
+_ELEMENT_BYTES = 48
+"""Bytes that an element of a list takes besides its string: the object, and the reference to it."""
 
 
 def encode(reply: Reply, is_resp3: bool, chunks: list[bytes]) -> None:
-    """Appends a reply's RESP encoding to `chunks`. A large value becomes a chunk of its own, without a copy."""
+    """Appends a reply's whole RESP encoding to `chunks`. Check its `size_of` first."""
+    for chunk in encode_for_sending(reply, is_resp3):
+        chunks += (chunk,) if isinstance(chunk, bytes) else chunk.slices
+
+
+def encode_for_sending(reply: Reply, is_resp3: bool) -> list[Chunk]:
+    """Returns a reply in RESP. A large value, hash or set becomes a chunk of its own, without a copy."""
+    chunks: list[Chunk] = []
+    _encode(reply, is_resp3, chunks)
+    return chunks
+
+
+def _encode(reply: Reply, is_resp3: bool, chunks: list[Chunk]) -> None:
     if isinstance(reply, SimpleString):
         chunks.append(b"+%b\r\n" % reply)
     elif isinstance(reply, bytes):
@@ -174,51 +198,41 @@ def encode(reply: Reply, is_resp3: bool, chunks: list[bytes]) -> None:
     elif isinstance(reply, CommandError):
         line = str(reply).translate(_NO_LINE_BREAKS)  # an error may quote a client's input, with line breaks
         chunks.append(b"-%b\r\n" % line.encode())
+    elif isinstance(reply, StoredStrings):
+        header = _resp3_header(reply) if is_resp3 else b"*%d\r\n" % reply.count
+        chunks += (header, reply.chunk(in_pairs=is_resp3 and isinstance(reply, HashPairsReply)))
     elif isinstance(reply, Mapping):
         chunks.append(b"%%%d\r\n" % len(reply) if is_resp3 else b"*%d\r\n" % (2 * len(reply)))
         for key, value in reply.items():
-            encode(key, is_resp3, chunks)
-            encode(value, is_resp3, chunks)
+            _encode(key, is_resp3, chunks)
+            _encode(value, is_resp3, chunks)
     elif isinstance(reply, EncodedReply):
         chunks += reply
     elif isinstance(reply, MultiReply):
         _encode_all(reply, is_resp3, chunks)
     elif is_resp3 and isinstance(reply, PairsReply):
-        encode([*zip(reply[::2], reply[1::2], strict=True)], is_resp3, chunks)
+        _encode([*zip(reply[::2], reply[1::2], strict=True)], is_resp3, chunks)
     else:
-        chunks.append(_resp3_header(reply) if is_resp3 else b"*%d\r\n" % len(reply))
+        chunks.append(b"%b%d\r\n" % (b">" if is_resp3 and isinstance(reply, Push) else b"*", len(reply)))
         _encode_all(reply, is_resp3, chunks)
 
 
-def _resp3_header(elements: Sequence[Reply]) -> bytes:
-    if isinstance(elements, MapReply):
-        return b"%%%d\r\n" % (len(elements) // 2)
-    kind = b"~" if isinstance(elements, SetReply) else b">" if isinstance(elements, Push) else b"*"
-    return b"%b%d\r\n" % (kind, len(elements))
+def _resp3_header(reply: StoredStrings) -> bytes:
+    if isinstance(reply, HashReply):
+        return b"%b%d\r\n" % (b"*" if isinstance(reply, HashPairsReply) else b"%", reply.count // 2)
+    return b"%b%d\r\n" % (b"~" if isinstance(reply, SetReply) else b"*", reply.count)
 
 
-def _encode_all(replies: Sequence[Reply], is_resp3: bool, chunks: list[bytes]) -> None:
+def _encode_all(replies: Sequence[Reply], is_resp3: bool, chunks: list[Chunk]) -> None:
     for start in range(0, len(replies), _VALUES_PER_BATCH):
         batch = replies[start : start + _VALUES_PER_BATCH]
         if {*map(type, batch)} == {bytes}:
-            chunks += _encode_values(cast("Sequence[bytes]", batch))
+            chunks += encode_values(cast("Sequence[bytes]", batch))
         else:
-            encoded: list[bytes] = []
+            encoded: list[Chunk] = []
             for reply in batch:
-                encode(reply, is_resp3, encoded)
+                _encode(reply, is_resp3, encoded)
             chunks += coalesce(encoded)
-
-
-def _encode_values(values: Sequence[bytes]) -> Sequence[bytes]:
-    """Encodes consecutive bulk strings, such as the values of MGET, without a Python call for each.
-
-    Each value takes four chunks: header, CRLF, value, CRLF. Slice assignments fill in all headers and all values.
-    """
-    sizes = [*map(len, values)]
-    chunks = [b"\r\n"] * (4 * len(values))
-    chunks[::4] = map(bulk_header, sizes)
-    chunks[2::4] = values
-    return coalesce(chunks) if sum(sizes) > COALESCE_BYTES else (b"".join(chunks),)
 
 
 def encode_messages(messages: Sequence[tuple[bytes, bytes]], pattern: bytes | None, is_resp3: bool) -> list[bytes]:
@@ -235,7 +249,10 @@ def encode_messages(messages: Sequence[tuple[bytes, bytes]], pattern: bytes | No
 
 
 def size_of(reply: Reply) -> int:
-    """Returns the total length of the strings in a reply and its nested lists, an estimate of its encoded size."""
+    """Returns about how many bytes a reply takes, encoded or as a list, whichever is more."""
     if isinstance(reply, list):
-        return sum(len(part) if type(part) is bytes else size_of(part) for part in reply)
+        strings = sum(len(part) if type(part) is bytes else size_of(part) for part in reply)
+        return strings + _ELEMENT_BYTES * len(reply)
+    if isinstance(reply, StoredStrings):
+        return reply.length
     return len(reply) if isinstance(reply, bytes) else 0

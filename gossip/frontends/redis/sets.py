@@ -1,18 +1,22 @@
 """The Redis commands for sets. A missing key counts as an empty set."""
 
-from collections.abc import Callable, Iterable, Sequence
-from itertools import filterfalse
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import reduce
 
+from gossip import near_limit
+from gossip.frontends.connection.memory import MAX_REPLY_BYTES
 from gossip.frontends.redis import collection
 from gossip.frontends.redis.arguments import SYNTAX_ERROR, parse_integer
-from gossip.frontends.redis.collection import Edit, fields_of, read, sample, store
+from gossip.frontends.redis.bulk_strings import NAMES, StoredStrings
+from gossip.frontends.redis.collection import MAX_DECODED_FIELDS, Edit, choices, fields_of, read, store
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.expiry import stored_expiry
 from gossip.frontends.redis.replies import CommandError, OverLimit, Reply, SetReply
+from gossip.near_limit import Limit
 from gossip.store.collection import Fields
 from gossip.store.value_types import SET
 
-MAX_UNION_MEMBERS = 250_000
+MAX_UNION_MEMBERS = MAX_DECODED_FIELDS
 """The most members of a union of sets. A larger union is refused, because it would take too much memory."""
 
 # Reading
@@ -20,7 +24,7 @@ MAX_UNION_MEMBERS = 250_000
 
 def smembers(database: Database, name: bytes) -> Reply:
     """SMEMBERS: returns all members."""
-    return SetReply(read(database, name, SET).decode())
+    return SetReply(read(database, name, SET))
 
 
 def sismember(database: Database, name: bytes, member: bytes) -> int:
@@ -40,7 +44,7 @@ def scard(database: Database, name: bytes) -> int:
 
 def sscan(database: Database, name: bytes, cursor: bytes, *options: bytes) -> Reply:
     """SSCAN: returns the cursor 0, which ends the scan, and all matching members."""
-    return [b"0", [*collection.scan(database, name, SET, cursor, options)]]
+    return [b"0", StoredStrings(collection.scan(database, name, SET, cursor, options), NAMES)]
 
 
 def srandmember(database: Database, name: bytes, *count: bytes) -> Reply:
@@ -48,8 +52,11 @@ def srandmember(database: Database, name: bytes, *count: bytes) -> Reply:
     if len(count) > 1:
         raise CommandError(SYNTAX_ERROR)
     wanted = parse_integer(count[0]) if count else 1
-    chosen = sample(read(database, name, SET).decode(), wanted)
-    return chosen if count else next(iter(chosen), None)
+    members = read(database, name, SET)
+    if wanted < 0:
+        return [member for member, _ in choices(members, -wanted)]
+    chosen = members.sample(wanted)
+    return StoredStrings(chosen, NAMES) if count else next(chosen.names(), None)
 
 
 # Writing
@@ -73,9 +80,9 @@ def spop(database: Database, name: bytes, *count: bytes) -> Reply:
         raise CommandError(SYNTAX_ERROR)
     wanted = parse_integer(count[0], "ERR value is out of range, must be positive", minimum=0) if count else 1
     edit = Edit(database, name, SET)
-    chosen = sample(edit.old.decode(), wanted)
-    edit.save(edit.old.without(chosen))
-    return SetReply(chosen) if count else next(iter(chosen), None)
+    chosen = edit.old.sample(wanted)
+    edit.save(edit.old.difference(chosen))
+    return SetReply(chosen) if count else next(chosen.names(), None)
 
 
 def smove(database: Database, source: bytes, destination: bytes, member: bytes) -> int:
@@ -98,40 +105,58 @@ def _as_fields(members: Iterable[bytes]) -> dict[bytes, bytes]:
 
 # Combining several sets
 
-Operation = Callable[[Sequence[Fields]], Iterable[bytes]]
-"""Combines one or more sets into the members of the result, each once. It decodes one set at a time, to save memory."""
+Operation = Callable[[Sequence[Fields]], Fields]
+"""Combines one or more sets into one."""
 
 
-def union(sets: Sequence[Fields]) -> Iterable[bytes]:
+def union(sets: Sequence[Fields]) -> Fields:
     """Returns the members of any of the sets. Raises OverLimit."""
-    members: dict[bytes, bytes] = {}
+    return Fields.concatenate(_drain(_distinct_members(sets)))
+
+
+def _distinct_members(sets: Sequence[Fields]) -> list[list[bytes]]:
+    """Returns the members of any of the sets, each once, in batches."""
+    seen: set[bytes] = set()
+    batches, size = [], 0
     for other in sets:
-        members |= other.decode()
-        if len(members) > MAX_UNION_MEMBERS:
-            raise OverLimit(f"the union would be too large (limit {MAX_UNION_MEMBERS} members); combine fewer sets")
-    return members
+        for batch in other.batches():
+            new = [member for member in batch if member not in seen]
+            seen.update(new)
+            batches += [new] if new else []
+            size += sum(map(len, new))
+            if len(seen) > MAX_UNION_MEMBERS or size > MAX_REPLY_BYTES:
+                near_limit.note(Limit.UNION_MEMBERS, len(seen), MAX_UNION_MEMBERS)
+                limit = f"{MAX_REPLY_BYTES} bytes" if size > MAX_REPLY_BYTES else f"{MAX_UNION_MEMBERS} members"
+                raise OverLimit(f"the union would be too large (limit {limit}); combine fewer sets")
+    near_limit.note(Limit.UNION_MEMBERS, len(seen), MAX_UNION_MEMBERS)
+    return batches
 
 
-def intersection(sets: Sequence[Fields]) -> Iterable[bytes]:
-    """Returns the members that all of the sets have."""
-    members = [*sets[0].decode()]
-    for other in sets[1:]:
-        members = [*filter(other.decode().__contains__, members)]
-    return members
+def _drain(batches: list[list[bytes]]) -> Iterator[Fields]:
+    """Encodes the batches in order, and frees each, so that no member is in memory twice."""
+    for batch in batches:
+        yield Fields.of(_as_fields(batch))
+        batch.clear()
 
 
-def difference(sets: Sequence[Fields]) -> Iterable[bytes]:
+def intersection(sets: Sequence[Fields]) -> Fields:
+    """Returns the members that all of the sets have. Those of a small set are looked up in the others."""
+    return reduce(Fields.intersection, sorted(sets, key=len))
+
+
+def difference(sets: Sequence[Fields]) -> Fields:
     """Returns the members of the first set that none of the others has."""
-    members = [*sets[0].decode()]
-    for other in sets[1:]:
-        members = [*filterfalse(other.decode().__contains__, members)]
-    return members
+    return reduce(Fields.difference, sets)
 
 
 def combine(database: Database, *names: bytes, operation: Operation) -> SetReply:
     """SUNION, SINTER or SDIFF, depending on `operation`: returns the members of the result."""
+    return SetReply(_combined(database, names, operation))
+
+
+def _combined(database: Database, names: Sequence[bytes], operation: Operation) -> Fields:
     entries = database.read_many([names[0], *dict.fromkeys(names[1:])])  # repeating a later key changes no result
-    return SetReply(operation([fields_of(entry, SET) for entry in entries]))
+    return operation([fields_of(entry, SET) for entry in entries])
 
 
 def combine_and_store(database: Database, destination: bytes, *names: bytes, operation: Operation) -> int:
@@ -139,7 +164,7 @@ def combine_and_store(database: Database, destination: bytes, *names: bytes, ope
 
     Returns the number of members of the result.
     """
-    result = Fields.of(_as_fields(combine(database, *names, operation=operation)))
+    result = _combined(database, names, operation)
     old = database.peek(destination)
     if not (old and old.value_type is SET and old.value == result.encoded and not stored_expiry(old)):
         store(database, destination, SET, result, expires_at=0)
@@ -156,5 +181,5 @@ def sintercard(database: Database, number: bytes, *args: bytes) -> int:
         if option.upper() != b"LIMIT" or (value := next(options, None)) is None:
             raise CommandError(SYNTAX_ERROR)
         limit = parse_integer(value, "ERR LIMIT can't be negative", minimum=0)
-    shared = len(combine(database, *args[:key_count], operation=intersection))
+    shared = len(_combined(database, args[:key_count], intersection))
     return min(shared, limit or shared)

@@ -20,7 +20,7 @@ ENCODED = b"\x01\0\0\0\x02\0\0\0\x0d" + b"\xf6b\xf71" + b"\xf6a\xf7\xf50\xf51\xf
 
 
 def to_json(entry):
-    return entry.value_type.to_json(entry.value)
+    return json.loads(entry.value_type.to_json(entry.value) or "null")
 
 
 def entry_of(value, value_type=HASH):
@@ -56,7 +56,7 @@ def test_fields_behave_like_a_dict(seed):
             assert len(fields.encoded) <= limit
         else:
             fields, model = fields.without(changed), {field: model[field] for field in model if field not in changed}
-        assert [*fields.decode().items()] == [*model.items()]
+        assert [*fields.items()] == [*model.items()]
         assert len(fields) == len(model)
 
 
@@ -80,7 +80,7 @@ def test_damaged_fields_raise_only_damaged_collection():
         to_json(entry_of(value))
         fields.get_many(names)
         with suppress(DamagedCollection):
-            fields.updated({b"0": b""}).without(names).decode()
+            fields.updated({b"0": b""}).without(names).check()
 
 
 @pytest.mark.parametrize(
