@@ -7,12 +7,18 @@ MAX_ARENAS = 2
 """Number of heaps that all threads share. By default, glibc gives threads up to eight heaps per core, and memory that
 is freed in one heap can't be used in another. Each worker thread would then keep the memory of its largest request."""
 
-_M_ARENA_MAX = -8
-"""The number of the parameter for `mallopt`, from glibc's `malloc.h`."""
+MMAP_BYTES = 2 * 2**20
+"""Size from which a block gets pages of its own, which are returned when it is freed. By default, glibc raises this
+threshold up to 32 MiB, and large values would then leave holes in the heaps that stay resident."""
+
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
+"""The numbers of the parameters for `mallopt`, from glibc's `malloc.h`."""
 
 
-def limit_arenas() -> None:
-    """Limits the process to `MAX_ARENAS` heaps, unless MALLOC_ARENA_MAX is set. Call this before starting threads."""
+def configure_allocator() -> None:
+    """Sets `MMAP_BYTES`, and `MAX_ARENAS` unless MALLOC_ARENA_MAX is set. Call this before starting threads."""
+    _call_libc("mallopt", _M_MMAP_THRESHOLD, MMAP_BYTES)
+    _call_libc("mallopt", _M_TRIM_THRESHOLD, 2 * MMAP_BYTES)  # the ratio that glibc keeps while it adapts them itself
     if "MALLOC_ARENA_MAX" not in os.environ:
         _call_libc("mallopt", _M_ARENA_MAX, MAX_ARENAS)
 

@@ -16,7 +16,7 @@ from typing import NoReturn
 
 from gossip import __version__, logs
 from gossip.address import ALL_INTERFACES, Address
-from gossip.allocator import limit_arenas
+from gossip.allocator import configure_allocator
 from gossip.frontends.limits import files_needed
 from gossip.net.limits import raise_open_files_limit
 from gossip.net.listen import PortUnavailable
@@ -55,7 +55,7 @@ log = logging.getLogger("gossipcar.node")
 
 def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = None) -> int:
     """Runs a node until SIGTERM or SIGINT, and returns the exit status."""
-    limit_arenas()
+    configure_allocator()
     signals = _receive_signals()
     errors = LineWriter(sys.stderr)
     # Flush the queued log lines when the process exits.

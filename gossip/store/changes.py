@@ -17,7 +17,10 @@ from gossip.store.pn_counter import client_key
 MAX_CHANGES = 10_000
 """Maximum number of changes in the change log."""
 MAX_CHANGE_BYTES = 8 * 1024 * 1024
-"""Maximum bytes of keys, values and attributes in the change log. The latest change is kept even if it is larger."""
+"""Maximum bytes of keys, values and attributes in the change log, besides its latest large change."""
+LARGE_CHANGE_BYTES = MAX_CHANGE_BYTES // 4
+"""The latest change with more bytes than this doesn't count towards `MAX_CHANGE_BYTES`. Otherwise, one large value
+would push the other changes out of the log, and all watchers would have to read the map again."""
 
 
 class Change(NamedTuple):
@@ -41,6 +44,8 @@ class Changes:
         self._lock = lock
         self._changes: deque[Change] = deque()
         self._bytes = 0
+        self._large_number = self._large_bytes = 0
+        """The sequence number and the size of the latest large change; the size is 0 unless it is in the log."""
         self._wake: Callable[[], None] = lambda: None
         self._wake_wanted = False
         self._unannounced = False
@@ -71,10 +76,15 @@ class Changes:
     def _add(self, key: bytes, entry: Entry) -> None:
         self.latest += 1
         self._changes.append(Change(self.latest, key, entry))
-        self._bytes += entry_size(key, entry)
-        while len(self._changes) > MAX_CHANGES or (self._bytes > MAX_CHANGE_BYTES and len(self._changes) > 1):
+        size = entry_size(key, entry)
+        self._bytes += size
+        if size > LARGE_CHANGE_BYTES:
+            self._large_number, self._large_bytes = self.latest, size
+        while len(self._changes) > MAX_CHANGES or self._bytes - self._large_bytes > MAX_CHANGE_BYTES:
             dropped = self._changes.popleft()
             self._bytes -= entry_size(dropped.key, dropped.entry)
+            if dropped.number == self._large_number:
+                self._large_bytes = 0
         self._unannounced = True
 
     def reset(self) -> None:
@@ -82,7 +92,7 @@ class Changes:
         with self._lock:
             self.latest += 1
             self._changes.clear()
-            self._bytes = 0
+            self._bytes = self._large_bytes = 0
             self._unannounced = True
         self.notify()
 

@@ -1,10 +1,12 @@
 """Encodes entries for HTTP clients: as JSON, or as a raw value with response headers such as the ETag."""
 
 import base64
+import codecs
+import io
 import json
+import math
 import re
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable, Iterator, Mapping
 
 from gossip.clock import MICROS
 from gossip.frontends.http.collections_json import collection_json
@@ -38,6 +40,9 @@ _MAX_QUOTED_COLLECTION = 2 * MAX_JSON_GROWTH
 _KEY_OVERHEAD, _ENTRY_OVERHEAD = 4, 160
 """Upper bounds in bytes for the JSON syntax around a key in a list, and for an entry's field names and metadata."""
 
+_PIECE_BYTES = 3 * 16 * 1024
+"""A longer value is converted to JSON in pieces of this many bytes. Base64 needs a multiple of 3."""
+
 _CONTENT_TYPE = re.compile(rb"[\x21-\x7e][\x20-\x7e]*")
 """Matches content types of printable ASCII, which are safe in a response header even if they came from a peer."""
 
@@ -50,19 +55,26 @@ def json_response(content: object) -> Response:
 def entries_response(entries: Mapping[bytes, Entry]) -> Response:
     """Returns a response with the entries as a JSON object by key. Raises HttpError 422 if the JSON is too large.
 
-    The entries are encoded one by one, because encoding them all at once would take twice the memory.
+    A single entry is never too large.
     """
-    chunks: list[bytes] = []
-    length = 0
-    for key, entry in entries.items():
-        item = json.dumps(entry_to_json(entry)).encode()
-        length += len(item)
-        if chunks and length > MAX_JSON_BYTES:
-            raise HttpError(
-                422, f"the response would take over {MAX_JSON_BYTES} bytes as JSON; read fewer keys at once"
-            )
-        chunks += (b", " if chunks else b"{", json.dumps(key.decode()).encode(), b": ", item)
-    return Response(200, (*chunks, b"}\n"), JSON)
+    body = io.BytesIO()
+    write_entries(body, entries, MAX_JSON_BYTES if len(entries) > 1 else math.inf)
+    body.write(b"\n")
+    return Response(200, (body.getvalue(),), JSON)
+
+
+def write_entries(out: io.BytesIO, entries: Mapping[bytes, Entry], max_bytes: float = math.inf) -> None:
+    """Appends the entries as a JSON object by key. Raises HttpError 422 once `out` has more than `max_bytes`.
+
+    The entries are encoded one by one, because encoding them all at once would take twice the memory, and hold the GIL.
+    """
+    out.write(b"{")
+    for number, (key, entry) in enumerate(entries.items()):
+        out.write(b"%b%b: " % (b", " if number else b"", json.dumps(key.decode()).encode()))
+        write_entry(out, entry, {})
+        if out.tell() > max_bytes:
+            raise HttpError(422, f"the response would take over {max_bytes} bytes as JSON; read fewer keys at once")
+    out.write(b"}")
 
 
 def max_json_bytes(keys: Iterable[bytes] = (), entries: Iterable[tuple[bytes, Entry]] = ()) -> int:
@@ -74,28 +86,60 @@ def max_json_bytes(keys: Iterable[bytes] = (), entries: Iterable[tuple[bytes, En
     )
 
 
-def entry_to_json(entry: Entry) -> dict[str, Any]:
-    """Returns the JSON object with an entry's value and metadata. The entry must not be a tombstone."""
+def write_entry(out: io.BytesIO, entry: Entry, before: Mapping[str, object]) -> None:
+    """Appends a JSON object with the fields `before`, and the value and metadata of an entry that is no tombstone."""
+    value, content_type = entry.value or b"", entry.content_type
+    after: dict[str, object] = {}
     if collection := collection_json(entry):
         # The JSON is quoted, because clients expect each `value` to be a string.
-        content, content_type = {"value": collection.decode(), "type": entry.value_type.name}, JSON.encode()
-    else:
-        content, content_type = _value_to_json(entry.value or b""), entry.content_type
+        value, content_type, after["type"] = collection, JSON.encode(), entry.value_type.name
     stamp, origin = write_of(entry)
-    return {
-        **content,
-        "stamp": stamp,
-        "origin": _format_origin(origin),
-        "expiry": entry.expires_at or None,
-        **({"contentType": content_type.decode("latin-1")} if content_type else {}),
-    }
+    after |= {"stamp": stamp, "origin": _format_origin(origin), "expiry": entry.expires_at or None}
+    if content_type:
+        after["contentType"] = content_type.decode("latin-1")
+    write_value(out, before, value, after)
 
 
-def _value_to_json(value: bytes) -> dict[str, str]:
+def write_value(
+    out: io.BytesIO,
+    before: Mapping[str, object],
+    value: bytes,
+    after: Mapping[str, object],
+    max_text_bytes: float = math.inf,
+) -> None:
+    """Appends a JSON object with the fields `before`, a value, and the fields `after`.
+
+    The value becomes the field `value` if it is UTF-8 and takes at most `max_text_bytes` with JSON's escapes, and
+    otherwise the field `base64`. A large value takes no memory besides its JSON.
+    """
+    text_bytes = _text_bytes(value)
+    is_text = text_bytes is not None and text_bytes <= max_text_bytes
+    name = "value" if is_text else "base64"
+    if len(value) <= _PIECE_BYTES:
+        content = value if is_text else base64.b64encode(value)
+        out.write(json.dumps({**before, name: content.decode(), **after}).encode())
+        return
+    out.write(json.dumps({**before, name: ""}).encode().removesuffix(b'"}'))
+    out.writelines(_escaped_pieces(value) if is_text else map(base64.b64encode, _pieces(value)))
+    out.write(b'", ' + json.dumps(after).encode().removeprefix(b"{") if after else b'"}')
+
+
+def _text_bytes(value: bytes) -> int | None:
+    """Returns the length of a value with JSON's escapes; None if it is not UTF-8."""
     try:
-        return {"value": value.decode()}
+        if len(value) <= _PIECE_BYTES:
+            return len(json.dumps(value.decode())) - len('""')
+        return sum(map(len, _escaped_pieces(value)))
     except UnicodeDecodeError:
-        return {"base64": base64.b64encode(value).decode()}
+        return None
+
+
+def _escaped_pieces(value: bytes) -> Iterator[bytes]:
+    return (json.dumps(text)[1:-1].encode() for text in codecs.iterdecode(_pieces(value), "utf-8"))
+
+
+def _pieces(value: bytes) -> Iterator[bytes]:
+    return (value[start : start + _PIECE_BYTES] for start in range(0, len(value), _PIECE_BYTES))
 
 
 def etag(entry: Entry) -> str:

@@ -7,12 +7,13 @@
 - Single thread: only the streaming thread uses `EventEncoder`, except for the method `parse_id`.
 """
 
+import io
 import json
 import re
 from typing import NamedTuple
 
 from gossip.bounded import BoundedDict
-from gossip.frontends.http.encoding import entry_to_json
+from gossip.frontends.http.encoding import write_entry
 from gossip.store.changes import MAX_CHANGE_BYTES, Change
 from gossip.store.entry import Entry, write_of
 from gossip.store.pn_counter import client_key
@@ -121,6 +122,9 @@ class EventEncoder:
         for change in changes:
             key = client_key(change.key)
             if last[key] == change.number and filter.includes(key):
+                # Checked before encoding, too, so that only one large event is in memory at a time.
+                if events and size + len(change.entry.value or b"") > PAGE_BYTES:
+                    break
                 event = self._encode_event(key, change)
                 size += len(event)
                 if events and size > PAGE_BYTES:
@@ -150,7 +154,11 @@ class EventEncoder:
                 data |= {"stamp": stamp, "origin": f"{origin:016x}"}
                 encoded = self.encode(number, "delete", data)
             else:
-                encoded = self.encode(number, "put", data | entry_to_json(entry))
+                event = io.BytesIO()
+                event.write(self._head(number, "put"))
+                write_entry(event, entry, data)
+                event.write(b"\n\n")
+                encoded = event.getvalue()
             self._encoded[number] = encoded
             self._encoded_bytes += len(encoded)
         return self._encoded[number]
@@ -160,7 +168,10 @@ class EventEncoder:
 
         A client that resumes with the event's ID continues after the change with the sequence number `number`.
         """
-        return b"id: %b\nevent: %b\ndata: %b\n\n" % (self._id(number), event.encode(), json.dumps(data).encode())
+        return b"%b%b\n\n" % (self._head(number, event), json.dumps(data).encode())
+
+    def _head(self, number: int, event: str) -> bytes:
+        return b"id: %b\nevent: %b\ndata: " % (self._id(number), event.encode())
 
     def _id(self, number: int) -> bytes:
         return b"%016x-%d" % (self._store.node_id, number)

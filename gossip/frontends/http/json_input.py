@@ -30,12 +30,17 @@ MAX_ITEMS = 1_000
 _QUOTES_PER_ITEM, _BRACKETS_PER_ITEM = 64, 32
 """Limits on the JSON of a bulk write: quote characters and brackets per allowed key, several times the usual need."""
 
+MAX_JSON_ELEMENTS = 2**20
+"""The most elements of arrays and objects that are parsed at once, besides those of a bulk write's keys. Each takes up
+to 30 bytes of memory, so without this limit, memory would grow by many times MAX_VALUE_BYTES."""
+
 _MAX_DEPTH = 20
 
 _MAX_DIGITS = 4300
 """Maximum number of digits of an integer in JSON, as in Python by default. Longer ones take seconds to convert."""
 
 _ALL_BYTES_BUT_BRACKETS = bytes(set(range(256)) - set(b"[]{}"))
+_WHITESPACE = bytes(byte for byte in range(128) if chr(byte).isspace())
 
 _ITEM = '{"value": "text"} or {"base64": "dGV4dA=="}'
 _FORM = 'a JSON object is needed, such as {"key": {"value": "text"}}'
@@ -131,8 +136,11 @@ def _brackets(text: bytes, limit: int | None = None) -> bytes:
     """Returns the square and curly brackets of a JSON text that are outside strings, at most the first `limit`
     of them.
     """
-    outside_strings = _unescape(text).split(b'"')[::2]
-    return b"".join(outside_strings).translate(None, _ALL_BYTES_BUT_BRACKETS)[:limit]
+    return _outside_strings(text).translate(None, _ALL_BYTES_BUT_BRACKETS)[:limit]
+
+
+def _outside_strings(text: bytes) -> bytes:
+    return b"".join(_unescape(text).split(b'"')[::2])
 
 
 def _unescape(text: bytes) -> bytes:
@@ -155,6 +163,9 @@ def check_structure(body: bytes, max_items: int) -> None:
     """
     too_many = HttpError(413, f"the JSON has too many values; write up to {max_items} keys in one request")
     if _unescape(body).count(b'"') > _QUOTES_PER_ITEM * max_items:
+        raise too_many
+    max_commas = MAX_JSON_ELEMENTS + _QUOTES_PER_ITEM * max_items
+    if body.count(b",") > max_commas and _outside_strings(body).count(b",") > max_commas:
         raise too_many
     brackets = _brackets(body, _BRACKETS_PER_ITEM * max_items + 1)
     if _is_deep(brackets):
@@ -222,7 +233,7 @@ def _parse_base64(key: str, encoded: object) -> bytes:
     if isinstance(encoded, str):
         with suppress(ValueError):
             # Whitespace is removed first, because tools such as `base64` wrap long lines.
-            return base64.b64decode("".join(encoded.split()), validate=True)
+            return base64.b64decode(encoded.encode().translate(None, _WHITESPACE), validate=True)
     raise HttpError(422, f"the base64 of {key[:100]!r} is not valid; use the standard alphabet, with padding")
 
 

@@ -1,13 +1,13 @@
 """The `/keys` endpoints, which list or delete the keys with a prefix, in sorted order and page by page."""
 
+import io
 import itertools
-import json
 import threading
 import time
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from gossip.frontends.http.encoding import entry_to_json, json_response, max_json_bytes
+from gossip.frontends.http.encoding import json_response, max_json_bytes, write_entries
 from gossip.frontends.http.parameters import all_values, parse_query
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write
@@ -94,23 +94,16 @@ def _parse_limit(parameters: Mapping[str, str]) -> int | None:
 
 
 def _page_response(page: Mapping[bytes, Entry], has_more: bool, with_values: bool) -> Response:
-    """Returns the JSON response for one page of a key listing.
-
-    The entries are encoded in batches, because one large `json.dumps` would hold the GIL for tens of milliseconds.
-    """
+    """Returns the JSON response for one page of a key listing."""
     keys = [key.decode() for key in page]
     response = json_response({"keys": keys, "next": keys[-1] if has_more else None})
     if not with_values:
         return response
-    chunks = [response.body[0].removesuffix(b"}\n") + b', "entries": {']
-    entries = zip(keys, page.values(), strict=True)
-    separator = b""
-    while batch := {key: entry_to_json(entry) for key, entry in itertools.islice(entries, LOCK_BATCH_SIZE)}:
-        members = json.dumps(batch).encode().removeprefix(b"{").removesuffix(b"}")
-        chunks += (separator, members)
-        separator = b", "
-    chunks.append(b"}}\n")
-    return response._replace(body=chunks)
+    body = io.BytesIO()
+    body.write(response.body[0].removesuffix(b"}\n") + b', "entries": ')
+    write_entries(body, page)
+    body.write(b"}\n")
+    return response._replace(body=(body.getvalue(),))
 
 
 def delete_prefix(services: ApiServices, request: Request) -> Response:

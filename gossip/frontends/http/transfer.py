@@ -10,14 +10,13 @@ Invariants:
 - Strict import: an unknown field is an error, because it may be the damaged name of a known field.
 """
 
-import base64
-import json
+import io
 import re
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from gossip.frontends.http.encoding import json_response, max_json_bytes
+from gossip.frontends.http.encoding import json_response, max_json_bytes, write_value
 from gossip.frontends.http.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock
 from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.parameters import parse_query, validate_key
@@ -29,6 +28,7 @@ from gossip.keyspace.attributes import (
 )
 from gossip.keyspace.effect import READ
 from gossip.keyspace.keyspace import Keyspace
+from gossip.keyspace.policy import POLICIES, VOLATILE_LRU
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import OCTET_STREAM, HttpError, Response
 from gossip.store.entry import MAX_KEY_BYTES, Entry, effective_expiry, entry_size
@@ -63,7 +63,7 @@ def cursor_limit(_: ApiServices) -> BodyLimit:
 def records_limit(services: ApiServices) -> BodyLimit:
     """Returns the size limit for the body of `POST /import`. The JSON line of the largest key and value fits."""
     limit = 2 * services.store.limits.value_bytes + _RECORD_OVERHEAD_BYTES
-    return BodyLimit(limit, "the records are too long (limit {} bytes); raise MAX_VALUE_BYTES on all nodes")
+    return BodyLimit(limit, "the records are too long (limit {} bytes); raise MAX_VALUE_BYTES")
 
 
 def export_records(services: ApiServices, request: Request) -> Response:
@@ -83,11 +83,18 @@ def export_records(services: ApiServices, request: Request) -> Response:
         return page
 
     page = request.read_within_budget(read_page, lambda entries: max_json_bytes(entries=entries))
-    return Response(200, (b"".join(_encode_record(keyspace, key, entry) for key, entry in page),), OCTET_STREAM)
+    body = io.BytesIO()
+    for key, entry in page:
+        _write_record(body, keyspace, key, entry)
+    return Response(200, (body.getvalue(),), OCTET_STREAM)
 
 
-def _encode_record(keyspace: Keyspace, key: bytes, entry: Entry) -> bytes:
-    """Returns the JSON line that exports a key. Metadata fields that are 0, empty or false are left out."""
+def _write_record(out: io.BytesIO, keyspace: Keyspace, key: bytes, entry: Entry) -> None:
+    """Appends the JSON line that exports a key. Metadata fields that are 0, empty or false are left out.
+
+    The value is in Base64 if it is not UTF-8, or if JSON's escapes would more than double its size.
+    """
+    entry = entry._replace(attributes=VOLATILE_LRU.converted(entry))  # the importing node applies its own policy
     attributes = {
         "expiry": effective_expiry(entry),
         "contentType": entry.content_type.decode("latin-1"),
@@ -97,17 +104,9 @@ def _encode_record(keyspace: Keyspace, key: bytes, entry: Entry) -> bytes:
         "flushable": entry.is_evictable or keyspace.is_flushable(key),
         "counter": keyspace.is_counter(key),
     }
-    record = {"key": key.decode(), **_encode_value(entry.value or b"")}
-    return json.dumps(record | {name: value for name, value in attributes.items() if value}).encode() + b"\n"
-
-
-def _encode_value(value: bytes) -> dict[str, str]:
-    """Returns a value as text, or in Base64 if it is not UTF-8 or if JSON's escapes would more than double its size."""
-    with suppress(UnicodeDecodeError):
-        text = value.decode()
-        if len(json.dumps(text)) <= 2 * len(value) + len('""'):
-            return {"value": text}
-    return {"base64": base64.b64encode(value).decode()}
+    value, metadata = entry.value or b"", {name: content for name, content in attributes.items() if content}
+    write_value(out, {"key": key.decode()}, value, metadata, max_text_bytes=2 * len(value))
+    out.write(b"\n")
 
 
 def import_records(services: ApiServices, request: Request) -> Response:
@@ -142,13 +141,12 @@ def _parse_records(services: ApiServices, body: bytes, first_line: int) -> list[
 
     Raises HttpError with the number of the wrong line, counting the body's first line as `first_line`.
     """
-    lines = body.removesuffix(b"\n").split(b"\n", MAX_ITEMS)
-    if len(lines) > MAX_ITEMS:
+    if body.count(b"\n", 0, -1) >= MAX_ITEMS:
         raise HttpError(413, f"send up to {MAX_ITEMS} lines in one request")
     records = []
-    for number, line in enumerate(lines, first_line):
+    for number, line in enumerate(io.BytesIO(body), first_line):
         try:
-            if line.strip():
+            if not line.isspace():
                 records.append(_parse_record(services, line))
         except HttpError as error:
             raise HttpError(error.response.status, f"line {number}: {error}") from None
@@ -176,7 +174,8 @@ def _parse_record(services: ApiServices, line: bytes) -> _Record:
         client_flags=fields.get("flags", 0),
         lease_flags=fields.get("leaseFlags", 0),
     )
-    value_type = Entry(stamp=0, origin=0, value=item.value, attributes=attributes).value_type
+    entry = Entry(stamp=0, origin=0, value=item.value, attributes=attributes)
+    value_type, attributes = entry.value_type, POLICIES[store.eviction_policy].converted(entry)
     if value_type is not STRING and value_type.to_json(item.value) is None:
         raise HttpError(422, "this hash or set is damaged; remove the line, or export again")
     return _Record(key, Item(item.value, attributes), is_counter=fields.get("counter", False))

@@ -7,6 +7,7 @@
   again.
 """
 
+import io
 import math
 import re
 import socket
@@ -202,26 +203,27 @@ class Reader:
             data = self._buffer[self._position : end]
             self._position = end
             return data
-        # A list of small chunks would take many times the memory of one bytearray.
-        body = bytearray(count)
-        filled = len(self._buffer) - self._position
-        body[:filled] = self._buffer[self._position :]
-        view = memoryview(body)
+        # A list of small chunks would take many times the memory, and a bytearray would have to be copied at the end.
+        body = io.BytesIO(bytes(count))
+        filled = body.write(self._buffer[self._position :])
+        view = body.getbuffer()
         while filled < count:
             filled += self._receive("body", partial(self._socket.recv_into, view[filled:]))
+        view.release()
         self._buffer, self._position = b"", 0
-        return bytes(body)
+        return body.getvalue()
 
     def read_chunked(self, limit: int, too_large: str) -> bytes:
         """Returns a decoded chunked body (RFC 9112, section 7.1), without chunk extensions and trailers.
 
         A body over `limit` bytes raises HttpError 413 with the message `too_large`, in which `{}` stands for the limit.
         """
-        body = bytearray()  # a list of small chunks would take many times the memory
+        body = io.BytesIO()
         while size := self._read_chunk_size():
-            if len(body) + size > limit:
+            if body.tell() + size > limit:
                 raise HttpError(413, too_large.format(limit), close=True)
-            body += self.read_exactly(size)
+            for start in range(0, size, SMALL_BODY_BYTES):  # in pieces, so that a large chunk is not held twice
+                body.write(self.read_exactly(min(SMALL_BODY_BYTES, size - start)))
             if self.read_exactly(2) != b"\r\n":
                 raise HttpError(400, "a chunk of the body is longer than its size", close=True)
         trailer_bytes = 0
@@ -231,7 +233,7 @@ class Reader:
             trailer_bytes += len(line)
             if trailer_bytes > _MAX_TRAILER_BYTES:
                 raise HttpError(400, "the trailers of the chunked body are too long", close=True)
-        return bytes(body)
+        return body.getvalue()
 
     def _read_chunk_size(self) -> int:
         match = _CHUNK_SIZE.fullmatch(self.read_line())
@@ -261,6 +263,9 @@ class Reader:
         wait.
         """
         self._deadline = 0.0
+        if SMALL_BODY_BYTES < count <= self._acquired:
+            self.release_memory(keep=count)
+            return
         self.release_memory()
         if count > SMALL_BODY_BYTES:
             if not self.may_block:

@@ -21,6 +21,8 @@ from functools import partial
 from selectors import EVENT_READ, EVENT_WRITE
 from typing import NamedTuple
 
+from gossip import near_limit
+from gossip.near_limit import Limit
 from gossip.net.connection import ClientConnection
 from gossip.net.http.backlog import Backlog, SendQueue
 from gossip.net.http.parser import RequestHead
@@ -232,6 +234,8 @@ class Streamer:
                     self._start_thread()
                 self._count += 1
                 self._feed_bytes += feed_bytes
+            near_limit.note(Limit.WATCHERS, self._count, self._limit)
+            near_limit.note(Limit.WATCHERS, self._feed_bytes, self._max_feed_bytes)
         return StreamResponse(response, feed, partial(self._add, feed_bytes, queue))
 
     def wake(self) -> None:

@@ -84,15 +84,18 @@ def test_log_keeps_ten_thousand_changes() -> None:
     assert len(changes_of(store, 2) or []) == 10_000
 
 
-def test_log_keeps_eight_mebibytes_and_at_least_the_latest_change() -> None:
+def test_log_keeps_eight_mebibytes_besides_the_latest_large_change() -> None:
     store, _ = recording_store()
     for _ in range(10):
         store.put(b"k", bytes(2**20))
     assert changes_of(store, 2) is None
     assert [change.number for change in changes_of(store, 3) or []] == [4, 5, 6, 7, 8, 9, 10]
     store.put(b"huge", bytes(9 * 2**20))
-    assert changes_of(store, 9) is None
-    assert [change.key for change in changes_of(store, 10) or []] == [b"huge"]
+    store.put(b"small", b"v")
+    assert [change.number for change in changes_of(store, 3) or []] == [4, 5, 6, 7, 8, 9, 10, 11, 12]
+    store.put(b"huge", bytes(9 * 2**20))
+    assert changes_of(store, 10) is None
+    assert [change.key for change in changes_of(store, 11) or []] == [b"small", b"huge"]
 
 
 def test_waiting_thread_is_woken_once() -> None:
