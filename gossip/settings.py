@@ -334,7 +334,7 @@ class Settings:
     gossip_fanout: int = _setting("8", _count_type("peers", 0, 64),
         "Number of peers to which a node pushes each write; each relays it to as many others")
     max_value_bytes: int = _setting(str(_MIB), _size_type(1, 16 * _MIB),
-        "Maximum size of a value, the same on all nodes")
+        "Maximum size of a value that this node's clients write")
     max_store_bytes: int = _setting(str(64 * _MIB), _size_type(1024, 1024 * _GIB),
         "Maximum size of all keys and values together, the same on all nodes")
     eviction_policy: str = _setting("volatile-lru", _EVICTION_POLICY,

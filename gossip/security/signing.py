@@ -135,15 +135,16 @@ class Signer:
         self._replay_cache = ReplayCache()
 
     def sign_request(
-        self, method: str, path: str, coding: str, body: bytes, nonces: NonceSequence | None = None
+        self, method: str, path: str, coding: str, body: bytes | list[bytes], nonces: NonceSequence | None = None
     ) -> tuple[Challenge, str]:
         """Signs a request to a peer. Returns (challenge, value of the signature header).
 
         The challenge is the request's method, path, time and nonce, which `verify_response` needs. `coding` is the
-        body's Content-Encoding. `nonces` is the connection's nonce sequence; without it, a new sequence is used.
+        body's Content-Encoding. `nonces` is the connection's nonce sequence; without it, a new sequence is used. A
+        large `body` may be given as chunks.
         """
         challenge = Challenge(method, path, str(self._wall()), (nonces or NonceSequence()).next())
-        body_hash = _hash(body)
+        body_hash = _hash(body) if isinstance(body, bytes) else _hash(*body)
         mac = self._sign("request", challenge, coding, body_hash)
         return challenge, f"{challenge.time} {challenge.nonce} {body_hash} {mac}"
 
@@ -208,8 +209,11 @@ class Signer:
         return any(hmac.compare_digest(hmac.digest(secret, message, "sha256").hex(), mac) for secret in self._secrets())
 
 
-def _hash(body: bytes) -> str:
-    return hashlib.sha256(body).hexdigest()
+def _hash(*chunks: bytes) -> str:
+    hashed = hashlib.sha256()
+    for chunk in chunks:
+        hashed.update(chunk)
+    return hashed.hexdigest()
 
 
 class ReplayCache:

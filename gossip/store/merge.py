@@ -22,6 +22,7 @@ from gossip.store.eviction import LruEvictor
 from gossip.store.expiry import Expiry
 from gossip.store.pn_counter import client_key
 from gossip.store.restart_guard import RestartGuard
+from gossip.store.revisions import ANCHOR_VALUE
 from gossip.store.table import Table
 from gossip.store.tombstone_rules import absent_since, inherit_expiry, is_premature_tombstone, last_expiry
 
@@ -215,17 +216,27 @@ class Merger:
                 f"its timestamp is {lead / MICROS:.0f} s ahead of this node's clock; check the clock of the node "
                 f"{entry.origin:016x}",
             )
-        if length > table.limits.value_bytes:
+        if length > table.limits.peer_value_bytes:
             return (
                 "large",
-                f"its value is too long: {length} bytes (limit {table.limits.value_bytes}); set the same "
-                "MAX_VALUE_BYTES on all nodes",
+                f"its value is too long: {length} bytes (limit {table.limits.peer_value_bytes}); no release allows "
+                "that, so check who can reach the peer port",
             )
         fits_as_new_key = table.fits(len(key) + length + len(entry.attributes), 1, PEER_ALLOWANCE)
         if fits_as_new_key or table.fits(*table.growth(key, entry.value, entry.attributes), PEER_ALLOWANCE):
             return None
+        if self._frees_room(key, entry):
+            return None
         stored = f"{table.entries} entries of {table.total_bytes} bytes"
         return "full", f"the store is full, with {stored}; delete keys, or raise MAX_STORE_BYTES on all nodes"
+
+    def _frees_room(self, key: bytes, entry: Entry) -> bool:
+        """Returns whether a peer's entry frees room, or lets it be freed: a TTL change, a delete, a shorter value, or
+        the anchor that holds a counter's TTL. A full store accepts it, although its attributes may take more bytes."""
+        old = self._table.find(key)
+        if old and old.value is not None and len(entry.value or b"") <= len(old.value):
+            return True
+        return entry.value in (None, ANCHOR_VALUE) and key in self._counters.shards.counter_keys
 
 
 def _records_shadowed_expiry(key: bytes, entry: Entry) -> bool:

@@ -221,7 +221,7 @@ class AntiEntropy:
             time=0,
             latest_time=0,
             fingerprint=0,
-            max_value_bytes=self._store.limits.value_bytes,
+            max_value_bytes=self._store.limits.peer_value_bytes,
             leaving=leaving,
         )
         message = Message(sender, refused=refused, supports_links=True)
@@ -270,7 +270,7 @@ class AntiEntropy:
     def opening_message(self) -> Message:
         """Returns the first message of an anti-entropy comparison, which describes the root of this node's Merkle
         tree."""
-        builder = self._builder(self._store.limits.value_bytes)
+        builder = self._builder(self._store.limits.peer_value_bytes)
         if self._name:
             builder.message.sender = builder.message.sender._replace(name=self._name, version=__version__)
         builder.message.opening = True
@@ -294,7 +294,7 @@ class AntiEntropy:
             sender = self._push_meta = self._node_meta()
         # Buffered counter increments become entries now, so that the push carries current values.
         store.flush_counters()
-        builder = self._builder(store.limits.value_bytes, sender)
+        builder = self._builder(store.limits.peer_value_bytes, sender)
         builder.add_keys(keys)
         return builder.message
 
@@ -322,7 +322,7 @@ class AntiEntropy:
             time=store.clock.wall(),
             latest_time=store.clock.latest,
             fingerprint=store.fingerprint(),
-            max_value_bytes=store.limits.value_bytes,
+            max_value_bytes=store.limits.peer_value_bytes,
             leaving=store.draining,
             starting=self._bootstrap.not_ready_reason() is not None,
             sync_window=sync_window,

@@ -90,8 +90,8 @@ again, and would otherwise block most reads."""
 REPORT_SECONDS = 2.0
 """If the bootstrap takes longer than this, the node logs why it is not ready."""
 
-_LIMIT_OF_REFUSAL = {"future": "MAX_CLOCK_SKEW", "large": "MAX_VALUE_BYTES", "full": "MAX_STORE_BYTES"}
-"""The setting behind each reason for which the store refuses a peer's entry."""
+_LIMIT_OF_REFUSAL = {"future": "MAX_CLOCK_SKEW", "large": "the release", "full": "MAX_STORE_BYTES"}
+"""What differs between two nodes, for each reason for which the store refuses a peer's entry."""
 
 FAST_RETRY_SECONDS = 0.02
 """Delay between gossip rounds during the bootstrap, while there are peers that have not failed or discovery has found
@@ -113,14 +113,12 @@ class Bootstrap:
         now: Callable[[], float] = time.monotonic,
         on_copied: Callable[[], object] = lambda: None,
         strict: bool = False,
-        max_value_bytes: float = math.inf,
         is_starting: Callable[[Address], bool] = lambda _: False,
     ) -> None:
         """`on_copied` is called once the map is copied, before any client reads it. It may be called several times.
-        `strict` selects the strict policy. `max_value_bytes` is this node's limit for values. `is_starting` asks a peer
-        that refuses this node whether it is still bootstrapping, and may block."""
+        `strict` selects the strict policy. `is_starting` asks a peer that refuses this node whether it is still
+        bootstrapping, and may block."""
         self._strict = strict
-        self._max_value_bytes = max_value_bytes
         self._is_starting = is_starting
         self.serves_reads = False
         """Whether clients' reads could be served when the bootstrap was last checked. A plain attribute, because it is
@@ -475,7 +473,7 @@ class Bootstrap:
         self._has_met_peer = True
         peer, has_everything = result.peer, result.in_sync or result.complete
         ready_peer = peer if peer and not peer.starting else None
-        if ready_peer and (shortfall := self._shortfall(address, ready_peer, result)):
+        if ready_peer and (shortfall := self._shortfall(address, result)):
             if not self.has_copied:
                 self._shortfalls = self._shortfalls | {address: shortfall}
                 has_everything &= not self._strict
@@ -490,20 +488,12 @@ class Bootstrap:
         if has_everything or not result.merged.applied:
             self._exhausted.add(address)
 
-    def _shortfall(self, address: Address, peer: NodeMeta, result: SyncResult) -> str | None:
+    def _shortfall(self, address: Address, result: SyncResult) -> str | None:
         """Returns why an exchange left entries of the peer uncopied, and which setting to check; None if it didn't."""
-        if result.in_sync:
+        if result.in_sync or not result.merged.refused:
             return None
-        if result.merged.refused:
-            settings = " and ".join(_LIMIT_OF_REFUSAL[reason] for reason in result.merged.refused)
-            return f"this node had to refuse entries of the peer at {address}; compare {settings} on both nodes"
-        # A peer doesn't say that it withholds a value, so any remaining difference may be one.
-        if result.complete and peer.max_value_bytes > self._max_value_bytes:
-            return (
-                f"the peer at {address} may withhold values that are too large for this node; "
-                f"set MAX_VALUE_BYTES={peer.max_value_bytes}, as it is there"
-            )
-        return None
+        settings = " and ".join(_LIMIT_OF_REFUSAL[reason] for reason in result.merged.refused)
+        return f"this node had to refuse entries of the peer at {address}; compare {settings} on both nodes"
 
     def on_message(self, peer: NodeMeta, in_sync: bool) -> None:
         """Records a peer's request, after its entries were merged. `in_sync` says whether both maps are now equal.

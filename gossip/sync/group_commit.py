@@ -10,6 +10,7 @@ Invariants:
   that joins meanwhile. A node that joins later copies the write in its bootstrap.
 - `all` doesn't wait for unreachable peers, but needs at least one ack unless the node has no peers.
 - Retries: peers that have not acked are asked again until the deadline, because they may be restarting.
+- Bounded memory: a group holds keys, and no values. Each attempt sends the current entries, and `Links` limits them.
 """
 
 import logging
@@ -51,7 +52,6 @@ class _Group:
     """The writes in this batch, which is replicated as a unit, whose clients still wait for acks."""
     wanted: str
     keys: Collection[bytes]
-    messages: list[Message]
     acked_by: set[int] = field(default_factory=set)
     """Node IDs of the peers that have stored all entries of this group of writes."""
     missing_acks: dict[Address, int] = field(default_factory=dict)
@@ -128,43 +128,37 @@ class GroupCommit:
         wanted, healthy = writes[0].wanted, self._peers.push_targets()
         targets = self._first_targets(wanted, healthy)
         if len(targets) >= len(healthy):
-            group = self._new_group(writes, keys, takes_keys=True)
+            self._outbox.discard(keys)
         else:
             # Only some peers get this batch. So the written keys go back to the queue of keys to push (the outbox),
             # from which the background pushes bring them to the other peers.
             self._outbox.release(keys)
-            group = self._new_group(writes, keys, takes_keys=False)
-        self._latest = group
+        group = self._latest = self._new_group(writes, keys)
         self._send(group, targets)
         self._update(group)
 
-    def _new_group(self, writes: list[PendingWrite], keys: Collection[bytes], takes_keys: bool) -> _Group:
-        """Returns a group of writes, with the current entries of its `keys` encoded as messages for peers.
-
-        With `takes_keys`, first removes the keys from the outbox, the queue of keys to push, so they are sent once.
-        """
-        if takes_keys:
-            self._outbox.discard(keys)
-        queue = deque(keys)
-        # One message is sent even without keys, because its metadata says up to which time cache entries are evicted,
-        # which is how peers learn of a cache flush.
-        messages = [self._encode(queue)]
-        while queue:
-            messages.append(self._encode(queue))
-        group = _Group(writes, writes[0].wanted, keys, messages)
+    def _new_group(self, writes: list[PendingWrite], keys: Collection[bytes]) -> _Group:
+        group = _Group(writes, writes[0].wanted, keys)
         for write in writes:
             write.share_acks(group.acked_by)
         self._groups[group] = None
         return group
 
-    def _encode(self, keys: deque[bytes]) -> Message:
-        message = self._anti_entropy.push_message(keys)
-        # A message without entries is not marked as a push (by `relay_to`), because release 0.5 refuses an empty push
-        # when it is repeated.
-        if message.entries:
-            message.relay_to = NO_RELAY
-        message.encoded = codec.encode(message)
-        return message
+    def _encode(self, keys: Collection[bytes]) -> list[Message]:
+        """Returns the pushes with the current entries of `keys`."""
+        queue = deque(keys)
+        messages: list[Message] = []
+        # One message is sent even without keys, because its metadata says up to which time cache entries are evicted,
+        # which is how peers learn of a cache flush.
+        while queue or not messages:
+            message = self._anti_entropy.push_message(queue)
+            # A message without entries is not marked as a push (by `relay_to`), because release 0.5 refuses an empty
+            # push when it is repeated.
+            if message.entries:
+                message.relay_to = NO_RELAY
+            messages.append(message)
+        codec.cache_encodings(messages)
+        return messages
 
     def _first_targets(self, wanted: str, healthy: list[Address]) -> list[Address]:
         """Returns the peers to send a new batch of client writes to: all, or in a large cluster twice as many as must
@@ -196,13 +190,14 @@ class GroupCommit:
         """Returns how many peers must ack a write. `wanted` is that number as text, or `majority`."""
         return (self._peers.size() + 1) // 2 if wanted == "majority" else int(wanted)
 
-    def _send(self, group: _Group, addresses: Iterable[Address]) -> None:
+    def _send(self, group: _Group, addresses: Collection[Address]) -> None:
+        messages = self._encode(group.keys) if addresses else []
         for address in addresses:
-            group.missing_acks[address] = len(group.messages)
-            self._links.send(address, group.messages, ACK_SECONDS, partial(self._on_ack, group, address))
+            group.missing_acks[address] = len(messages)
+            self._links.send(address, messages, ACK_SECONDS, partial(self._on_ack, group, address))
 
     def _on_ack(self, group: _Group, address: Address, ack: Message | None) -> None:
-        is_refused = ack is not None and (ack.refused > 0 or any(message.withheld for message in group.messages))
+        is_refused = ack is not None and ack.refused > 0
         if ack is None or is_refused:
             group.incomplete.add(address)
         group.missing_acks[address] -= 1
@@ -220,7 +215,7 @@ class GroupCommit:
         """Splits a refused group of writes into single writes, because an ack doesn't say which entry was refused."""
         writes, group.writes = group.writes, []
         for write in writes:
-            single = self._new_group([write], write.keys, takes_keys=False)
+            single = self._new_group([write], write.keys)
             single.acked_by |= group.acked_by
 
     def _update(self, group: _Group) -> None:

@@ -46,6 +46,10 @@ again."""
 MAX_QUEUED_PUSHES, MAX_QUEUED_BYTES = 4_096, 16 * 2**20
 """Limits on the number and the bytes of unacked pushes queued for one peer. Further pushes to the peer are dropped."""
 
+MAX_UNENCODED_BYTES = 32 * 2**20
+"""Limit on the bytes of one peer's queued pushes that have no cached encoding. They take memory only if their values
+are replaced meanwhile. They count apart from `MAX_QUEUED_BYTES`, so that a few large values displace no small push."""
+
 ACK_DELAY_SECONDS = 0.25
 """Maximum seconds for which an ack that isn't urgent stays unread. After half this time, the thread reads it if it
 wakes for another reason."""
@@ -106,7 +110,7 @@ class Links:
     def send(
         self, address: Address, messages: Sequence[Message], timeout: float, on_ack: OnAck, is_urgent: bool = True
     ) -> None:
-        """Queues encoded messages for a peer, which has `timeout` seconds to ack a small one.
+        """Queues messages for a peer, which has `timeout` seconds to ack a small one.
 
         The next `poll` sends them. `on_ack` is called once for each message, with the ack, or None on failure.
         Without `is_urgent`, that call may be up to `ACK_DELAY_SECONDS` late. The messages leave at once in any case.
@@ -115,7 +119,11 @@ class Links:
         if link is None:
             link = self._links[address] = Link(address, self._transport)
             self._set_legacy(link, True)
-        is_full = link.queued_bytes >= MAX_QUEUED_BYTES or len(link.unsent) + len(link.unacked) >= MAX_QUEUED_PUSHES
+        is_full = (
+            link.queued_bytes - link.unencoded_bytes >= MAX_QUEUED_BYTES
+            or len(link.unsent) + len(link.unacked) >= MAX_QUEUED_PUSHES
+            or (link.unencoded_bytes >= MAX_UNENCODED_BYTES and not all(message.encoded for message in messages))
+        )
         for message in messages:
             push = Push(message, timeout, on_ack, math.inf if is_urgent else time.monotonic())
             if is_full and not messages[-1].atomic:
@@ -243,6 +251,7 @@ class Links:
             return None
         if is_new_socket or link in self._legacy:  # a peer of another release needs a new socket
             self._set_legacy(link, not compat.accepts_links(ack))
+        link.max_value_bytes = ack.sender.max_value_bytes
         if ack.sender.leaving:
             return None
         self._client.metrics.pushes_sent.add()

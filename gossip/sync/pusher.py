@@ -24,7 +24,6 @@ from functools import partial
 from gossip.clock import MonotonicSeconds
 from gossip.metrics import Metrics
 from gossip.pubsub.bridge import Bridge
-from gossip.store.entry import entry_size
 from gossip.store.outbox import BATCH_KEYS, BULK_KEYS
 from gossip.store.store import Store
 from gossip.sync.broadcast import Broadcaster, Delivery
@@ -32,7 +31,7 @@ from gossip.sync.group_commit import ACK_SECONDS, GroupCommit
 from gossip.sync.links import ACK_DELAY_SECONDS, MAX_LINKS, Links
 from gossip.sync.member import Member
 from gossip.sync.membership import Membership
-from gossip.sync.wire.codec import ENTRY_BYTES
+from gossip.sync.wire.codec import entries_bytes
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NO_RELAY, SMALL_MESSAGE_BYTES, Message
 
 FIRST_WRITE_SECONDS = 0.001
@@ -101,7 +100,8 @@ def push_timeout(peer: Member) -> float:
 
 
 def _has_capacity(in_flight: set[_Broadcast]) -> bool:
-    size = sum(len(broadcast.deliveries[0].message.encoded) for broadcast in in_flight if broadcast.deliveries)
+    messages = [broadcast.deliveries[0].message for broadcast in in_flight if broadcast.deliveries]
+    size = sum(len(message.encoded) or entries_bytes(message.entries) for message in messages)
     return len(in_flight) < MAX_IN_FLIGHT and size < MAX_IN_FLIGHT_BYTES
 
 
@@ -299,7 +299,7 @@ class Pusher:
     def _fit_one_message(self, keys: list[bytes], publication_bytes: int) -> bool:
         if len(keys) > BATCH_KEYS:
             return False
-        size = sum(ENTRY_BYTES + entry_size(key, entry) for key, entry in self._store.get_all_stored(keys))
+        size = entries_bytes(self._store.get_all_stored(keys))
         # Only half of a message's size limit is used, as clients may write larger values to `keys` before the push.
         return size + publication_bytes <= MESSAGE_BUDGET // 2
 
@@ -349,7 +349,7 @@ class Pusher:
         if broadcast not in self._own or len(self._own) >= MAX_IN_FLIGHT // 2 or self.is_draining:
             return True
         message = broadcast.deliveries[0].message  # the messages differ only in their relay ranges
-        is_large = message.truncated or len(message.encoded) > SMALL_MESSAGE_BYTES
+        is_large = message.truncated or not 0 < len(message.encoded) <= SMALL_MESSAGE_BYTES
         return is_large or any(delivery.message.relay_to != NO_RELAY for delivery in broadcast.deliveries)
 
     def _on_ack(self, broadcast: _Broadcast, delivery: Delivery, ack: Message | None) -> None:

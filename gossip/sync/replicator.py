@@ -88,7 +88,7 @@ class Replicator:
             self._links.wake()
 
     def send(self, address: Address, messages: Sequence[Message], on_ack: OnAck) -> None:
-        """Queues encoded pushes for a peer. Only the replicator thread may call this.
+        """Queues pushes for a peer. Only the replicator thread may call this.
 
         `on_ack` gets the ack of each push, or None on failure, and runs on the replicator thread, too.
         """

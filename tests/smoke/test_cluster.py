@@ -84,6 +84,6 @@ def test_stopping_node_hands_over_what_no_peer_has() -> None:
 
 
 def test_peer_that_refuses_a_write_does_not_confirm_it() -> None:
-    with cluster([[], ["--max-value-bytes=1000"]]) as (node, _):
-        write = requests.put(f"{node.url}/map?k=large&wait=1&timeout=0.5", bytes(2000), timeout=30)
+    with cluster([[], ["--max-store-bytes=1Ki"]]) as (node, _):
+        write = requests.put(f"{node.url}/map?k=large&wait=1&timeout=0.5", bytes(3000), timeout=30)
         assert (write.status_code, write.headers["Gossip-Confirmed"]) == (202, "0")

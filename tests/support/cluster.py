@@ -59,8 +59,9 @@ def have_equal_stores(nodes: Sequence[RunningNode], entries: int) -> Callable[[]
 class BackgroundWrites:
     """A background thread that writes new keys to the nodes, round robin, until the end of the `with` block."""
 
-    def __init__(self, nodes: Sequence[RunningNode]) -> None:
+    def __init__(self, nodes: Sequence[RunningNode], prefix: str = "key") -> None:
         self._nodes = nodes
+        self._prefix = prefix
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self.count = 0
@@ -68,7 +69,7 @@ class BackgroundWrites:
     def _run(self) -> None:
         while not self._stop.is_set():
             node = self._nodes[self.count % len(self._nodes)]
-            assert node.put(f"key-{self.count}", b"value") == 201
+            assert node.put(f"{self._prefix}-{self.count}", b"value") == 201
             self.count += 1
 
     def __enter__(self) -> "BackgroundWrites":

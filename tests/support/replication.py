@@ -96,7 +96,7 @@ class Cluster:
         try:
             if address in self.dead or address in self.failing:
                 raise PeerDead("down") if address in self.dead else PeerFault("no answer")
-            push = codec.decode(message.encoded)
+            push = codec.decode(codec.encode(message))
             self.received.append((address, push))
             ack, _ = make_anti_entropy(self.stores.get(address, self.store)).handle_push(push)
             refused = ack.refused + (self.refused_key in dict(push.entries))

@@ -63,6 +63,6 @@ class Client:
 
 
 @contextmanager
-def connected(port: int) -> Iterator[Client]:
-    with socket.create_connection(("127.0.0.1", port), timeout=20) as client, client.makefile("rwb") as stream:
+def connected(port: int, seconds: float = 20) -> Iterator[Client]:
+    with socket.create_connection(("127.0.0.1", port), seconds) as client, client.makefile("rwb") as stream:
         yield Client(stream)

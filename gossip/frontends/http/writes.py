@@ -44,7 +44,7 @@ _RETRY_SOON = (("Retry-After", "1"),)
 
 def value_limit(services: ApiServices) -> BodyLimit:
     """Returns the size limit for a request body that is one value."""
-    message = "the value is too long (limit {} bytes); write a shorter one, or raise MAX_VALUE_BYTES on all nodes"
+    message = "the value is too long (limit {} bytes); write a shorter one, or raise MAX_VALUE_BYTES"
     return BodyLimit(services.store.limits.value_bytes, message)
 
 

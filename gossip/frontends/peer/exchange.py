@@ -20,7 +20,14 @@ from gossip.sync.admission import STRANGER_REFUSED
 from gossip.sync.wire import codec
 from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compress, decompress
 from gossip.sync.wire.http_heads import CLAIM_HEADER
-from gossip.sync.wire.messages import NOT_ADMITTED, SMALL_MESSAGE_BYTES, OtherCluster, PeerFault, message_limit
+from gossip.sync.wire.messages import (
+    LARGE_MESSAGE_BYTES,
+    NOT_ADMITTED,
+    SMALL_MESSAGE_BYTES,
+    OtherCluster,
+    PeerFault,
+    message_limit,
+)
 
 ACCEPTED_CODING: Headers = (("Accept-Encoding", CONTENT_ENCODING),)
 """Tells the peer that it may compress its messages (RFC 9110, section 12.5.3)."""
@@ -43,7 +50,7 @@ def exchange_limit(services: ApiServices) -> BodyLimit:
     """Returns the size limit for the body of `POST /exchange`, with the error text for exceeding it."""
     return BodyLimit(
         message_limit(services.store.limits),
-        "the message is too long (limit {} bytes); use the same MAX_VALUE_BYTES on all nodes",
+        "the message is too long (limit {} bytes); this port is for the messages of peers only",
         buffered_bytes=SMALL_MESSAGE_BYTES,
     )
 
@@ -85,16 +92,30 @@ def answer_peer(services: ApiServices, request: Request) -> Response:
     try:
         challenge, body = _verify_body(services, request, coding)
         if not request.may_block:
-            return _answer(services, request, host, challenge, body, briefly=True)
-        with _answering:
-            response = _answer(services, request, host, challenge, _decompress(services, coding, body))
+            return _counted(services, _answer(services, request, host, challenge, body, briefly=True))
+
+        def answer() -> Response:
+            with _answering:
+                return _answer(services, request, host, challenge, _decompress(services, coding, body))
+
+        response = answer()
+        if len(body) <= LARGE_MESSAGE_BYTES < (size := len(response.body[0])):
+            # A large response must not be held while it waits for memory. Answering a message twice does no harm.
+            del response
+            request.acquire_memory(size)
+            response = answer()
     except (PeerFault, SignatureError) as fault:
         services.faults.report(fault.kind, f"from {request.client_ip}: {fault}")
         headers = _CHALLENGE if isinstance(fault, SignatureError) else ()
         text = "this node belongs to another cluster" if isinstance(fault, OtherCluster) else str(fault)
         raise HttpError(_status(fault), text, headers) from None
-    del body  # frees the request body before waiting for the response's memory budget
+    body = b""  # frees the request body before waiting for the response's memory budget
     request.acquire_memory(len(response.body[0]))
+    return _counted(services, response)
+
+
+def _counted(services: ApiServices, response: Response) -> Response:
+    services.metrics.bytes_sent.add(len(response.body[0]))
     return response
 
 
@@ -201,7 +222,6 @@ def _answer(
     if compressed and CONTENT_ENCODING.encode() in request.head.headers.get(b"accept-encoding", b"").lower():
         body, coding = compressed, CONTENT_ENCODING
         headers += (("Content-Encoding", coding),)
-    services.metrics.bytes_sent.add(len(body))
     if services.signer and challenge:
         headers += ((SIGNATURE_HEADER, services.signer.sign_response(challenge, coding, body)),)
     return Response(200, [body], codec.CONTENT_TYPE, headers)

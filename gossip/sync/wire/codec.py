@@ -8,16 +8,19 @@ Invariants:
   with an unknown protocol version is refused.
 """
 
+import io
 import struct
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from functools import lru_cache, partial
 from ipaddress import IPv6Address
 from typing import NamedTuple
 
-from gossip.store.entry import Entry, new_entry
+from gossip.store.entry import Entry, entry_size, new_entry
 from gossip.store.merkle import FANOUT, FIRST_LEAF, SUBTREES
 from gossip.sync.wire.messages import (
+    LARGE_MESSAGE_BYTES,
     BroadcastRange,
     EvictionWatermark,
     GcWatermark,
@@ -114,11 +117,32 @@ class UnknownVersion(PeerFault):
     kind = "unknown protocol version"
 
 
-def with_relay_range(message: Message, relay_to: BroadcastRange) -> Message:
-    """Returns a copy of an already encoded push with `relay_to` appended: the peers to which one receiver relays it.
+def entries_bytes(entries: Iterable[tuple[bytes, Entry]]) -> int:
+    """Returns the bytes that (key, entry) pairs take in a message."""
+    return sum(ENTRY_BYTES + entry_size(key, entry) for key, entry in entries)
 
-    The entries are not encoded again for each receiver.
+
+def cache_encodings(pushes: Iterable[Message]) -> None:
+    """Encodes the pushes of one batch once for all peers, up to `LARGE_MESSAGE_BYTES` in total.
+
+    The other pushes stay unencoded, so that they copy no value. A link sends them from `encode_chunks`.
     """
+    room = LARGE_MESSAGE_BYTES
+    for push in pushes:
+        chunks = encode_chunks(push)
+        size = sum(map(len, chunks))
+        if size <= room:
+            push.encoded = b"".join(chunks)
+            room -= size
+
+
+def with_relay_range(message: Message, relay_to: BroadcastRange) -> Message:
+    """Returns a copy of a push with `relay_to` appended: the peers to which one receiver relays it.
+
+    If the push's encoding is cached, the entries are not encoded again for each receiver.
+    """
+    if not message.encoded:
+        return replace(message, relay_to=relay_to)
     encoded = message.encoded + _SECTION.pack(_TAG_RELAY_TO, _RANGE.size) + _RANGE.pack(*relay_to)
     return Message(
         message.sender, truncated=message.truncated, entries=message.entries, relay_to=relay_to, encoded=encoded
@@ -127,8 +151,11 @@ def with_relay_range(message: Message, relay_to: BroadcastRange) -> Message:
 
 def encode(message: Message) -> bytes:
     """Returns a message in the wire format. Uses `message.encoded` if the encoding is cached there."""
-    if message.encoded:
-        return message.encoded
+    return message.encoded or b"".join(encode_chunks(message))
+
+
+def encode_chunks(message: Message) -> list[bytes]:
+    """Returns a message in the wire format, as chunks. Each value is a chunk of its own, and is not copied."""
     sender = message.sender
     flags = (
         (_OPENING if message.opening else 0)
@@ -186,15 +213,15 @@ def with_vote(ack: bytes, vote: bytes, entries: list[tuple[bytes, Entry]]) -> by
     sections = {_TAG_ATOMIC: [vote]}
     if entries:
         sections[_TAG_ENTRIES] = _encode_entries(entries)
-    return _append_sections(ack, sections)
+    return b"".join(_append_sections(ack, sections))
 
 
-def _append_sections(start: bytes, sections: dict[int, list[bytes]]) -> bytes:
+def _append_sections(start: bytes, sections: dict[int, list[bytes]]) -> list[bytes]:
     encoded = [start]
     for tag, chunks in sections.items():
         encoded.append(_SECTION.pack(tag, sum(map(len, chunks))))
         encoded += chunks
-    return b"".join(encoded)
+    return encoded
 
 
 def _pack_ip(host: str) -> bytes:
@@ -305,6 +332,11 @@ def sent_fingerprint(data: bytes) -> int | None:
 def sent_node_id(data: bytes) -> int | None:
     """Returns the sender's node ID from an encoded message; None if the header is incomplete."""
     return _Header._make(_HEADER.unpack_from(data)).node_id if len(data) >= _HEADER.size else None
+
+
+def sent_max_value_bytes(data: bytes) -> int:
+    """Returns the size of the longest value that the sender accepts, from an encoded message that is valid."""
+    return _Header._make(_HEADER.unpack_from(data)).max_value_bytes
 
 
 def _decode(data: bytes) -> Message:
@@ -500,18 +532,18 @@ _MAX_SAMPLE_RATIO = 0.8
 """A body is compressed only if a sample of it shrinks to at most this fraction of the sample's size."""
 _ZLIB_LEVEL = 1
 """The fastest compression level of zlib."""
+_DECOMPRESS_BYTES = 1024 * 1024
+"""Bytes that are decompressed at a time, because zlib needs twice the size of its output."""
 
 
 class DecompressionError(Exception):
     """The body isn't compressed correctly, or its content is too long; the text says which."""
 
 
-# One push goes to several peers in a row, so the last compressed body is cached.
-@lru_cache(maxsize=1)
 def compress(body: bytes) -> bytes | None:
-    """Returns the body compressed with zlib, or None if the body is too small or compresses too badly to be worth the
-    CPU time."""
-    if len(body) < _MIN_COMPRESSED_BYTES:
+    """Returns the body compressed with zlib, or None if the body is too small, is too large, or compresses too badly to
+    be worth the CPU time."""
+    if not _MIN_COMPRESSED_BYTES <= len(body) <= LARGE_MESSAGE_BYTES:
         return None
     middle = len(body) // 2
     sample = body[max(0, middle - _SAMPLE_BYTES // 2) : middle + _SAMPLE_BYTES // 2]
@@ -534,13 +566,16 @@ def decompress(body: bytes, max_bytes: int) -> bytes:
     Raises DecompressionError if the body is invalid or expands to more than `max_bytes`. Decompression stops at that
     limit, so a small body can't exhaust the memory.
     """
-    reader = zlib.decompressobj()
+    reader, content = zlib.decompressobj(), io.BytesIO()
     try:
-        content = reader.decompress(body, max_bytes + 1)
+        while content.tell() <= max_bytes and not reader.eof:
+            if not content.write(reader.decompress(body, _DECOMPRESS_BYTES)):
+                break
+            body = reader.unconsumed_tail
     except zlib.error as error:
         raise DecompressionError(f"it is not valid compressed data: {error}") from None
-    if len(content) > max_bytes:
+    if content.tell() > max_bytes:
         raise DecompressionError(f"it is too long (limit {max_bytes} bytes)")
     if not reader.eof or reader.unused_data:
         raise DecompressionError("there is data missing or left over at its end")
-    return content
+    return content.getvalue()

@@ -75,11 +75,11 @@ match_plain_head = re.compile(
 claim, if any, and the length of the body."""
 
 
-def parse_head(received: bytes) -> ResponseHead | None:
+def parse_head(received: bytes | bytearray) -> ResponseHead | None:
     """Returns the response head with which `received` begins; None if it is incomplete. Raises ValueError."""
     end = received.find(b"\r\n\r\n", 0, _MAX_HEAD_BYTES + 4)
     if end >= 0:
-        return _parse_whole_head(received[:end])
+        return _parse_whole_head(bytes(received[:end]))
     if len(received) > _MAX_HEAD_BYTES:
         raise ValueError("its headers are too long")
     return None

@@ -6,6 +6,9 @@ Invariants:
 - Coalescing: pushes that queue up for a slow peer are joined into one message, so that the peer catches up.
 - No blocking: a link only does what its socket allows now. `gossip.sync.links` polls the sockets, and reconnects.
 - A push that was sent but not acked stays on the link, so that it can be sent again after a reconnect.
+- No copies: a push without a cached encoding is sent from the values that it refers to.
+- Only what the peer accepts: values that are too large for an earlier release are withheld, and count as refused. The
+  first ack on a socket tells the peer's limit, and a large push waits for it.
 """
 
 import math
@@ -13,14 +16,14 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from gossip.address import Address
 from gossip.clock import MonotonicSeconds
 from gossip.security.signing import Challenge, NonceSequence
 from gossip.sync.wire import codec
 from gossip.sync.wire.http_heads import body_length, parse_head
-from gossip.sync.wire.messages import MESSAGE_BUDGET, NO_RELAY, Message
+from gossip.sync.wire.messages import LARGE_MESSAGE_BYTES, MESSAGE_BUDGET, NO_RELAY, SECONDS_PER_BYTE, Message
 from gossip.sync.wire.pool import RECEIVE_BYTES
 from gossip.sync.wire.transport import Transport
 
@@ -38,21 +41,23 @@ _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 @dataclass(slots=True, eq=False)
 class Push:
-    """An encoded message on its way to one peer."""
+    """A message on its way to one peer."""
 
     message: Message
     timeout: float
     """Seconds that the peer has to ack this push once all earlier pushes are acked. More time is added for each entry
-    (`SECONDS_PER_ENTRY`) and for the network's latency."""
+    (`SECONDS_PER_ENTRY`), for each byte of a large push, and for the network's latency."""
     on_ack: OnAck
     deferred_at: float = math.inf
     """When the push was queued, in monotonic seconds, if its ack may stay unread for a while; otherwise infinite."""
     challenge: Challenge | None = None
     """The values that identify the signed request, which the ack's signature must cover; None if it is unsigned."""
+    size: int = 0
+    """Bytes with which the push counts in the queue of its link."""
 
 
 def _is_plain(message: Message) -> bool:
-    return message.relay_to == NO_RELAY and not message.atomic
+    return message.relay_to == NO_RELAY and not message.atomic and bool(message.encoded)
 
 
 def _coalesce(pushes: list[Push]) -> Push:
@@ -67,7 +72,25 @@ def _coalesce(pushes: list[Push]) -> Push:
     entries = [entry for push in pushes for entry in push.message.entries]
     message = Message(latest.sender, truncated=latest.truncated, entries=entries, relay_to=NO_RELAY)
     message.encoded = codec.encode(message)
-    return Push(message, max(push.timeout for push in pushes), on_ack)
+    return Push(message, max(push.timeout for push in pushes), on_ack, size=len(message.encoded))
+
+
+def _withhold(push: Push, max_value_bytes: int) -> Push:
+    """Returns the push without the values that are longer than `max_value_bytes`. Its ack counts them as refused."""
+    message, report = push.message, push.on_ack
+    entries = [(key, entry) for key, entry in message.entries if len(entry.value or b"") <= max_value_bytes]
+    withheld = len(message.entries) - len(entries)
+    if not withheld:
+        return push
+
+    def on_ack(ack: Message | None) -> None:
+        report(ack and replace(ack, refused=ack.refused + withheld))
+
+    relay_to = message.relay_to if entries or message.atomic else None  # release 0.5 refuses a repeated empty push
+    rest = replace(message, entries=entries, relay_to=relay_to, encoded=b"", compressed=None)
+    if message.encoded:
+        rest.encoded = codec.encode(rest)
+    return replace(push, message=rest, on_ack=on_ack)
 
 
 class Link:
@@ -82,8 +105,14 @@ class Link:
         """The pushes that were passed to the socket and wait for the peer's ack, oldest first."""
         self.queued_bytes = 0
         """Total bytes of the messages for this peer that are unsent or wait for an ack."""
+        self.unencoded_bytes = 0
+        """The part of `queued_bytes` that is in messages without a cached encoding."""
+        self.max_value_bytes: int | None = None
+        """Size of the longest value that the peer accepts; None before the current socket's first ack."""
         self.output: bytes | memoryview = b""
-        """The rest of a request that the socket has not taken yet."""
+        """The part of a request's current chunk that the socket has not taken yet; empty between requests."""
+        self._chunks: list[bytes] = []
+        """The request's further chunks, the last one first."""
         self.ack_deadline = math.inf
         """When the oldest unacked push times out, in seconds on the monotonic clock."""
         self.waiting_since: MonotonicSeconds = -math.inf
@@ -97,7 +126,7 @@ class Link:
         self.last_ack = -math.inf
         """When the current socket last carried an ack, in seconds on the monotonic clock; -inf before its first ack."""
         self._transport = transport
-        self._input = b""
+        self._input = bytearray()
         self._nonces = NonceSequence()
         self._network_seconds = 0.0
 
@@ -109,7 +138,11 @@ class Link:
     def add(self, push: Push) -> None:
         """Queues a push for the next `write`."""
         self.unsent.append(push)
-        self.queued_bytes += len(push.message.encoded)
+        push.size = len(push.message.encoded)
+        if not push.size:
+            push.size = codec.entries_bytes(push.message.entries)
+            self.unencoded_bytes += push.size
+        self.queued_bytes += push.size
 
     def limit_rate(self, interval_seconds: float) -> None:
         """Leaves at least `interval_seconds` between further pushes, for a peer that limits their rate."""
@@ -129,14 +162,15 @@ class Link:
         """Closes the socket. Unacked pushes are queued again, ahead of the unsent ones."""
         if self.socket:
             self.socket.close()
-        self.socket, self.output, self._input = None, b"", b""
+        self.socket, self.output, self._chunks, self._input = None, b"", [], bytearray()
+        self.max_value_bytes = None
         self.ack_deadline, self.last_ack = math.inf, -math.inf
         while self.unacked:
             self.unsent.appendleft(self.unacked.pop())
 
     def take_unsent(self) -> deque[Push]:
         """Removes and returns all pushes queued for the peer. Call it only while there is no socket."""
-        pushes, self.unsent, self.queued_bytes = self.unsent, deque(), 0
+        pushes, self.unsent, self.queued_bytes, self.unencoded_bytes = self.unsent, deque(), 0, 0
         return pushes
 
     def write(self, now: float) -> None:
@@ -149,10 +183,18 @@ class Link:
                 sent = self.socket.send(self.output)
             except _WOULD_BLOCK:
                 return
-            self.output = memoryview(self.output)[sent:] if sent < len(self.output) else b""
+            if sent < len(self.output):
+                self.output = memoryview(self.output)[sent:]
+            else:
+                self.output = self._chunks.pop() if self._chunks else b""
 
     def _may_send_next(self, now: float) -> bool:
-        return bool(self.unsent) and len(self.unacked) < MAX_UNACKED and self.next_send <= now < self.expires_at
+        if not self.unsent or (self.max_value_bytes is None and self.unacked and self._next_is_large()):
+            return False
+        return len(self.unacked) < MAX_UNACKED and self.next_send <= now < self.expires_at
+
+    def _next_is_large(self) -> bool:
+        return self.unsent[0].size > LARGE_MESSAGE_BYTES
 
     def _take_next(self) -> Push:
         """Removes and returns the oldest unsent push, joined with the pushes behind it up to the message size limit.
@@ -175,15 +217,25 @@ class Link:
     def _start_ack_timer(self, now: float) -> None:
         oldest = self.unacked[0]
         seconds = oldest.timeout + SECONDS_PER_ENTRY * len(oldest.message.entries) + self._network_seconds
+        if oldest.size > LARGE_MESSAGE_BYTES:
+            seconds += SECONDS_PER_BYTE * oldest.size
         self.waiting_since, self.ack_deadline = now, now + seconds
 
     def _encode_next(self, now: float) -> None:
+        if self.max_value_bytes is None and self._next_is_large():
+            # An earlier release would close the connection, so a message without entries asks for the limit first.
+            push = self.unsent[0]
+            self.unsent.appendleft(Push(Message(push.message.sender), push.timeout, lambda _: None))
         push = self._take_next()
+        if self.max_value_bytes is not None and push.size > self.max_value_bytes:
+            push = _withhold(push, self.max_value_bytes)
         self.unacked.append(push)
         if len(self.unacked) == 1:
             self._start_ack_timer(now)
         self.next_send = now + self._send_interval
-        self.output, push.challenge = self._transport.encode_push(self.address, push.message, self._nonces)
+        self._chunks, push.challenge = self._transport.encode_push(self.address, push.message, self._nonces)
+        self._chunks.reverse()
+        self.output = self._chunks.pop()
 
     def read(self, now: float) -> Iterator[tuple[Push, bytes]]:
         """Yields each push whose ack has arrived, with the encoded ack. `now` is in monotonic seconds.
@@ -204,12 +256,14 @@ class Link:
             end = head.size + body_length(head, self._transport.max_message_bytes)
             if len(self._input) < end:
                 return
-            body, self._input = self._input[head.size : end], self._input[end:]
+            body, self._input = bytes(self._input[head.size : end]), self._input[end:]
             if head.status < 200:  # an interim response, such as 100 Continue
                 continue
             ack = self._transport.decode_response(self.address, self.unacked[0].challenge, head, body)
             push = self.unacked.popleft()
-            self.queued_bytes -= len(push.message.encoded)
+            self.queued_bytes -= push.size
+            if not push.message.encoded:
+                self.unencoded_bytes -= push.size
             self.last_ack, self.ack_deadline = now, math.inf
             if self.unacked:
                 self._start_ack_timer(now)

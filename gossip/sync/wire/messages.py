@@ -177,7 +177,8 @@ class NodeMeta(NamedTuple):
     fingerprint: int
     """The root hash of the node's Merkle tree. Nodes with equal fingerprints store the same entries."""
     max_value_bytes: int
-    """Size in bytes of the largest value that the node accepts."""
+    """Size in bytes of the largest value that the node accepts from peers. Up to release 0.6, that is its
+    MAX_VALUE_BYTES; since then, the highest value that the setting can have."""
     leaving: bool
     """Whether the node is shutting down, so that peers can't rely on it to keep their entries."""
     sync_window: SyncWindow = SyncWindow(0, 0)
@@ -276,7 +277,8 @@ class Message:
     atomic: bytes = b""
     """In a push: a request of an atomic command. In its ack: the vote on it. `gossip.atomic.messages` encodes both."""
     encoded: bytes = field(default=b"", compare=False, repr=False)
-    """The cached wire encoding, for a message that is sent more than once; otherwise empty."""
+    """The cached wire encoding, for a message that is sent more than once; otherwise empty. See
+    `gossip.sync.wire.codec.cache_encodings`."""
     compressed: bytes | None = field(default=None, compare=False, repr=False)
     """The compressed form of `encoded`, cached for further peers. Empty if compression doesn't pay; None if untried."""
 
@@ -344,6 +346,14 @@ SMALL_MESSAGE_BYTES = 8 * 1024
 takes only uncompressed pushes, so senders don't compress a push this small."""
 
 
+LARGE_MESSAGE_BYTES = 4 * MESSAGE_BUDGET
+"""Size in bytes up to which any node accepts a message, whatever its release and settings. A larger message holds one
+value above the default MAX_VALUE_BYTES. It is not compressed, because that would hold up a thread for too long."""
+
+SECONDS_PER_BYTE = 1 / (4 * 1024 * 1024)
+"""Seconds that each byte of a large message adds to the timeout of its request, so that 4 MiB/s are enough."""
+
+
 def message_limit(limits: StoreLimits) -> int:
     """Returns the size limit in bytes for an encoded message. A message with the largest allowed entry fits."""
-    return 4 * MESSAGE_BUDGET + limits.value_bytes
+    return LARGE_MESSAGE_BYTES + limits.peer_value_bytes

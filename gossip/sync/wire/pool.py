@@ -8,6 +8,7 @@
   per second could block a thread for days.
 """
 
+import io
 import socket
 import ssl
 import threading
@@ -17,6 +18,7 @@ from typing import TypeVar
 
 from gossip.address import Address
 from gossip.sync.wire.http_heads import ResponseHead, body_length, parse_head
+from gossip.sync.wire.messages import LARGE_MESSAGE_BYTES, SECONDS_PER_BYTE
 from gossip.sync.wire.sockets import READ, WRITE, ready_sockets
 
 T = TypeVar("T")
@@ -60,10 +62,12 @@ class PeerConnection:
     def request(self, request: bytes, deadline: float, limit: int) -> tuple[ResponseHead, bytes]:
         """Sends a request to the peer, and returns the response's head and its body of up to `limit` bytes.
 
-        Blocks until `deadline` (monotonic seconds) at the latest. Raises ConnectionEnded if the peer had closed the
-        idle connection, OSError, or ValueError if the response isn't valid.
+        Blocks until `deadline` (monotonic seconds) at the latest, plus the time for a large request or response.
+        Raises ConnectionEnded if the peer had closed the idle connection, OSError, or ValueError if the response isn't
+        valid.
         """
         self.is_reusable, self._deadline = False, deadline
+        self._allow_time_for(len(request))
         try:
             unsent = memoryview(request)
             while unsent:
@@ -79,6 +83,7 @@ class PeerConnection:
         length = body_length(head, limit)
         if head.status != 200:
             return head, self._read_error(received, length)
+        self._allow_time_for(length)
         body = self._read_body(received, length)
         self.is_reusable = head.keeps_alive and len(received) <= length
         return head, body
@@ -90,6 +95,10 @@ class PeerConnection:
 
     def close(self) -> None:
         self._socket.close()
+
+    def _allow_time_for(self, message_bytes: int) -> None:
+        if message_bytes > LARGE_MESSAGE_BYTES:
+            self._deadline += SECONDS_PER_BYTE * message_bytes
 
     def _call(self, method: Callable[[T], R], argument: T, event: int) -> R:
         """Calls a socket's `method` with `argument`. While it would block, waits for `event` (readable or writable)."""
@@ -123,15 +132,15 @@ class PeerConnection:
         """Returns a body of `length` bytes that begins with the bytes received so far."""
         if length <= len(received):
             return received[:length]
-        whole, filled = bytearray(length), len(received)
-        whole[:filled] = received
-        view = memoryview(whole)
-        while filled < length:
-            count = self._call(self._socket.recv_into, view[filled:], READ)
-            if not count:
-                raise ValueError(f"it ends {length - filled} bytes too early")
-            filled += count
-        return bytes(whole)
+        whole = io.BytesIO(bytes(length))  # unlike a bytearray, it becomes bytes without a copy
+        filled = whole.write(received)
+        with whole.getbuffer() as view:
+            while filled < length:
+                count = self._call(self._socket.recv_into, view[filled:], READ)
+                if not count:
+                    raise ValueError(f"it ends {length - filled} bytes too early")
+                filled += count
+        return whole.getvalue()
 
     def _read_error(self, received: bytes, length: int) -> bytes:
         """Returns the text of an error response; no bytes if the text doesn't arrive, since the status says enough."""

@@ -6,13 +6,14 @@ that carry pushes use `encode_push` and `decode_response` on their own sockets.
 
 import ssl
 import time
+from itertools import groupby
 from urllib.request import BaseHandler, OpenerDirector, Request
 
 from gossip.address import Address
 from gossip.bounded import BoundedDict
 from gossip.metrics import Metrics
 from gossip.security.signing import Challenge, NonceSequence, SignatureError, Signer
-from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compress, decompress
+from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compress, decompress, encode_chunks
 from gossip.sync.wire.dialer import MAX_CONNECT_SECONDS, ClientTls, Dialer, tls_fault
 from gossip.sync.wire.http_heads import EXCHANGE_PATH, ResponseHead, encode_head
 from gossip.sync.wire.messages import (
@@ -26,7 +27,7 @@ from gossip.sync.wire.messages import (
     PeerRefused,
     SignatureRejected,
 )
-from gossip.sync.wire.pool import ConnectionEnded, ConnectionPool, PeerConnection
+from gossip.sync.wire.pool import RECEIVE_BYTES, ConnectionEnded, ConnectionPool, PeerConnection
 
 _MAX_ADDRESSES = 10_000
 """Peers for which a `Transport` remembers that they accept compression. When there are more, it forgets them all."""
@@ -98,7 +99,8 @@ class Transport(BaseHandler):
         address = request.address
         deadline = began + request.timeout + self.dialer.round_trips.network_seconds(address)
         compressed = compress(request.message) if address in self._accept_compressed else None
-        request_head, request_body, challenge = self._encode(address, request.message, compressed, nonces=None)
+        request_body = compressed or request.message
+        request_head, challenge = self._encode_head(address, [request_body], len(request_body), bool(compressed), None)
         try:
             head, body = connection.request(request_head + request_body, deadline, self.max_message_bytes)
             self._metrics.bytes_sent.add(len(request_body))
@@ -112,34 +114,39 @@ class Transport(BaseHandler):
         finally:
             self._pool.give_back(connection)
 
-    def encode_push(self, address: Address, push: Message, nonces: NonceSequence) -> tuple[bytes, Challenge | None]:
-        """Returns the HTTP request for an encoded push on a persistent connection, and a `Challenge`.
+    def encode_push(
+        self, address: Address, push: Message, nonces: NonceSequence
+    ) -> tuple[list[bytes], Challenge | None]:
+        """Returns the chunks of the HTTP request for a push on a persistent connection, and a `Challenge`.
 
         The `Challenge` identifies the request. The response's signature must cover it, which `decode_response` checks.
         It is None without signing. `nonces` generates the single-use numbers that protect this connection's requests
         from replay. A small push stays uncompressed, so that the peer's event loop merges it without a worker thread.
+        So does a push without a cached encoding, whose large values are not copied.
         """
         compressed = None
         if len(push.encoded) > SMALL_MESSAGE_BYTES and address in self._accept_compressed:
             if push.compressed is None:
                 push.compressed = compress(push.encoded) or b""
             compressed = push.compressed
-        head, body, challenge = self._encode(address, push.encoded, compressed, nonces)
-        self._metrics.bytes_sent.add(len(body))
-        return head + body, challenge
+        body = [compressed or push.encoded] if push.encoded else encode_chunks(push)
+        length = sum(map(len, body))
+        head, challenge = self._encode_head(address, body, length, bool(compressed), nonces)
+        self._metrics.bytes_sent.add(length)
+        return [head + body[0]] if push.encoded else _join_small([head, *body]), challenge
 
-    def _encode(
-        self, address: Address, message: bytes, compressed: bytes | None, nonces: NonceSequence | None
-    ) -> tuple[bytes, bytes, Challenge | None]:
-        """Returns the head and the body of a request, and the values that its response must sign (None if unsigned).
+    def _encode_head(
+        self, address: Address, body: list[bytes], length: int, is_compressed: bool, nonces: NonceSequence | None
+    ) -> tuple[bytes, Challenge | None]:
+        """Returns the head of a request, and the values that its response must sign (None if unsigned).
 
-        `compressed` is the compressed form of `message`, if there is one. `nonces` is the connection's nonce sequence.
+        The chunks of `body` have `length` bytes in total. `nonces` is the connection's nonce sequence.
         """
-        body, coding = (compressed, CONTENT_ENCODING) if compressed else (message, "")
+        coding = CONTENT_ENCODING if is_compressed else ""
         challenge, signature = None, ""
         if self._signer:
             challenge, signature = self._signer.sign_request("POST", EXCHANGE_PATH, coding, body, nonces)
-        return encode_head(address, len(body), coding, signature, self._claim), body, challenge
+        return encode_head(address, length, coding, signature, self._claim), challenge
 
     def decode_response(self, address: Address, challenge: Challenge | None, head: ResponseHead, body: bytes) -> bytes:
         """Returns the message in a peer's response, verified and decompressed. Raises PeerFault.
@@ -160,6 +167,15 @@ class Transport(BaseHandler):
             return decompress(body, self.max_message_bytes) if head.coding == CONTENT_ENCODING else body
         except (SignatureError, DecompressionError) as error:
             raise response_fault(address, error) from None
+
+
+def _join_small(chunks: list[bytes]) -> list[bytes]:
+    """Joins adjacent small chunks, to save system calls. Large chunks are not copied, and empty ones are left out."""
+    joined: list[bytes] = []
+    for is_large, run in groupby(filter(None, chunks), key=lambda chunk: len(chunk) >= RECEIVE_BYTES):
+        adjacent = [*run]
+        joined += adjacent if is_large else [b"".join(adjacent)]
+    return joined
 
 
 def response_fault(address: Address, error: Exception) -> PeerFault:

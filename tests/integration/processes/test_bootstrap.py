@@ -141,12 +141,8 @@ def test_nodes_that_start_together_do_not_wait_for_each_other() -> None:
             node.kill()
 
 
-@pytest.mark.parametrize(
-    ("limit", "advice"),
-    [("--max-store-bytes=1Mi", "compare MAX_STORE_BYTES"), ("--max-value-bytes=1Ki", "set MAX_VALUE_BYTES=1048576")],
-    ids=["refused", "withheld"],
-)
-def test_node_that_cannot_store_the_map_names_the_setting(limit: str, advice: str) -> None:
+def test_node_that_cannot_store_the_map_names_the_setting() -> None:
+    limit, advice = "--max-store-bytes=1Mi", "compare MAX_STORE_BYTES"
     with RunningNode() as peer:
         for number in range(60):
             assert peer.put(f"key-{number}", bytes(100_000)) == 201

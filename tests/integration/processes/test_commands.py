@@ -282,7 +282,7 @@ def test_another_server_is_one_line_and_status_3(command: str) -> None:
 
 
 def test_refused_request_is_one_line_and_status_4(node: RunningNode, run: Run) -> None:
-    fix = "write a shorter one, or raise MAX_VALUE_BYTES on all nodes"
+    fix = "write a shorter one, or raise MAX_VALUE_BYTES"
     too_large = (4, "", f"gossipcar: the value is too long (limit 1000 bytes); {fix}\n")
     assert run("put", "large", "-", stdin=b"x" * 5_000_000) == too_large
     assert run("get", "") == (4, "", "gossipcar: a key is empty; name it with k=<key>\n")

@@ -21,7 +21,7 @@ from tests.support.fakes import NOON, make_anti_entropy, make_store, request_of,
 from tests.unit.api.api import Api, outcome
 from tests.unit.http.serving import connect, serving, talk
 
-LIMITS = StoreLimits(value_bytes=1000)
+LIMITS = StoreLimits(peer_value_bytes=1000)
 
 
 class PeerApi(Api):
@@ -116,7 +116,7 @@ def test_message_over_the_limit_is_refused(api: PeerApi) -> None:
     response = api.request("POST", "/exchange", Content_Length="2098153")
     assert outcome(response) == (
         413,
-        "the message is too long (limit 2098152 bytes); use the same MAX_VALUE_BYTES on all nodes",
+        "the message is too long (limit 2098152 bytes); this port is for the messages of peers only",
     )
 
 

@@ -89,7 +89,7 @@ def test_value_over_the_limit_is_refused() -> None:
     assert api.put("/map?k=a", b"1234").status == 201
     assert outcome(api.put("/map?k=a", b"12345")) == (
         413,
-        "the value is too long (limit 4 bytes); write a shorter one, or raise MAX_VALUE_BYTES on all nodes",
+        "the value is too long (limit 4 bytes); write a shorter one, or raise MAX_VALUE_BYTES",
     )
     assert api.put("/map?k=a&ttl=1", b"12345").status == 413
 

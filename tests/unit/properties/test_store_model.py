@@ -15,7 +15,7 @@ from gossip.store.table import StoreLimits
 from tests.unit.properties.strategies import Items
 
 START = 1_000
-LIMITS = StoreLimits(store_bytes=60, value_bytes=20, skew_micros=50)
+LIMITS = StoreLimits(store_bytes=60, peer_value_bytes=20, skew_micros=50)
 ORIGIN = 2
 
 keys = st.sampled_from([b"a", b"b", b"c", b"dd", b"a longer key", "é".encode()])
@@ -116,7 +116,7 @@ class StoreMachine(RuleBasedStateMachine):
             return "stale"
         if entry.stamp > self.wall + LIMITS.skew_micros:
             return "future"
-        if entry.value is not None and len(entry.value) > LIMITS.value_bytes:
+        if entry.value is not None and len(entry.value) > LIMITS.peer_value_bytes:
             return "large"
         after = self.bytes_with(key, entry)
         return "full" if after > self.bytes_held and after > 2 * LIMITS.store_bytes else None

@@ -19,7 +19,7 @@ from gossip.store.table import LOCK_BATCH_SIZE, StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
 from tests.support.nodes import wait_until
 
-SMALL = StoreLimits(store_bytes=10, value_bytes=8, skew_micros=60 * MICROS)
+SMALL = StoreLimits(store_bytes=10, value_bytes=8, peer_value_bytes=8, skew_micros=60 * MICROS)
 
 
 def test_written_value_is_stored_with_time_and_node_id() -> None:
@@ -197,7 +197,7 @@ def test_too_large_value_of_a_peer_is_refused() -> None:
     assert list(merged.faults()) == [
         (
             "entry refused, large",
-            "its value is too long: 9 bytes (limit 8); set the same MAX_VALUE_BYTES on all nodes",
+            "its value is too long: 9 bytes (limit 8); no release allows that, so check who can reach the peer port",
             1,
         )
     ]

@@ -115,7 +115,7 @@ def test_other_cluster_is_refused_on_either_side() -> None:
 
 
 def test_message_describes_its_sender() -> None:
-    store = make_store(7, StoreLimits(value_bytes=44), FakeWallClock(NOON))
+    store = make_store(7, StoreLimits(peer_value_bytes=44), FakeWallClock(NOON))
     store.merge([(b"k", Entry(NOON + 5, 2, b"v"))])
     store.start_draining()
     message = make_anti_entropy(store, "here").opening_message()
@@ -127,7 +127,7 @@ def test_message_describes_its_sender() -> None:
 
 
 def test_value_too_large_for_the_peer_is_withheld() -> None:
-    here, there = make_store(1), make_store(2, StoreLimits(value_bytes=3))
+    here, there = make_store(1), make_store(2, StoreLimits(peer_value_bytes=3))
     here.put(b"small", b"123")
     here.put(b"large", b"1234")
     result = exchange_between(here, there)
@@ -263,7 +263,7 @@ def test_repeated_key_digests_of_one_subtree_are_answered_once() -> None:
     """A small message may have 100,000 empty key digests. Each would read the whole store."""
     store = CountingStore(1)
     store.put(b"k", b"value")
-    hostile = make_anti_entropy(make_store(2, StoreLimits(value_bytes=0))).opening_message()
+    hostile = make_anti_entropy(make_store(2, StoreLimits(peer_value_bytes=0))).opening_message()
     hostile.key_digests *= 1000
     make_anti_entropy(store).answer(codec.decode(codec.encode(hostile)))
     assert store.reads < 10

@@ -159,7 +159,7 @@ def test_peers_that_are_dead_refuse_or_leave_do_not_count():
     cluster = Cluster()
     dead, refusing, leaving, *_ = cluster.addresses
     cluster.dead = {dead}
-    cluster.stores[refusing] = make_store(2, StoreLimits(value_bytes=0))
+    cluster.stores[refusing] = make_store(2, StoreLimits(peer_value_bytes=0))
     cluster.stores[leaving].start_draining()
     assert result_of(cluster, "2") == (2, True)
     assert result_of(cluster, "3", 0.2) == (2, False)
@@ -177,15 +177,6 @@ def test_minority_gets_no_majority_while_dns_lacks_the_other_side():
     cluster.dead = {*cluster.stores}
     assert result_of(cluster, "majority", 0.2) == (0, False)
     assert result_of(cluster, "all", 0.2) == (0, False)
-
-
-def test_value_that_is_not_sent_gets_no_ack():
-    cluster = Cluster()
-    cluster.store.put(b"k", b"more than ten bytes")
-    cluster.store.limits = StoreLimits(value_bytes=10)
-    write = cluster.replicate([b"k"], "1")
-    cluster.run(0.2)
-    assert write.result == (0, False)
 
 
 @pytest.mark.parametrize(("problem", "wanted"), [("failing", "all"), ("dead", "2")])

@@ -35,7 +35,7 @@ class Case:
         self.peers = Membership(lambda: self.dns.addresses, {OWN}, random.Random(1), self.clock)
         self.starting: set[Address] = set()
         self.bootstrap = Bootstrap(
-            self.peers, [self.dns], self.clock, strict=True, max_value_bytes=1, is_starting=self.starting.__contains__
+            self.peers, [self.dns], self.clock, strict=True, is_starting=self.starting.__contains__
         )
 
     def dns_lists(self, *addresses: Address) -> None:
@@ -104,30 +104,27 @@ def test_larger_group_of_new_nodes_starts_first() -> None:
 
 
 @pytest.mark.parametrize(
-    ("refused", "peers_limit", "advice"),
+    ("refused", "advice"),
     [
-        ({"full": 3}, 1, "compare MAX_STORE_BYTES on both nodes"),
-        ({"future": 1}, 1, "compare MAX_CLOCK_SKEW on both nodes"),
-        ({}, 2048, "set MAX_VALUE_BYTES=2048, as it is there"),
+        ({"full": 3}, "compare MAX_STORE_BYTES on both nodes"),
+        ({"future": 1}, "compare MAX_CLOCK_SKEW on both nodes"),
     ],
 )
-def test_node_that_cannot_store_the_map_waits_while_the_peer_has_it(refused, peers_limit, advice) -> None:
+def test_node_that_cannot_store_the_map_waits_while_the_peer_has_it(refused, advice) -> None:
     case = Case()
     case.dns_lists(OWN, A)
-    peer = IN_SYNC.peer._replace(max_value_bytes=peers_limit)
-    case.bootstrap.on_exchange(A, SyncResult(peer, complete=True, merged=MergeResult(refused=refused)))
+    case.bootstrap.on_exchange(A, SyncResult(IN_SYNC.peer, complete=True, merged=MergeResult(refused=refused)))
     assert case.reason_after(3600).endswith(f"{advice} (BOOTSTRAP_POLICY=strict)")
     case.fail(A, PeerDead)
     assert case.reason_after(11) is None
     assert case.bootstrap.incomplete_reason.endswith(advice)
 
 
-def test_peer_with_a_higher_limit_blocks_nothing_once_both_are_in_sync() -> None:
+def test_refused_entries_block_nothing_once_both_are_in_sync() -> None:
     case = Case()
     case.dns_lists(OWN, A)
-    peer = IN_SYNC.peer._replace(max_value_bytes=2048)
-    case.bootstrap.on_exchange(A, SyncResult(peer, complete=True))
-    case.bootstrap.on_exchange(A, SyncResult(peer, in_sync=True))
+    case.bootstrap.on_exchange(A, SyncResult(IN_SYNC.peer, complete=True, merged=MergeResult(refused={"full": 1})))
+    case.bootstrap.on_exchange(A, SyncResult(IN_SYNC.peer, in_sync=True))
     assert case.reason_after(0) == "this node has copied the map, and is joining its peers"
     assert (case.reason_after(11), case.bootstrap.incomplete_reason) == (None, None)
 
