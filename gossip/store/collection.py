@@ -221,6 +221,11 @@ class Fields:
         _, value_start, end = found
         return _unescape(self.encoded[value_start:end])
 
+    def stored_bytes(self, field: bytes) -> int:
+        """Returns the bytes that a field's value takes in the collection; 0 if the field is missing."""
+        _, value_start, end = self._locate(field) or (0, 0, 0)
+        return end - value_start
+
     def get_many(self, fields: Sequence[bytes]) -> list[bytes | None]:
         """Returns the value of each field, with None for each missing field. A repeated field is copied once."""
         found: dict[bytes, bytes | None] = dict.fromkeys(fields)

@@ -46,7 +46,7 @@ class CommandPort:
                 write.finish(True)
 
             services.replicate, wait = lambda write: threading.Thread(target=ack, args=(write,)).start(), "1"
-        self.memory = ClientMemory(self.store.limits.value_bytes, self.metrics.evicted_clients, max_reply_bytes)
+        self.memory = ClientMemory(self.metrics.evicted_clients, max_reply_bytes)
         self.connection_class, requests = self._connections(
             Port(self.protocol, services, self.memory, tokens, wait, logs_commands)
         )

@@ -12,8 +12,8 @@ Invariants:
   memory.
 - Pipelining: many clients send a whole pipeline before they read. If input piles up behind unsent replies, commands run
   despite the backpressure, and their replies are queued within the limits of `memory.py`.
-- Large writes: a command keeps its share of the memory budget while it waits for acks, because the messages to the
-  peers hold its values until then. So slow peers delay further large commands, instead of letting messages pile up.
+- Shares: a large command acquires memory before it is received (`input_share.py`), and a large reply before it is built
+  (`admission.py`). The connection releases both.
 - Load shedding: if the client still doesn't read when that queue is full, its remaining commands get an error instead
   of running. The connection stays open, because clients resend a pipeline whose connection was lost.
 """
@@ -30,6 +30,7 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from gossip.address import Address
+from gossip.frontends.connection.input_share import InputShare
 from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import Account
@@ -90,7 +91,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._port = port
         self._parser = parser
         self._login = login
-        self._account = Account(port.memory, self._disconnect)
+        self._memory = port.memory
+        self._account = Account(port.memory, self._disconnect, self._send_progress)
         self._output = Output(client, self._account)
         self._loop_tally = server.requests.of_this_thread
         record = port.services.new_write_record()
@@ -105,11 +107,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Handles the input that the parser has returned behind the jobs, once these are answered."""
         self._keyspace = self._executor.admit(NONE)
         """The local replica, for the handlers of the commands that the executor has admitted."""
-        self._budget = server.memory_budgets.for_client(address)
-        self._acquired = 0
-        """Bytes that the current command has acquired from the server's memory budget for large requests."""
-        self._acquired_until_acked = 0
-        """Bytes that a large command, which has run, keeps until the client's next wait for acks ends."""
+        self._input_share = InputShare(server.memory_budgets.for_client(address))
         self._call = Call(0.0)
         """The current command's label, keys and start time, for metrics and the access log."""
         self._blocking_step: Callable[[], None] | None = None
@@ -244,7 +242,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         not need. The handler, and the reply's errors, acks, metrics and logs, are those of the general path.
         """
         command = self._match_fast_path(packet) if self._login.is_valid() else None
-        if command is None:
+        if command is None or self._memory.total > self._memory.tight_bytes:
             return False
         try:
             self._executor.admit(READ)
@@ -253,6 +251,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         label, handler, args, key = command
         self._call = Call(time.monotonic(), label, (key,))
         self._run_and_reply(handler, *args)
+        if self._output.new_bytes > COALESCE_BYTES:
+            self._send()  # counts the reply before the next client is served
+            return True
         self._is_idle = not (self._replies.held or self._is_closing)
         return True
 
@@ -335,12 +336,13 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def on_close(self) -> None:
         self._account.close()
+        self._account.release_share()
         self._replies.count_in(self.server.requests.of_this_thread)
         self._jobs.close()
         self._replies.close()
         self._output.discard()
-        self._release_input()
-        self._release_acked_input()
+        self._input_share.release()
+        self._input_share.release_acked()
         self._parser.close()
         self._executor.close()
         self._account.detach()
@@ -405,23 +407,12 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _acquire_input(self, size: int) -> None:
         """Blocks until `size` bytes are acquired for a large command from the memory budget that clients share."""
-        self._release_acked_input()  # waiting for memory while holding some could deadlock
         try:
-            self._budget.acquire(size, self.server.limits.request_seconds)
+            self._input_share.acquire(size, self.server.limits.request_seconds)
         except Overloaded as error:
             self._fail(ProtocolError(str(error), 503))
         else:
-            self._acquired, self._command_deadline = size, 0.0
-
-    def _release_input(self) -> None:
-        if self._acquired:
-            self._budget.release(self._acquired)
-            self._acquired = 0
-
-    def _release_acked_input(self) -> None:
-        if self._acquired_until_acked:
-            self._budget.release(self._acquired_until_acked)
-            self._acquired_until_acked = 0
+            self._command_deadline = 0.0
 
     # Running
 
@@ -474,20 +465,22 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                     raise NeedsThread  # this client's commands are slow, so a worker thread runs its pipeline
                 return  # this client's time slice on the event loop is over; `flush` schedules its next one
 
-    def _send_progress(self) -> None:
+    def _send_progress(self) -> bool:
         """Sends the writes and replies of a pipeline that a worker thread is still running. Raises OSError.
 
         So the writes' ack timeout runs while the pipeline continues, and the client's read timeout doesn't expire.
+        Returns whether replies are left.
         """
         self._send_writes()
         if self._replies.can_release:
             self._release_acked()
         self._send()
+        return bool(self._replies.held or self._output.backlog_bytes)
 
     def _release_acked(self) -> None:
         """Passes the replies whose wait for acks has ended to the send buffer."""
         self._replies.release_acked((self.no_majority_error,))
-        self._release_acked_input()
+        self._input_share.release_acked()
         self.deadline = self._replies.deadline
 
     def _run_next(self, now: float) -> bool:
@@ -520,12 +513,13 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         if self._is_shedding and self._shed(request):
             self._errors_owed += 1
             self._replies.count_and_log(self._call, 503, (self.backlog_error,))
-            self._release_input()
+            self._input_share.release()
             return
         try:
             self._run_and_reply(self._dispatch, request)
         except NeedsThread:
-            pass  # the worker's turn begins outside this handler, so that the first attempt's frames are freed
+            # The worker's turn begins outside this handler, so that the first attempt's frames are freed.
+            self._account.release_share()
         else:
             return
         self._block(partial(self._run_and_reply, self._dispatch, request))
@@ -548,10 +542,13 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._before_reply()
         chunks, status = self._encode(reply)
         self._replies.add(chunks, self._call, status)
-        if self._acquired and self._replies.held:
-            self._acquired_until_acked, self._acquired = self._acquired, 0
-        elif self._acquired:
-            self._release_input()
+        if self._input_share.size and self._replies.held:
+            self._input_share.keep_until_acked()
+        elif self._input_share.size:
+            self._input_share.release()
+        if self._account.has_share and len(self._jobs.unanswered) <= 1:  # this reply is for the last job, if any
+            self._send()  # from now on, the client's account counts the reply
+            self._account.release_share()
 
     # Jobs
 
@@ -625,14 +622,14 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     def _await_acks(self) -> None:
         """Blocks until the peers have acked the client's writes or the wait times out, then sends their replies."""
         self._replies.await_acks((self.no_majority_error,))
-        self._release_acked_input()
+        self._input_share.release_acked()
         self.deadline = math.inf
         self._send()
 
     def _fail(self, error: ProtocolError | ForeignProtocol) -> None:
         """Logs unparsable input, queues a final error reply, and marks the connection for closing."""
         self._is_closing, self._call = True, Call(time.monotonic())
-        self._release_input()
+        self._input_share.release()
         # Commands refused under overload still await their error replies. The client would take the parse error for one
         # of those, so disconnect it without a reply.
         if self._errors_owed:
@@ -688,7 +685,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         parser, account = self._parser, self._account
         private = self._replies.private_bytes + self._jobs.held_bytes + self._session_bytes()
         if self._has_input or parser.is_within_command:
-            private += parser.unread_bytes + max(0, parser.command_bytes - self._acquired)
+            private += parser.unread_bytes + max(0, parser.command_bytes - self._input_share.size)
         if private != account.private_bytes:
             account.set_private(private)
         if account.size:
@@ -709,7 +706,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         # The timeout for a partly received command does not run while this node causes the delay: a reply waits for
         # acks, or input waits to be parsed. Unparsed input does time out if it has acquired part of the server's memory
         # budget for large requests, which other clients may need.
-        is_waiting_for_node = self._replies.held or self._jobs.unanswered or (self._has_input and not self._acquired)
+        is_waiting_for_node = (
+            self._replies.held or self._jobs.unanswered or (self._has_input and not self._input_share.size)
+        )
         if not self._parser.is_within_command or is_waiting_for_node or self._is_closing:
             self._command_deadline = 0.0
         elif not self._command_deadline:
@@ -725,7 +724,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             return
         self._send()
         if self._stall_deadline and not self._account.evict_larger_to_queue():
-            limit = self._port.memory.max_reply_bytes
+            limit = self._memory.max_reply_bytes
             log.warning("commands are refused, because a client does not read its replies", extra={"limit": limit})
             self._is_shedding = True
         self._stall_deadline = 0.0

@@ -103,10 +103,14 @@ class Output:
             chunks = [data[sent:]]
         joined = coalesce(chunks)
         with self._lock:
+            is_first = not self._backlog
             self._account.hold(with_sizes(joined))
             self._backlog += joined
             self.backlog_bytes += size - sent
-            return self._send_backlog() or sent > 0
+            has_sent = self._send_backlog() or sent > 0
+            if has_sent or is_first:
+                self._account.note_backlog(bool(self._backlog))
+            return has_sent
 
     def _send_backlog(self) -> bool:
         before, may_encode = self.backlog_bytes, True

@@ -6,6 +6,7 @@ A protocol writes its grammar as a generator, which yields None whenever it need
 - Packet independence: the parsed commands do not depend on how the bytes were split into packets.
 """
 
+import io
 from abc import ABC, abstractmethod
 from collections.abc import Generator
 from typing import Generic, NamedTuple, TypeVar
@@ -102,13 +103,14 @@ class Parser(ABC, Generic[Request]):
         if size <= self.unread_bytes:
             self.command_bytes += size
             return self._take(size)
-        data = bytearray()  # a list of tiny packets would take many times the memory of their bytes
+        # A list of tiny packets would take many times the memory of their bytes, and a bytearray a second copy.
+        data = io.BytesIO()
         while True:
-            chunk = self._take(size - len(data))
-            data += chunk
+            chunk = self._take(size - data.tell())
+            data.write(chunk)
             self.command_bytes += len(chunk)
-            if len(data) == size:
-                return bytes(data)
+            if data.tell() == size:
+                return data.getvalue()
             yield None
 
     def _skip(self, size: int) -> Reading[None]:

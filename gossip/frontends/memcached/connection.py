@@ -74,6 +74,8 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         call.keys, call.wants_acks = command.keys, not (line.is_noreply or command.is_quiet)
         if value is None:
             self._refuse_oversized(line.spec, command)
+        if self._memory.total > self._memory.tight_bytes:
+            self._acquire_memory(line.spec, command)
         reply = self._run(line.spec, command, value)
         if isinstance(reply, Pending):
             return cast("Pending[Reply]", reply)  # only reads of several keys stream their replies
@@ -104,6 +106,12 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         """Hands a command to the executor. If an atomic command runs again, `stats` counts its hit or miss again."""
         run, effect = partial(self._call_on, spec, command, value), self._effect(spec, command)
         return self._executor.run(run, command.keys, effect, is_slow or spec.is_slow(command), _traits(command))
+
+    def _acquire_memory(self, spec: CommandSpec, command: Command) -> None:
+        """Acquires memory for a read of one value; several are streamed. Blocks, or raises NeedsThread."""
+        if len(command.keys) == 1 and self._effect(spec, command) is READ:
+            entry = self._executor.admit(READ).peek(command.key)
+            self._account.acquire_share(len(entry.value or b"") if entry else 0, is_slow=False)
 
     def _call_on(self, spec: CommandSpec, command: Command, value: bytes, keyspace: Keyspace) -> _Result:
         return spec.run(self._items.on(keyspace), command, value)

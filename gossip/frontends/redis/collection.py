@@ -25,9 +25,12 @@ MAX_SAMPLES = 100_000
 MAX_DECODED_FIELDS = 250_000
 """The most fields that a command keeps decoded at once, as a union does."""
 
+_MAX_SHORT_BYTES = 256 * 1024
+"""A walk over more bytes of collections is slow, even if they have few fields."""
+
 
 def is_large(database: Database, names: Sequence[bytes], named_fields: int | None = None) -> bool:
-    """Whether a command on these keys handles too many fields for the event loop.
+    """Whether a command on these keys handles too many fields, or too many bytes, for the event loop.
 
     `named_fields` is the number of fields that the command names; None if it uses all fields.
     """
@@ -36,8 +39,9 @@ def is_large(database: Database, names: Sequence[bytes], named_fields: int | Non
     if len(names) > MAX_SHORT_READS:
         return True
     entries = database.keyspace.peek_many([*map(database.key, names)])
-    stored = sum(len(Fields(entry.value)) for _, entry in entries if entry.value_type is not STRING)
-    return stored + (named_fields or 0) > MAX_SHORT_READS
+    collections = [Fields(entry.value) for _, entry in entries if entry.value_type is not STRING]
+    has_many_fields = sum(map(len, collections)) + (named_fields or 0) > MAX_SHORT_READS
+    return has_many_fields or sum(len(fields.encoded) for fields in collections) > _MAX_SHORT_BYTES
 
 
 def fields_of(entry: Entry | None, value_type: ValueType) -> Fields:

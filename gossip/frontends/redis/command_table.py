@@ -6,6 +6,7 @@ The commands of a connection, such as MULTI and SUBSCRIBE, have their rows here.
 from collections.abc import Callable
 from functools import partial
 
+from gossip.frontends.redis import estimates
 from gossip.frontends.redis.key_commands import KEY_COMMANDS
 from gossip.frontends.redis.replies import Reply
 from gossip.frontends.redis.session import Session
@@ -25,7 +26,8 @@ def _control(max_args: int = 0) -> CommandSpec:
 
 def _script(writes: bool) -> CommandSpec:
     """Returns the command table's entry for EVAL or one of its variants, which `scripts/call.py` handles."""
-    return CommandSpec(None, 2, ANY_NUMBER, effect=having(ATOMIC), writes=writes, is_slow=always)
+    row = CommandSpec(None, 2, ANY_NUMBER, effect=having(ATOMIC), writes=writes, is_slow=always)
+    return row._replace(memory=lambda database, args: estimates.whole_values(database, _declared_keys(args)))
 
 
 # The two numbers after a handler are the least and the most arguments that the command takes.
@@ -74,5 +76,9 @@ def keys_of(command: CommandSpec, args: Args) -> Args:
     """Returns the keys among a command's arguments. For a script, these are the keys that the client has declared."""
     if command.label not in RUNS_SCRIPT:
         return args[command.keys]
+    return _declared_keys(args)
+
+
+def _declared_keys(args: Args) -> Args:
     count = args[1]
     return args[2 : 2 + int(count)] if count.isdigit() and len(count) < 20 else ()

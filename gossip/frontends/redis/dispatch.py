@@ -25,6 +25,7 @@ class CommandRunner:
 
     def __init__(self, port: Port, session: Session, executor: Executor, account: Account) -> None:
         self._port = port
+        self._memory = port.memory
         self._session = session
         self._executor = executor
         self._account = account
@@ -34,8 +35,10 @@ class CommandRunner:
         executor, database, effect = self._executor, self._session.database, self._effect(command, args)
         executor.admit(effect)  # `is_slow` may read the keys
         is_slow = command.is_slow(database, args)
-        if effect <= READ:
+        if is_slow or self._memory.total > self._memory.tight_bytes:
             executor.admit(effect, is_slow)
+            self.acquire_memory(command, args, is_slow)
+        if effect <= READ:
             return self.call(command, args)
         return executor.run(partial(self._call_on, command, args), database.keys(args[command.keys]), effect, is_slow)
 
@@ -46,6 +49,16 @@ class CommandRunner:
         if command.is_slow(database, args):
             return None
         return jobs.follow(partial(self._call_on, command, args), database.keys(args[command.keys]), effect)
+
+    def acquire_memory(self, command: CommandSpec, args: Args, is_slow: bool) -> None:
+        """Acquires the memory that a command will need. Blocks, or raises NeedsThread or WriteRefused."""
+        if command.memory:
+            self._executor.admit(READ, is_slow)  # the estimate reads the keys
+            self.acquire_bytes(command.memory(self._session.database, args), is_slow)
+
+    def acquire_bytes(self, size: int, is_slow: bool) -> None:
+        """Acquires memory for a command or transaction that will build `size` bytes. Blocks, or raises NeedsThread."""
+        self._account.acquire_share(size, is_slow)
 
     def _effect(self, command: CommandSpec, args: Args) -> Effect:
         effect = command.effect(args)
@@ -83,12 +96,12 @@ class CommandRunner:
         is_later_value = earlier_bytes > COALESCE_BYTES and type(reply) is bytes
         is_checked = is_later_value or isinstance(reply, (list, StoredStrings))
         if is_checked and earlier_bytes + (size := size_of(reply)) > COALESCE_BYTES:
-            near_limit.note(Limit.REPLY_BYTES, earlier_bytes + size, self._port.memory.max_reply_bytes)
-            if earlier_bytes + size > self._port.memory.max_reply_bytes or not self._account.charge(size):
+            near_limit.note(Limit.REPLY_BYTES, earlier_bytes + size, self._memory.max_reply_bytes)
+            if earlier_bytes + size > self._memory.max_reply_bytes or not self._account.charge(size):
                 reply = self.report(self.reply_too_large(), label)
         return encode_for_sending(reply, self._session.is_resp3)
 
     def reply_too_large(self) -> CommandError:
         """Returns the error that replaces a reply which exceeds the clients' memory limits."""
-        limit = self._port.memory.max_reply_bytes
+        limit = self._memory.max_reply_bytes
         return OverLimit(f"the command has run, but its reply is too large (limit {limit} bytes); read less at once")

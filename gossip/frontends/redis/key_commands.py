@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 
-from gossip.frontends.redis import collection, expiry, hashes, keys, sets, strings
+from gossip.frontends.redis import collection, estimates, expiry, hashes, keys, sets, strings
 from gossip.frontends.redis.arguments import MAX_FLOAT_BYTES, is_integer
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.replies import Reply
@@ -89,13 +89,19 @@ def _also_slow(row: CommandSpec, is_slow: IsSlow) -> CommandSpec:
     return row._replace(is_slow=lambda database, args: row.is_slow(database, args) or is_slow(database, args))
 
 
+def _whole_values(row: CommandSpec) -> CommandSpec:
+    """Marks a command such as MGET, which needs memory for the whole value of each of its keys."""
+    return row._replace(memory=lambda database, args: estimates.whole_values(database, args[row.keys]))
+
+
 def _all_fields(row: CommandSpec) -> CommandSpec:
     """Marks a command such as HGETALL, which decodes the whole collection of each of its keys."""
-    return _also_slow(row, lambda database, args: collection.is_large(database, args[row.keys]))
+    return _also_slow(_whole_values(row), lambda database, args: collection.is_large(database, args[row.keys]))
 
 
 def _named_fields(row: CommandSpec) -> CommandSpec:
     """Marks a command such as HMGET, which decodes its whole collection if it names many fields."""
+    row = row._replace(memory=estimates.named_fields)
     return _also_slow(row, lambda database, args: collection.is_large(database, args[:1], len(args) - 1))
 
 
@@ -103,10 +109,9 @@ def _random_fields(row: CommandSpec) -> CommandSpec:
     """Marks a command such as SRANDMEMBER, whose reply may be long even for a small collection."""
 
     def is_slow(database: Database, args: Args) -> bool:
-        repeats_many = len(args) > 1 and is_integer(args[1]) and -int(args[1]) > MAX_SHORT_READS
-        return repeats_many or collection.is_large(database, args[:1])
+        return collection.is_large(database, args[:1], abs(estimates.random_count(args)))
 
-    return _also_slow(row, is_slow)
+    return _also_slow(row._replace(memory=estimates.random_fields), is_slow)
 
 
 def _combine(operation: sets.Operation) -> CommandSpec:
@@ -194,7 +199,7 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"RENAME": _atomic(keys.rename, 2, 2, _copied, _FIRST_TWO_ARGS),
     b"RENAMENX": _atomic(keys.renamenx, 2, 2, _copied, _FIRST_TWO_ARGS),
     b"COPY": _atomic(keys.copy, 2, ANY_NUMBER, _copied, _FIRST_TWO_ARGS),
-    b"KEYS": _all_keys(keys.keys, 1, 1),
+    b"KEYS": _all_keys(keys.keys, 1, 1)._replace(memory=estimates.listing),
     b"SCAN": _all_keys(keys.scan, 1, 7),
     b"DBSIZE": _all_keys(keys.dbsize, 0, 0),
     b"RANDOMKEY": _all_keys(keys.randomkey, 0, 0),
@@ -212,19 +217,19 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"PERSIST": _write(expiry.persist, 1, 1),
     b"TIME": CommandSpec(expiry.time, 0, 0, is_on_database=True),
     # Strings
-    b"GET": _read(strings.get, 1, 1),
-    b"MGET": _read(strings.mget, 1, ANY_NUMBER, ALL_ARGS),
+    b"GET": _whole_values(_read(strings.get, 1, 1)),
+    b"MGET": _whole_values(_read(strings.mget, 1, ANY_NUMBER, ALL_ARGS)),
     b"STRLEN": _read(strings.strlen, 1, 1),
-    b"GETRANGE": _read(strings.getrange, 3, 3),
-    b"GETEX": _write(strings.getex, 1, ANY_NUMBER)._replace(effect=_effect_of_getex),
-    b"GETDEL": _atomic(strings.getdel, 1, 1),
+    b"GETRANGE": _whole_values(_read(strings.getrange, 3, 3)),
+    b"GETEX": _whole_values(_write(strings.getex, 1, ANY_NUMBER)._replace(effect=_effect_of_getex)),
+    b"GETDEL": _whole_values(_atomic(strings.getdel, 1, 1)),
     b"SET": _write(strings.set_, 2, ANY_NUMBER, _argument(1))._replace(effect=_effect_of_set),
     b"SETEX": _overwrite(strings.setex, 3, 3, _argument(2)),
     b"PSETEX": _overwrite(partial(strings.setex, unit=b"PX", command="psetex"), 3, 3, _argument(2)),
     b"MSET": _overwrite(strings.mset, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG),
     b"MSETNX": _conditional(strings.msetnx, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG),
     b"SETNX": _conditional(strings.setnx, 2, 2, _argument(1)),
-    b"GETSET": _conditional(strings.getset, 2, 2, _argument(1)),
+    b"GETSET": _whole_values(_conditional(strings.getset, 2, 2, _argument(1))),
     b"APPEND": _conditional(strings.append, 2, 2, _appended),
     b"SETRANGE": _atomic(strings.setrange, 3, 3, _overwritten_range),
     b"INCR": _increment(partial(strings.add, amount=1), 1),
@@ -233,7 +238,7 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"DECRBY": _increment(strings.decrby, 2),
     b"INCRBYFLOAT": _atomic(strings.incrbyfloat, 2, 2, _at_most(MAX_FLOAT_BYTES)),
     # Hashes
-    b"HGET": _read(hashes.hget, 2, 2),
+    b"HGET": _named_fields(_read(hashes.hget, 2, 2)),
     b"HMGET": _named_fields(_read(hashes.hmget, 2, ANY_NUMBER)),
     b"HEXISTS": _read(hashes.hexists, 2, 2),
     b"HSTRLEN": _read(hashes.hstrlen, 2, 2),
@@ -258,7 +263,7 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"SRANDMEMBER": _random_fields(_read(sets.srandmember, 1, ANY_NUMBER)),
     b"SADD": _named_fields(_atomic(sets.sadd, 2, ANY_NUMBER, _more_fields())),
     b"SREM": _named_fields(_atomic(sets.srem, 2, ANY_NUMBER)),
-    b"SPOP": _all_fields(_atomic(sets.spop, 1, ANY_NUMBER)),
+    b"SPOP": _random_fields(_atomic(sets.spop, 1, ANY_NUMBER)),
     b"SMOVE": _atomic(sets.smove, 3, 3, _moved_member, _FIRST_TWO_ARGS),
     b"SUNION": _combine(sets.union),
     b"SINTER": _combine(sets.intersection),

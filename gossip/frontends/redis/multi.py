@@ -129,6 +129,7 @@ class TransactionRunner:
         gets an error as its reply, and the other commands still run.
         """
         run, plan = self._prepare()
+        self._acquire_memory(plan)
         outcome = self._executor.run(run, plan.keys, plan.effect, plan.is_slow)
         self.close()
         return then(outcome, _take_step)
@@ -136,7 +137,10 @@ class TransactionRunner:
     def follow(self, jobs: Jobs[Reply]) -> Pending[Reply] | None:
         """EXEC behind the client's `jobs`: returns the transaction's job; None if EXEC must wait for them."""
         run, plan = self._prepare()
-        if plan.is_slow or plan.uses_all_keys or not (pending := jobs.follow(run, plan.keys, plan.effect)):
+        if plan.is_slow or plan.uses_all_keys:
+            return None
+        self._acquire_memory(plan)
+        if not (pending := jobs.follow(run, plan.keys, plan.effect)):
             return None
         self.close()
         return pending.then(_take_step)
@@ -164,6 +168,17 @@ class TransactionRunner:
         # The watched keys are copied, because the connection stops watching them before a job runs.
         return partial(self._run_on, transaction, plan, copy(self._watched)), plan
 
+    def _acquire_memory(self, plan: Plan) -> None:
+        """Acquires memory for the open transaction's writes and replies. Blocks, or raises NeedsThread."""
+        assert self.open
+        self._executor.admit(plan.effect, plan.is_slow)
+        size = sum(plan.sizes.values())
+        for command, args, database in _with_databases(self.open, self._session.database):
+            if command.memory:
+                written = sum(plan.sizes.get(database.key(name), 0) for name in args[command.keys])
+                size += command.memory(database, args) + (0 if command.writes else written)
+        self._runner.acquire_bytes(size, plan.is_slow)
+
     def _run_on(self, transaction: Transaction, plan: Plan, watched: WatchedKeys, keyspace: Keyspace) -> _Step:
         """Runs a transaction on a draft or on the local replica. Returns the step that makes the reply of EXEC."""
         if watched.have_changed(keyspace):
@@ -176,12 +191,9 @@ class TransactionRunner:
 
     def _run_on_draft(self, transaction: Transaction, draft: Keyspace) -> Iterator[_Step]:
         """Runs the commands that use keys on the draft. Yields one step for each command, to run after the commit."""
-        database, budget, reply_bytes = self._session.database.on(draft), Budget(), 0
+        budget, reply_bytes = Budget(), 0
         kept_values: set[int] = set()
-        for command, args in transaction.commands:
-            if command is SELECT:
-                with suppress(CommandError):  # an invalid SELECT keeps the database
-                    database = database.select(args[0])
+        for command, args, database in _with_databases(transaction, self._session.database.on(draft)):
             if command.label in RUNS_SCRIPT:
                 yield self._run_script(command, args, database, budget)
                 continue
@@ -233,6 +245,15 @@ class TransactionRunner:
     def _conflict(self) -> Reply:
         """Returns the reply of EXEC if a watched key has changed."""
         return None if self._session.is_resp3 else _NULL_ARRAY
+
+
+def _with_databases(transaction: Transaction, database: Database) -> Iterator[tuple[CommandSpec, Args, Database]]:
+    """Yields each command of a transaction that begins on `database`, with the database that is then selected."""
+    for command, args in transaction.commands:
+        if command is SELECT:
+            with suppress(CommandError):  # an invalid SELECT keeps the database
+                database = database.select(args[0])
+        yield command, args, database
 
 
 def _take_step(step: _Step) -> Reply:

@@ -16,6 +16,7 @@ Sizes = Callable[[Args, Callable[[bytes], int]], Iterable[tuple[bytes, int]]]
 """Returns (key, most bytes of its value) for each value that a command may make larger. It gets the command's
 arguments, and a function that returns the bytes of a key's value before the command."""
 IsSlow = Callable[[Database, Args], bool]
+Estimate = Callable[[Database, Args], int]
 
 ANY_NUMBER = MAX_ARGS
 """The maximum number of arguments for a command that takes any number of them: the parser's own limit."""
@@ -72,6 +73,8 @@ class CommandSpec(NamedTuple):
     """Whether the command may change a key."""
     is_slow: IsSlow = more_args_than(MAX_SHORT_WRITES)
     """Whether the command may take more than about a millisecond, as HGETALL of a large hash does. Reads keys."""
+    memory: Estimate | None = None
+    """Estimates the bytes that the command builds (`estimates.py`); None if they are always few. Reads keys."""
     in_transaction: InTransaction = InTransaction.QUEUED
     label: str = ""
     """The command's name in lower case, for metrics, logs and error messages."""

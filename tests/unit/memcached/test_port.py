@@ -23,7 +23,7 @@ NO_CREDENTIALS = Credentials(None, None, tuple)
 def opened(api: Api, **settings: str) -> Iterator[list[Server]]:
     given = load_settings({}, {"CLIENT_PORT": "0", "CLIENT_HOST": "127.0.0.1", **settings})
     clients = open_client_port(given, api.services, NO_CREDENTIALS)
-    servers = open_memcached_port(given, api.services, NO_CREDENTIALS, ClientMemory(2**20, Counter()), clients)
+    servers = open_memcached_port(given, api.services, NO_CREDENTIALS, ClientMemory(Counter()), clients)
     for server in servers:
         server.start()
     try:
