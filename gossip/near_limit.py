@@ -48,7 +48,7 @@ class Limit(Enum):
     RATE_LIMITS = "the entries that leave room for new rate limits", "delete keys, or raise MAX_STORE_BYTES"
     MESSAGE_BYTES = "the size of a pub/sub message", "send less, or raise MAX_VALUE_BYTES and MAX_STORE_BYTES"
     PUBSUB_BUFFER = "the pub/sub messages per second", "publish less, or raise MAX_STORE_BYTES on all nodes"
-    SUBSCRIPTIONS = "the subscriptions of a client", "subscribe to fewer channels, or use a pattern"
+    SUBSCRIPTIONS = "the subscriptions of a client", "spread the channels over several clients"
     PATTERNS = "the pub/sub patterns of a node's clients", "subscribe to channels instead"
     CONNECTIONS = "the connections to a port", "make the clients' pools smaller, or raise MAX_CONNECTIONS"
     WATCHERS = "the HTTP watchers and subscribers", "share streams, or raise MAX_WATCHERS and MAX_CONNECTIONS"

@@ -160,8 +160,9 @@ def test_runbook(cluster: Cluster) -> None:
     page = examples(RUNBOOK)
     (upgrade,) = [at for at, example in enumerate(page) if "set image" in example.command]
     printed = {example.command: cluster.run(example) for example in page[:upgrade]}
-    (keys,) = [output for command, output in printed.items() if "uniq -c" in command]
-    assert keys.split() == ["1", "report/", "2", "sess:"]
+    (usage,) = [output for command, output in printed.items() if "grep usage:" in command]
+    assert "prefix 'report/': 2,008 bytes in 1 key" in usage
+    assert "prefix 'sess:': 24 bytes in 2 keys" in usage
     (reasons,) = [output for command, output in printed.items() if 'msg="entry ' in command]
     assert 'msg="entry withheld"' in reasons
     assert node.get("report/1") is None
