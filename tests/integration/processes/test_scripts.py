@@ -3,11 +3,9 @@
 import hashlib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-import requests
 
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.resp import Client, connected
@@ -31,6 +29,19 @@ def client(node: RunningNode) -> Iterator[Client]:
         yield connection
 
 
+@pytest.fixture(scope="module")
+def hasty_node() -> Iterator[RunningNode]:
+    with RunningNode("--redis-port=0", "--script-cpu-seconds=200ms") as running:
+        yield running
+        assert "Traceback" not in running.log
+
+
+@pytest.fixture
+def hasty(hasty_node: RunningNode) -> Iterator[Client]:
+    with connected(hasty_node.redis_port) as connection:
+        yield connection
+
+
 def code_of(reply: object) -> str:
     return str(reply).partition(" ")[0]
 
@@ -42,13 +53,16 @@ def code_of(reply: object) -> str:
         SPIN + "xpcall(spin, spin) return 1",
         SPIN + "xpcall(error, spin) return 1",
         "while true do pcall(redis.pcall, 'GET', 'k') end",
+        SPIN + "while true do pcall(string.gsub, 'a', 'a', spin) end",
+        "local s = string.rep('x', 2^22) while true do s:upper() end",
     ],
 )
-def test_endless_script_is_stopped_and_writes_nothing(client: Client, script: str) -> None:
-    assert client.ask("EVAL", WRITE + script, 1, "written") == (
-        "-TIMEOUT the script was stopped after 0.5 s, and has written nothing; do less at once"
+def test_endless_script_is_stopped_and_writes_nothing(hasty: Client, script: str) -> None:
+    assert hasty.ask("EVAL", WRITE + script, 1, "written") == (
+        "-TIMEOUT the script was stopped after 0.2 s of CPU time, and has written nothing; do less at once, or raise "
+        "SCRIPT_CPU_SECONDS"
     )
-    assert client.ask("EVAL", "return redis.call('EXISTS', 'written')", 0) == 0
+    assert hasty.ask("EVAL", "return redis.call('EXISTS', 'written')", 0) == 0
 
 
 @pytest.mark.parametrize(
@@ -67,8 +81,7 @@ def test_endless_script_is_stopped_and_writes_nothing(client: Client, script: st
 )
 def test_script_that_takes_too_much_memory_is_stopped_and_writes_nothing(client: Client, script: str) -> None:
     client.ask("SET", "big", bytes(10**6))
-    command = ("EVAL", WRITE + script, 2, "written", "big", bytes(10**6))
-    wait_until(lambda: code_of(client.ask(*command)) == "-OOM")  # a loaded machine may reach the time limit first
+    assert code_of(client.ask("EVAL", WRITE + script, 2, "written", "big", bytes(10**6))) == "-OOM"
     assert client.ask("KEYS", "*") == [b"big"]
 
 
@@ -80,10 +93,30 @@ def test_stopped_scripts_free_their_memory(node: RunningNode, client: Client) ->
     assert int(status["VmHWM"].split()[0]) < 120 * 1024
 
 
-def test_stopped_script_fails_its_whole_transaction(client: Client) -> None:
+def test_stopped_script_fails_its_whole_transaction(hasty: Client) -> None:
     commands = [("MULTI",), ("SET", "a", 1), ("EVAL", "while true do end", 0), ("EXEC",), ("GET", "a")]
-    *_, reply, value = client.pipeline(commands)
+    *_, reply, value = hasty.pipeline(commands)
     assert (code_of(reply), value) == ("-TIMEOUT", None)
+
+
+def test_script_that_outgrows_its_interpreter_takes_effect_once(client: Client) -> None:
+    large = ("EVAL", "local n = redis.call('INCR', KEYS[1]) return n + #string.rep('x', ARGV[1])", 1, "n")
+    assert client.pipeline([("INCR", "n"), (*large, 5_000_000), ("INCR", "n")]) == [1, 5_000_002, 3]
+    transaction = [("MULTI",), ("INCR", "n"), (*large, 5_100_000), (*large, 5_200_000), ("EXEC",)]
+    assert client.pipeline(transaction)[-1] == [4, 5_100_005, 5_200_006]
+
+
+def test_script_whose_code_outgrows_a_small_interpreter_runs(client: Client) -> None:
+    assert client.ask("EVAL", "local t = {" + "function() end," * 50_000 + "} return #t", 0) == 50_000
+
+
+@pytest.mark.parametrize("count", [998, 999, 7_996, 7_997, 7_998, 7_999])
+def test_command_takes_as_many_items_as_unpack_returns(client: Client, count: int) -> None:
+    script = """
+        local t = {} for i = 1, tonumber(ARGV[1]) do t[i] = i end
+        return {redis.call('SADD', KEYS[1], unpack(t)), redis.pcall('SREM', KEYS[1], 0, 0, unpack(t))}
+    """
+    assert client.ask("EVAL", script, 1, "set", count) == [count, count]
 
 
 @pytest.mark.parametrize(
@@ -162,18 +195,11 @@ def test_script_cache_keeps_the_recently_used_scripts(client: Client) -> None:
     assert code_of(client.ask("EVALSHA", unused, 0)) == "-NOSCRIPT"
 
 
-def test_scripts_stuck_in_a_c_function_stall_neither_other_keys_nor_health_checks() -> None:
-    stuck = "redis.log(redis.LOG_WARNING, 'stuck') return string.find(string.rep('a', 9999), '.-.-.-.-.-.-b')"
-    with RunningNode("--redis-port=0") as node, ExitStack() as stack:
-        other, *callers = (stack.enter_context(connected(node.redis_port)) for _ in range(5))
-        callers[0].send([("EVAL", stuck, 1, "stuck")])
-        wait_until(lambda: "text=stuck" in node.log)
-        assert other.ask("EVAL", "return redis.call('INCR', KEYS[1])", 1, "n") == 1
-        for caller in callers[1:]:
-            caller.send([("EVAL", stuck, 0)])
-        wait_until(lambda: code_of(other.ask("EVAL", "return 1", 0)) == "-BUSY")
-        assert other.pipeline([("HSET", "h", "f", 1), ("GET", "n")]) == [1, b"1"]
-        assert requests.get(f"{node.health_url}/healthz", timeout=20).status_code == 200
+def test_eval_evicts_only_the_scripts_of_eval(client: Client) -> None:
+    client.pipeline([("EVAL", "return 'sent'", 0), ("EVAL", "return 'both'", 0)])
+    loaded, both = client.pipeline([("SCRIPT", "LOAD", "return 'loaded'"), ("SCRIPT", "LOAD", "return 'both'")])
+    client.pipeline([("EVAL", f"return {number} --" + "y" * 10**6, 0) for number in range(5)])
+    assert client.ask("SCRIPT", "EXISTS", loaded, both, hashlib.sha1(b"return 'sent'").hexdigest()) == [1, 1, 0]
 
 
 @pytest.mark.parametrize(

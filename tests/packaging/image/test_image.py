@@ -125,13 +125,12 @@ print(sum(file.lstat().st_size for file in files))
 
 def test_image_runs_scripts_and_has_only_lua_5_1(engine: Engine, image: str) -> None:
     program = """
-import time
 from pathlib import Path
 from gossip.frontends.redis.scripts.engine import ScriptEngine
+from gossip.frontends.redis.scripts.limits import Budget
 scripts = ScriptEngine()
 script = scripts.load(b"return cjson.encode({_VERSION})")
-with scripts.interpreter(0) as lua:
-    print(lua.run(script, ([], []), print, False, time.monotonic() + 30))
+print(scripts.run(script, ([], []), print, False, Budget()))
 print([file.name.split(".")[0] for file in Path("/app/lupa").glob("*.so")])
 """
     assert run_python(engine, image, program).splitlines() == [r"""b'$11\r\n["Lua 5.1"]\r\n'""", "['lua51']"]

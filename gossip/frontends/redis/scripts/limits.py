@@ -3,19 +3,30 @@
 No error's code is ERR, which phpredis would turn into `false` instead of throwing an exception.
 """
 
+import math
 import time
 
+from gossip import near_limit
+from gossip.atomic.reservations import MAX_HOLD_SECONDS
 from gossip.clock import MonotonicSeconds
 from gossip.frontends.redis.replies import CommandError
-from gossip.net.blocking import require_worker
+from gossip.near_limit import Limit
+from gossip.net.blocking import may_block, require_worker
+from gossip.net.errors import NeedsThread
 
-MAX_SCRIPT_SECONDS = 0.5
-"""Wall-clock time for a script, or for all scripts of a transaction. It must be well below a reservation's lease."""
-MAX_SCRIPT_WALL_SECONDS = 30.0
-"""Wall-clock time for a script, or for all scripts of a transaction, including the wait for an interpreter."""
+MAX_SCRIPT_WALL_SECONDS = MAX_HOLD_SECONDS
+"""Wall-clock time for a script, or for all scripts of a transaction, including the wait for an interpreter. After it,
+the lease on the script's keys is no longer renewed."""
+MAX_TURN_SECONDS = 10.0
+"""Seconds that a script waits for an interpreter."""
 MAX_SCRIPT_MEMORY_BYTES = 16 * 2**20
-"""Lua memory that a script may have in use when it calls a command. Between commands, with garbage, it may use twice as
-much. Its writes, its pub/sub messages and its reply together may take this many bytes, too."""
+"""Live Lua data that a script may hold when it calls a command. Its heap, with garbage and the copies that a library
+function makes, may be twice as large. Its writes, its pub/sub messages and its reply together may take this many bytes,
+too."""
+MAX_SMALL_BYTES = 2 * 2**20
+"""A script is *small* while it would fit if `MAX_SCRIPT_MEMORY_BYTES` were this number, and *large* otherwise."""
+MAX_SMALL_SCRIPTS, MAX_LARGE_SCRIPTS = 4, 1
+"""Numbers of scripts that a node runs at once. Their heaps together take at most 48 MiB."""
 MAX_BRIEF_SECONDS, MAX_BRIEF_BYTES = 0.01, 64 * 1024
 """A script is *brief*, and may share a group with other jobs, up to this much CPU time, and this many bytes of
 arguments or of writes and reply."""
@@ -23,24 +34,30 @@ SLOW_FOR_SECONDS = 1.0
 """Seconds after a run that was not brief for which the same script gets a group of its own from the start."""
 MAX_SOURCE_BYTES = 2**20
 """The most bytes in a script's text."""
-MAX_RUNNING_SCRIPTS = 4
-"""Number of scripts that a node runs at once. Another one waits up to `MAX_SCRIPT_SECONDS` for its turn."""
 
 
 class ScriptStopped(CommandError):
     """A script has exceeded a limit. Neither the script nor the transaction that it is part of writes anything."""
 
 
-class TimedOut(ScriptStopped):
-    """A script has run for longer than `MAX_SCRIPT_SECONDS`."""
+class OutOfCpuTime(ScriptStopped):
+    """A script has used more CPU time than SCRIPT_CPU_SECONDS."""
+
+    def __init__(self, limit_seconds: float) -> None:
+        message = f"the script was stopped after {limit_seconds:g} s of CPU time, and has written nothing"
+        super().__init__(f"TIMEOUT {message}; do less at once, or raise SCRIPT_CPU_SECONDS", 503, is_reported=True)
+
+
+class OutOfWallTime(ScriptStopped):
+    """A script has taken longer than `MAX_SCRIPT_WALL_SECONDS`."""
 
     def __init__(self) -> None:
-        message = f"the script was stopped after {MAX_SCRIPT_SECONDS} s, and has written nothing; do less at once"
-        super().__init__(f"TIMEOUT {message}", 503, is_reported=True)
+        message = f"the script was stopped after {MAX_SCRIPT_WALL_SECONDS:g} s, and has written nothing"
+        super().__init__(f"TIMEOUT {message}; do less at once, or give the pod more CPU", 503, is_reported=True)
 
 
 class OutOfMemory(ScriptStopped):
-    """A script has needed more than `MAX_SCRIPT_MEMORY_BYTES`."""
+    """A script has needed more memory than its interpreter has. Clients get this only from the large interpreter."""
 
     def __init__(self) -> None:
         message = f"the script needs too much memory (limit {MAX_SCRIPT_MEMORY_BYTES} bytes), and has written nothing"
@@ -48,34 +65,75 @@ class OutOfMemory(ScriptStopped):
 
 
 class TooManyScripts(ScriptStopped):
-    """A script has not got its turn, because `MAX_RUNNING_SCRIPTS` slow scripts are running."""
+    """A script has not got an interpreter within `MAX_TURN_SECONDS`."""
 
     def __init__(self) -> None:
-        message = f"{MAX_RUNNING_SCRIPTS} slow scripts are running at this node; nothing was written, so try again"
+        message = "this node is busy with slow or large scripts; nothing was written, so try again"
         super().__init__(f"BUSY {message}", 503, is_reported=True)
 
 
 class Budget:
-    """The time and memory that are left for the scripts of one atomic command: a single script, or a transaction."""
+    """The time and memory that the scripts of one atomic command have used: a single script, or a transaction.
+
+    It is for one run of that command, on one thread.
+    """
 
     def __init__(self) -> None:
-        self.turn_deadline = time.monotonic() + MAX_SCRIPT_SECONDS
-        """Monotonic time until which a script may wait for an interpreter."""
-        self._seconds = MAX_SCRIPT_SECONDS
-        self._bytes = MAX_SCRIPT_MEMORY_BYTES
+        self.spent_bytes = 0
+        """Bytes of writes, pub/sub messages and replies."""
+        self._wall_deadline = time.monotonic() + MAX_SCRIPT_WALL_SECONDS
+        self._cpu_limit_seconds = math.inf
+        self._cpu_seconds = 0.0
+        """CPU time of the scripts that have ended."""
+        self._started_at = 0.0
+        """The thread's CPU time when the current script began."""
+        self._must_be_brief = False
+        self._check_from: MonotonicSeconds = 0.0
+        """Before this time, the current script is still brief. The CPU clock costs a system call to read."""
 
-    def begin_script(self) -> MonotonicSeconds:
-        """Returns the deadline of a script that begins now."""
-        return time.monotonic() + self._seconds
+    def seconds_for_turn(self) -> float:
+        """Returns for how long the next script may wait for an interpreter."""
+        return max(0.0, min(MAX_TURN_SECONDS, self._wall_deadline - time.monotonic()))
 
-    def end_script(self, deadline: MonotonicSeconds) -> None:
-        """Keeps the time that a script has left before its `deadline` for the transaction's later scripts."""
-        self._seconds = deadline - time.monotonic()
+    def begin_script(self, cpu_limit_seconds: float) -> None:
+        """Starts to count a script's CPU time. Raises ScriptStopped if the earlier scripts have used up the time.
+
+        `cpu_limit_seconds` is for all scripts of the command together.
+        """
+        self._cpu_limit_seconds, self._must_be_brief = cpu_limit_seconds, not may_block()
+        self._check_limits(self._cpu_seconds)
+        self._started_at, self._check_from = time.thread_time(), time.monotonic() + MAX_BRIEF_SECONDS
+
+    def check_time(self, is_finished: bool = False) -> None:
+        """Raises ScriptStopped if the time is used up.
+
+        Raises NeedsThread if the script must be brief, but is not, unless it `is_finished` anyway.
+        """
+        if time.monotonic() < self._check_from:
+            return
+        seconds = time.thread_time() - self._started_at
+        if self._must_be_brief and seconds > MAX_BRIEF_SECONDS and not is_finished:
+            raise NeedsThread
+        self._check_limits(self._cpu_seconds + seconds)
+
+    def _check_limits(self, cpu_seconds: float) -> None:
+        if cpu_seconds > self._cpu_limit_seconds:
+            raise OutOfCpuTime(self._cpu_limit_seconds)
+        if time.monotonic() > self._wall_deadline:
+            raise OutOfWallTime
+
+    def end_script(self) -> float:
+        """Returns the CPU time of the script that has ended or was stopped, and warns if the limit is near."""
+        seconds = time.thread_time() - self._started_at
+        self._cpu_seconds += seconds
+        near_limit.note(Limit.SCRIPT_TIME, self._cpu_seconds, self._cpu_limit_seconds)
+        return seconds
 
     def spend_bytes(self, size: int) -> None:
         """Counts bytes that the node holds until the commit. Raises OutOfMemory or NeedsThread."""
-        self._bytes -= size
-        if MAX_SCRIPT_MEMORY_BYTES - self._bytes > MAX_BRIEF_BYTES:
+        self.spent_bytes += size
+        if self.spent_bytes > MAX_BRIEF_BYTES:
             require_worker()
-        if self._bytes < 0:
+            near_limit.note(Limit.SCRIPT_MEMORY, self.spent_bytes, MAX_SCRIPT_MEMORY_BYTES)
+        if self.spent_bytes > MAX_SCRIPT_MEMORY_BYTES:
             raise OutOfMemory
