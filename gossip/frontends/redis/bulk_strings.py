@@ -30,16 +30,22 @@ bulk_header = _BulkHeaders(4096).__getitem__
 def encode_values(values: Sequence[bytes]) -> Sequence[bytes]:
     """Encodes consecutive bulk strings, such as the values of MGET. A large value becomes a chunk, without a copy."""
     sizes = [*map(len, values)]
-    chunks = _with_headers(values, sizes)
-    return coalesce(chunks) if sum(sizes) > COALESCE_BYTES else (b"".join(chunks),)
-
-
-def _with_headers(values: Sequence[bytes], sizes: Sequence[int]) -> list[bytes]:
-    """Returns four chunks for each value: header, CRLF, value, CRLF. Slice assignments need no Python call for each."""
+    if sum(sizes) <= COALESCE_BYTES:
+        return (_join(values),)
     chunks = [b"\r\n"] * (4 * len(values))
     chunks[::4] = map(bulk_header, sizes)
     chunks[2::4] = values
-    return chunks
+    return coalesce(chunks)
+
+
+def _join(strings: Sequence[bytes], in_pairs: bool = False) -> bytes:
+    """Encodes bulk strings as one chunk. Slice assignments fill in the lines, without a Python call for each."""
+    lines = [b""] * (2 * len(strings) + 1)
+    lines[:-1:2] = map(bulk_header, map(len, strings))
+    lines[1::2] = strings
+    if in_pairs:
+        lines[:-1:4] = map(_PAIR_HEADER.__add__, lines[:-1:4])
+    return b"\r\n".join(lines)
 
 
 class StoredStrings:
@@ -89,10 +95,3 @@ class StoredStrings:
                 yield b"$%d\r\n" % len(string)
                 yield from string.pieces()
                 yield b"\r\n"
-
-
-def _join(strings: Sequence[bytes], in_pairs: bool) -> bytes:
-    chunks = _with_headers(strings, [*map(len, strings)])
-    if in_pairs:
-        chunks[::8] = map(_PAIR_HEADER.__add__, chunks[::8])
-    return b"".join(chunks)

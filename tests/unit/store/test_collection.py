@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from gossip.keyspace.attributes import volatile_attributes
+from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.attributes import NO_EVICT, flags_of, is_flushable
 from gossip.store.collection import (
     DamagedCollection,
@@ -24,7 +24,7 @@ def to_json(entry):
 
 
 def entry_of(value, value_type=HASH):
-    return Entry(1, 1, value, volatile_attributes(0, value_type))
+    return Entry(1, 1, value, VOLATILE_LRU.make_attributes(0, value_type))
 
 
 def awkward_bytes(rng, longest=3):
@@ -33,11 +33,11 @@ def awkward_bytes(rng, longest=3):
 
 def test_format_is_stable():
     assert Fields.of({b"b": b"1", b"a": b"\xf5\xf6\xf7"}).encoded == ENCODED
-    assert volatile_attributes(0, SET) == b"\x02\0\x1bapplication/x-gossipcar-set\x06\0\0"
+    assert VOLATILE_LRU.make_attributes(0, SET) == b"\x02\0\x1bapplication/x-gossipcar-set\x06\0\0"
 
 
 def test_collection_is_evictable_only_with_a_ttl_and_always_flushable():
-    permanent, expiring = (volatile_attributes(expiry, HASH) for expiry in (0, 10**15))
+    permanent, expiring = (VOLATILE_LRU.make_attributes(expiry, HASH) for expiry in (0, 10**15))
     assert flags_of(permanent) is None
     assert flags_of(expiring) is not None
     assert is_flushable(permanent)
