@@ -178,11 +178,12 @@ class Converter:
         assert isinstance(job, Pending), "a slow atomic command is always a job"
         self._executor.submit([job])
         job.wait()
-        self._executor.dismiss(job)
         try:
             job.result()
         except KeysBusy:
             return False
+        finally:
+            self._executor.dismiss(job)
         return True
 
 
