@@ -53,8 +53,6 @@ class CounterBuffer:
         self._table = table
         self.shards = CounterShards(table.node_id, table.clock, find=table.find)
         self.rate_limits = RateLimits(table.node_id, table.clock)
-        self.surplus_entries = 0
-        """Number of entries to subtract from the key count: a counter is one key, but has an entry per node."""
         self.unreconciled: set[bytes] = set()
         """The keys of counters that may still have superseded shards, which the next sweep turns into tombstones."""
         self._dirty: dict[bytes, _MakeEntry] = {}
@@ -127,23 +125,17 @@ class CounterBuffer:
     # Following the table
 
     def on_internal_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Updates the counters, the rate limits and the key count after the entry of an internal key has changed."""
+        """Updates the counters and the rate limits after the entry of an internal key has changed."""
         self.rate_limits.on_change(key, old, new)
-        counters_before = len(self.shards.counter_keys)
-        name = self.shards.on_change(key, new)
-        self.surplus_entries += _value_count(new) - _value_count(old)
-        # While a counter has shards, it counts as one key, whether or not its plain entry has a value.
-        if new_counters := len(self.shards.counter_keys) - counters_before:
-            self.surplus_entries += new_counters * (_value_count(self._table.find(name)) - 1)
+        self.shards.on_change(key, new)
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
         """Reconciles a counter after its plain entry or one of its shards has changed."""
         if key in self.shards.counter_keys:
-            self.surplus_entries += _value_count(new) - _value_count(old)
             if new:
                 self.reconcile(key)
-        elif key[0] == INTERNAL and _value_count(new) and (name := client_key(key)) in self.shards.counter_keys:
-            self.reconcile(name)
+        elif key[0] == INTERNAL and new and new.value is not None and client_key(key) in self.shards.counter_keys:
+            self.reconcile(client_key(key))
 
     def admit(self, key: bytes, entry: Entry, now: UnixMicros) -> Entry | None:
         """Returns the entry to merge for a peer's internal entry, such as a shard.
@@ -207,8 +199,3 @@ class CounterBuffer:
                         table.outbox.add(key)
         finally:
             self._is_rebasing = False
-
-
-def _value_count(entry: Entry | None) -> int:
-    """Returns 1 for an entry with a value, and 0 for a tombstone or a missing entry."""
-    return 1 if entry and entry.value is not None else 0

@@ -115,7 +115,7 @@ class CounterShard(NamedTuple):
     """Whether the base is a cache entry. The shard then counts only while the base exists, and is evicted with it."""
     no_evict: bool = False
     """Whether a Redis client created the counter. Its entries then carry the attribute `NO_EVICT`, which marks data
-    that `FLUSHDB` deletes although it is never evicted."""
+    that `FLUSHDB` deletes even if it is no cache entry."""
     is_bound: bool = False
     """Whether the shard is bound to its base. Always True if the base is a cache entry."""
     revision: int = 0
@@ -299,11 +299,8 @@ class CounterShards:
         if len(self._decoded) > MAX_DECODED:
             self._decoded = {}
 
-    def on_change(self, key: bytes, entry: Entry | None) -> bytes:
-        """Updates the index of counter shards after an internal key's entry was stored or removed.
-
-        Returns the key of the counter that the entry is a shard of; empty if it belongs to no counter.
-        """
+    def on_change(self, key: bytes, entry: Entry | None) -> None:
+        """Updates the index of counter shards after an internal key's entry was stored or removed."""
         name = client_key(key)
         shard = decode_shard(key, entry) if name and entry else None
         prefix, prefixes = key[:_PREFIX_BYTES], self.counter_keys.get(name, ())
@@ -322,7 +319,6 @@ class CounterShards:
             else:
                 del self.counter_keys[name]
                 self._decoded.pop(name, None)
-        return name
 
     def _share(self, prefixes: tuple[bytes, ...]) -> tuple[bytes, ...]:
         """Returns the interned `prefixes`, so that counters with shards from the same nodes share one tuple."""

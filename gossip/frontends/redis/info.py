@@ -17,7 +17,7 @@ from gossip.frontends.redis.arguments import check_pattern
 from gossip.frontends.redis.replies import OverLimit
 from gossip.frontends.services import Services
 from gossip.metrics import OTHER_METHOD, resident_bytes
-from gossip.store.databases import DATABASES
+from gossip.store.databases import DATABASES, database_prefix
 from gossip.store.patterns import compile_pattern
 
 VERSION = "7.2.0"
@@ -30,8 +30,6 @@ _MAX_CONFIG_PATTERNS = 100
 """The most patterns in one CONFIG GET, which compiles them on the event loop."""
 
 Fields = Mapping[str, object]
-
-_DATABASE_NAMES = frozenset(b"db%d" % number for number in range(DATABASES))
 
 
 def render_info(services: Services, section_names: Iterable[bytes]) -> bytes:
@@ -164,7 +162,7 @@ def _keyspace(services: Services) -> Fields:
     # A scan goes by the hashes of the keys, so its first batch is a fair sample.
     keys, next_cursor = store.scan(0, SAMPLE_ENTRIES)
     expiries: defaultdict[str, list[int]] = defaultdict(list)
-    for key in set(keys):
+    for key in keys:
         if entry := store.get(key):
             expiries[_database_name(key)].append(entry.expires_at)
     sampled = sum(map(len, expiries.values()))
@@ -186,8 +184,7 @@ def _keyspace(services: Services) -> Fields:
 
 def _database_name(key: bytes) -> str:
     """Returns the name of the database that a key of the map belongs to, from `db0` to `db15`."""
-    prefix, colon, _ = key.partition(b":")
-    return prefix.decode() if colon and prefix in _DATABASE_NAMES else "db0"
+    return database_prefix(key).removesuffix(b":").decode() or "db0"
 
 
 _SECTIONS: dict[str, Callable[[Services], Fields]] = {
