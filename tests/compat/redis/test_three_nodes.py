@@ -227,6 +227,12 @@ def test_phpredis_throws_for_an_unsupported_command(nodes: list[RunningNode], ca
     assert str(php(nodes[0].redis_port, code)).startswith("UNSUPPORTED ")
 
 
+def test_phpredis_throws_for_a_too_long_value(nodes: list[RunningNode]) -> None:
+    call = "$redis->set('options', str_repeat('x', 2000000))"
+    code = f"try {{ $result = {call}; }} catch (RedisException $error) {{ $result = $error->getMessage(); }}"
+    assert str(php(nodes[0].redis_port, code)).endswith("raise MAX_VALUE_BYTES")
+
+
 def test_each_unsupported_command_is_logged_once(nodes: list[RunningNode]) -> None:
     node, since = nodes[2], len(nodes[2].log)
     with connected(node.redis_port) as client:

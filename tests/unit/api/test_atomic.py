@@ -5,7 +5,7 @@ import pytest
 from gossip.atomic.messages import Step
 from gossip.clock import MICROS
 from gossip.keyspace import executor
-from gossip.keyspace.attributes import volatile_attributes
+from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON
 from tests.unit.keyspace.cluster import Cluster
@@ -87,7 +87,7 @@ def test_busy_key_is_no_success(cluster, monkeypatch) -> None:
 @pytest.mark.parametrize("size", [1, 3])
 def test_lease_is_renewed_again_and_again_with_the_etag_of_the_last_renewal(size) -> None:
     api = Cluster(size).first
-    api.store.write(b"lease", b"me", volatile_attributes(NOON + 30 * MICROS))
+    api.store.write(b"lease", b"me", VOLATILE_LRU.make_attributes(NOON + 30 * MICROS))
     etag = dict(api.get("/map/lease").headers)["ETag"]
     for ttl in (20, 10, 5):
         response = api.request("POST", f"/renew?k=lease&ttl={ttl}&wait=all", If_Match=etag)

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from gossip.frontends.http.events import KeyFilter
-from gossip.keyspace.attributes import volatile_attributes
+from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.collection import Fields
 from gossip.store.value_types import HASH, SET
 from tests.support.fakes import text_of
@@ -17,7 +17,7 @@ MARKER = "application/x-gossipcar-hash"
 
 
 def put_hash(api: Api, key: bytes, fields: dict[bytes, bytes]) -> None:
-    api.store.write(key, Fields.of(fields).encoded, volatile_attributes(0, HASH))
+    api.store.write(key, Fields.of(fields).encoded, VOLATILE_LRU.make_attributes(0, HASH))
 
 
 @pytest.fixture
@@ -25,7 +25,7 @@ def api() -> Api:
     api = Api()
     put_hash(api, b"user", {b"name": "Zoë".encode(), b"photo": b"\xff"})
     tags = Fields.of({b"a": b"", b"b\n": b""}).encoded
-    api.store.write(b"tags", tags, volatile_attributes(api.wall() + 10**9, SET))
+    api.store.write(b"tags", tags, VOLATILE_LRU.make_attributes(api.wall() + 10**9, SET))
     return api
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.keyspace.attributes import volatile_attributes
+from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.collection import Fields
 from gossip.store.value_types import HASH
 from tests.unit.api.api import Api
@@ -24,6 +24,6 @@ from tests.unit.memcached.serving import replies_to
 )
 def test_hash_stays_as_it_is(command, reply) -> None:
     api = Api()
-    entry, _ = api.store.write(b"user", Fields.of({b"name": b"ann"}).encoded, volatile_attributes(0, HASH))
+    entry, _ = api.store.write(b"user", Fields.of({b"name": b"ann"}).encoded, VOLATILE_LRU.make_attributes(0, HASH))
     assert replies_to([command + b"\r\n"], api=api) == reply + b"\r\n"
     assert api.store.get(b"user") == entry

@@ -239,7 +239,10 @@ def test_client_that_waits_within_a_command_gets_its_replies() -> None:
 def test_full_map_refuses_values_without_a_ttl() -> None:
     with serving(store_limits=StoreLimits(store_bytes=64_000, value_bytes=10_000)) as redis, redis.client() as client:
         replies = [client.ask("SET", f"kept-{number}", b"x" * 9000) for number in range(8)]
-        assert replies[-1] == "-OOM the map is full; delete keys, or raise MAX_STORE_BYTES on all nodes"
+        assert replies[-1] == (
+            "-OOM the map is full; set TTLs or EVICTION_POLICY=allkeys-lru, delete keys, or raise MAX_STORE_BYTES "
+            "on all nodes"
+        )
         assert client.ask("GET", "kept-0") == b"x" * 9000
 
 

@@ -13,7 +13,9 @@ from tests.unit.redis.serving import serving
 
 HASH_TYPE = encode_attributes(content_type=b"application/x-gossipcar-hash")
 """Attributes that an HTTP client of an earlier release can give any value."""
-FULL = "-OOM the map is full; delete keys, or raise MAX_STORE_BYTES on all nodes"
+FULL = (
+    "-OOM the map is full; set TTLs or EVICTION_POLICY=allkeys-lru, delete keys, or raise MAX_STORE_BYTES on all nodes"
+)
 
 
 def ask(client, *lines):
@@ -54,7 +56,7 @@ def test_collection_over_the_size_limit_is_refused_and_unchanged():
         assert client.ask("HSET", "h", "a", bytes(600)) == client.ask("SADD", "s", bytes(600)) == 1
         assert client.ask("HSET", "h", "b", "small", "c", bytes(600)) == (
             "-OVERLIMIT the hash would be too large (limit 1000 bytes); split it over several keys, or raise "
-            "MAX_VALUE_BYTES on all nodes"
+            "MAX_VALUE_BYTES"
         )
         assert client.ask("SADD", "other", b"x" * 600) == 1
         assert client.ask("SMOVE", "other", "s", b"x" * 600).startswith("-OVERLIMIT the set would be too large")
@@ -139,9 +141,11 @@ def test_copy_to_another_database_is_refused():
         assert other.startswith("-UNSUPPORTED Gossipcar has no COPY to another database; ")
 
 
-@pytest.mark.parametrize("lines", [["SMEMBERS s"], ["SPOP s"], ["SUNIONSTORE t s"], ["MULTI", "SMEMBERS s", "EXEC"]])
+@pytest.mark.parametrize(
+    "lines", [["SMEMBERS s"], ["SPOP s 500"], ["SUNIONSTORE t s"], ["MULTI", "SMEMBERS s", "EXEC"]]
+)
 def test_other_clients_are_served_while_a_large_set_is_decoded(monkeypatch, lines):
-    started, resumed, decode = threading.Event(), threading.Event(), Fields.decode
+    started, resumed, decode = threading.Event(), threading.Event(), Fields.spans
 
     def slow_decode(fields):
         started.set()
@@ -150,7 +154,7 @@ def test_other_clients_are_served_while_a_large_set_is_decoded(monkeypatch, line
 
     with serving() as redis, redis.client() as client, redis.client() as other:
         client.ask("SADD", "s", *range(1001))
-        monkeypatch.setattr(Fields, "decode", slow_decode)
+        monkeypatch.setattr(Fields, "spans", slow_decode)
         client.send([line.split() for line in lines])
         try:
             assert started.wait(30)
