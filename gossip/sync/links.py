@@ -251,7 +251,8 @@ class Links:
             return None
         if is_new_socket or link in self._legacy:  # a peer of another release needs a new socket
             self._set_legacy(link, not compat.accepts_links(ack))
-        link.max_value_bytes = ack.sender.max_value_bytes
+        if link.max_value_bytes is None:
+            link.limit_values(ack.sender.max_value_bytes)
         if ack.sender.leaving:
             return None
         self._client.metrics.pushes_sent.add()

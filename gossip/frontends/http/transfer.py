@@ -33,7 +33,6 @@ from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import OCTET_STREAM, HttpError, Response
 from gossip.store.entry import MAX_KEY_BYTES, Entry, effective_expiry, entry_size
 from gossip.store.errors import WriteRefused
-from gossip.store.value_types import STRING
 
 PAGE_BYTES = 256 * 1024
 """A response of `POST /export` ends with the entry at which its keys and values reach this many bytes."""
@@ -176,7 +175,7 @@ def _parse_record(services: ApiServices, line: bytes) -> _Record:
     )
     entry = Entry(stamp=0, origin=0, value=item.value, attributes=attributes)
     value_type, attributes = entry.value_type, POLICIES[store.eviction_policy].converted(entry)
-    if value_type is not STRING and value_type.to_json(item.value) is None:
+    if not value_type.is_intact(item.value):
         raise HttpError(422, "this hash or set is damaged; remove the line, or export again")
     return _Record(key, Item(item.value, attributes), is_counter=fields.get("counter", False))
 

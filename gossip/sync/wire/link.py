@@ -144,6 +144,10 @@ class Link:
             self.unencoded_bytes += push.size
         self.queued_bytes += push.size
 
+    def limit_values(self, max_value_bytes: int) -> None:
+        """Withholds values of more than `max_value_bytes` from the peer, until the socket is replaced."""
+        self.max_value_bytes = max_value_bytes
+
     def limit_rate(self, interval_seconds: float) -> None:
         """Leaves at least `interval_seconds` between further pushes, for a peer that limits their rate."""
         self._send_interval = interval_seconds

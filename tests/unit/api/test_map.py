@@ -4,7 +4,7 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.frontends.http.openapi import document
-from gossip.keyspace.attributes import volatile_attributes
+from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.net.http.parser import parse_head
 from gossip.net.http.reader import Reader
 from gossip.net.http.request import Request
@@ -319,7 +319,7 @@ def test_headers_of_a_single_value_are_in_the_openapi_document(api: Api) -> None
         "Cache-Control", "Content-Security-Policy", "Cross-Origin-Resource-Policy", "X-Content-Type-Options",
     }  # fmt: skip
     described = document()["paths"]["/map/{key}"]["get"]["responses"]["200"]["headers"]
-    api.store.write(b"set", Fields.of({b"a": b""}).encoded, volatile_attributes(0, SET))
+    api.store.write(b"set", Fields.of({b"a": b""}).encoded, VOLATILE_LRU.make_attributes(0, SET))
     sent = {name for key in ("a", "set") for name, _ in api.get(f"/map/{key}").headers}
     assert sent - for_browsers == {*described}
 
