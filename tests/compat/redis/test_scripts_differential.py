@@ -2,7 +2,7 @@
 
 import hashlib
 import json
-import random
+import os
 import socket
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -10,8 +10,10 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.compat.redis.lua_calls import FUNCTIONS, generate_calls, generate_results, script_for
 from tests.support.resp import Servers, connected, encode
 
+SEED = int(os.environ.get("DIFFERENTIAL_SEED", "0"))
 END = b"$10\r\nend-of-run\r\n"
 
 Step = tuple[int, Sequence[Sequence[object]]]
@@ -132,7 +134,6 @@ ERRORS = r"""
     return redis.call('GET')
     return redis.call('GET', {})
     return redis.call('GET', nil)
-    return redis.call('NOSUCH')
     return redis.call('MULTI')
     return redis.call('SUBSCRIBE', 'c')
     return redis.call('EVAL', 'return 1', 0)
@@ -164,6 +165,36 @@ JSON_TEXTS = r"""
     []  {}  [1,]  [1  [,]  {"a"}  {"a":}  {"a":1,}  {1:2}  {"a":1  [1]]  {"a":1,"a":2}  nul  Infinity
 """
 
+# The differences that the manual lists under "Lua libraries". The generated calls avoid these, and no others.
+LACKING = {"string.dump", "cjson.new", "cjson.encode_sparse_array", "cjson.encode_number_precision"}
+LACKING |= {"cjson.encode_keep_buffer", "cjson.encode_max_depth", "cjson.decode_max_depth"}
+LACKING |= {"cjson.encode_invalid_numbers", "cjson.decode_invalid_numbers"}
+DIFFERENCES = [
+    ("return (pcall(function() return cmsgpack end))", None, 1),
+    ("local function nest(n) return n == 0 or select(2, pcall(nest, n - 1)) == true end return nest(90)", None, 1),
+    ("return {next(math) ~= nil, rawget(_G, 'bit') ~= nil, getmetatable('') ~= false}", [None] * 3, [1] * 3),
+    (
+        "return {pcall(redis.acl_check_cmd, 'NOSUCH')}",
+        [1, 1],
+        [None, b"ERR Invalid command passed to redis.acl_check_cmd()"],
+    ),
+    (
+        "return redis.pcall('NOSUCH')",
+        "-ERR Unknown Redis command called from script: 'NOSUCH'",
+        "-ERR Unknown Redis command called from script",
+    ),
+    (
+        "return {pcall(function() return cjson.encode(type) end)}",
+        [None, b"user_script:?: Cannot serialise function: type not supported"],
+        [None, b"user_script:1: Cannot serialise function: type not supported"],
+    ),
+    (
+        "local t = {} for i = 1, 4 do t[i .. string.rep('k', 40)] = 0 end return (cjson.encode(t):gsub('[^1-4]', ''))",
+        b"4321",
+        b"1432",
+    ),
+]
+
 
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_results_and_replies_are_converted_alike(servers: Servers, reference: Servers, protocol: int) -> None:
@@ -175,53 +206,73 @@ def test_errors_have_the_same_text(servers: Servers, reference: Servers) -> None
     assert_same(servers, reference, [*scripts(ERRORS), second_line])
 
 
-def test_bit_behaves_alike(servers: Servers, reference: Servers) -> None:
-    generator = random.Random(1)
-    numbers = [0, 1, -1, 4, -4, 31, 32, 0.5, 1.5, 2.5, -1.5, 2**31 - 1, 2**31, 2**32, 2**40 + 5, "0x10"]
-    numbers += [generator.randrange(-(2**33), 2**33) for _ in range(8)]
-    script = """
-        local results = {}
-        for _, x in ipairs(ARGV) do for _, y in ipairs(ARGV) do
-            if KEYS[1] ~= 'tohex' or bit.tobit(y) ~= -2^31 then table.insert(results, bit[KEYS[1]](x, y)) end
-        end end
-        return results
-    """  # some versions of Redis crash if tohex is asked for -2^31 digits
-    names = ("tobit", "bnot", "band", "bor", "bxor", "lshift", "rshift", "arshift", "rol", "ror", "bswap", "tohex")
-    steps = [(0, [("EVAL", script, 1, name, *numbers)]) for name in names]
-    lines = """
-        return {bit.band(7), bit.bor(1, 2, 4), bit.bxor(1, 3, 7), bit.tohex(255)}
-        local x = bit.band(1, 'x')
-        local x = bit.lshift(1, false)
-    """
-    assert_same(servers, reference, steps + scripts(lines))
-
-
 def test_cjson_behaves_alike(servers: Servers, reference: Servers) -> None:
     texts = [*JSON_TEXTS.split(), "", " [ 1 ,\t2\r\n] ", "[1 2]", '"a\nb"']
     round_trips = [(0, [("EVAL", "return cjson.encode(cjson.decode(ARGV[1]))", 0, text)]) for text in texts]
     assert_same(servers, reference, [*scripts(JSON), *round_trips])
 
 
-def test_cjson_treats_random_and_damaged_documents_alike(servers: Servers, reference: Servers) -> None:
-    rng = random.Random(1)
+def test_generated_library_calls_have_the_same_outcome(servers: Servers, reference: Servers, is_full_run: bool) -> None:
+    calls, differences = generate_calls(SEED, 60_000 if is_full_run else 6_000), {}
+    with ExitStack() as stack:
+        *nodes, redis = (stack.enter_context(connected(port)) for port in (*servers.ports, reference.ports[0]))
+        assert (nodes[0].ask("FLUSHALL"), redis.ask("FLUSHALL")) == ("+OK", "+OK")
+        for at in range(0, len(calls), 100):
+            batch = calls[at : at + 100]
+            outcomes = [client.ask("EVAL", script_for(batch), 0) for client in (nodes[at % 3], redis)]
+            assert all(isinstance(outcome, list) for outcome in outcomes), outcomes
+            for (name, source), ours, theirs in zip(batch, *outcomes, strict=True):
+                if ours != theirs:
+                    differences.setdefault(name, []).append(f"{source}\n  nodes: {ours}\n  Redis: {theirs}")
+    if differences:
+        report = (f"{name}, {len(found)} times, as in:\n{min(found, key=len)}" for name, found in differences.items())
+        pytest.fail("\n".join(report), pytrace=False)
 
-    def value(depth: int) -> object:
-        text = "".join(rng.choices('a"\\/\n\x01é€😀', k=rng.randrange(4)))
-        if not depth or rng.random() < 0.3:
-            return rng.choice([text, None, True, False, rng.randrange(-(10**15), 10**15), rng.uniform(-9, 9) ** 21])
-        return rng.choice([[value(depth - 1) for _ in range(rng.randrange(4))], {text: value(depth - 1)}])
 
-    texts = [json.dumps(value(3), ensure_ascii=rng.random() < 0.5) for _ in range(300)]
-    texts += [text[:at] + text[at + 1 :] for text in texts for at in [rng.randrange(len(text))]]
-    script = """
-        for i, text in ipairs(ARGV) do
-            local is_ok, value = pcall(cjson.decode, text)
-            ARGV[i] = is_ok and {pcall(cjson.encode, value)} or {}
-            ARGV[i] = ARGV[i][1] and ARGV[i][2] or 'invalid'
-        end
-        return ARGV
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_generated_results_are_converted_alike(
+    servers: Servers, reference: Servers, protocol: int, is_full_run: bool
+) -> None:
+    lines = "\n".join(generate_results(SEED, 2_000 if is_full_run else 200))
+    assert_same(servers, reference, scripts(lines), protocol)
+
+
+def test_large_arguments_have_the_same_outcome(servers: Servers, reference: Servers) -> None:
+    rows = [{"id": number, "name": f"é/{number}", "tags": ["a", None], "x": number / 7} for number in range(12_500)]
+    megabyte = json.dumps(rows)
+    round_trip = "return redis.sha1hex(cjson.encode(cjson.decode(ARGV[1])))"
+    lines = """
+        local t = {} for i = 1, 7999 do t[i] = i end return {select('#', unpack(t)), bit.bxor(unpack(t))}
+        local t = {} for i = 1, 8000 do t[i] = i end return {pcall(unpack, t)}
+        return {unpack({[2^30] = 1}, 2^30, 2^30), #string.rep('', 2^20), #string.rep('ab', 2^19):gsub('b', '')}
+        local t = {} for i = 1, 10^5 do table.insert(t, i * 7919 % 10^5) end table.sort(t) return table.remove(t, 9)
+        return #cjson.encode(cjson.decode(string.rep('[', 1000) .. string.rep(']', 1000)))
     """
-    assert_same(servers, reference, [(0, [("EVAL", script, 0, *texts[at : at + 20])]) for at in range(0, 600, 20)])
+    assert_same(servers, reference, [(1, [("EVAL", round_trip, 0, megabyte)]), *scripts(lines)])
+
+
+def test_each_library_name_of_redis_is_compared_or_lacking(servers: Servers, reference: Servers) -> None:
+    list_names = """
+        local names = {}
+        for _, library in ipairs({'math', 'string', 'table', 'bit', 'cjson', 'redis'}) do
+            for name, value in pairs(_G[library]) do table.insert(names, {library .. '.' .. name, type(value)}) end
+        end
+        return names
+    """
+    with connected(reference.ports[0]) as redis:
+        types = {name.decode(): kind for name, kind in redis.ask("EVAL", list_names, 0)}
+    assert {name for name, kind in types.items() if kind == b"function"} - {*FUNCTIONS} == LACKING
+    constants = (name for name, kind in types.items() if kind != b"function" and "REDIS_VERSION" not in name)
+    assert_same(servers, reference, scripts("\n".join(f"return tostring({name})" for name in constants)))
+
+
+@pytest.mark.parametrize(("script", "ours", "theirs"), DIFFERENCES, ids=range(len(DIFFERENCES)))
+def test_listed_difference_is_true(
+    servers: Servers, reference: Servers, script: str, ours: object, theirs: object
+) -> None:
+    with connected(servers.ports[0]) as node, connected(reference.ports[0]) as redis:
+        assert redis.ask("EVAL", script, 0) == theirs
+        assert node.ask("EVAL", script, 0) == (theirs if servers.is_redis else ours)
 
 
 def test_script_cache_and_variants_behave_alike(servers: Servers, reference: Servers) -> None:

@@ -14,7 +14,7 @@ WITH_GAPS = "{" + ", ".join(f"[{2**power}] = 1" for power in range(30)) + "}"
 
 @pytest.fixture(scope="module")
 def pods() -> Iterator[list[Client]]:
-    with cluster([["--redis-port=0"]] * 3) as nodes, ExitStack() as stack:
+    with cluster([["--redis-port=0", "--thread-stack-bytes=128Ki"]] * 3) as nodes, ExitStack() as stack:
         yield [stack.enter_context(connected(node.redis_port)) for node in nodes]
 
 
@@ -54,3 +54,9 @@ def test_table_with_a_key_beyond_32_bits_is_a_json_object(pods: list[Client]) ->
 )
 def test_walk_that_the_time_limit_could_not_stop_is_refused(pods: list[Client], call: str) -> None:
     assert str(pods[0].ask("EVAL", call, 0)).startswith("-ERR user_script:1: too many table positions")
+
+
+@pytest.mark.parametrize("walk", ["foreach", "foreachi"])
+def test_endless_recursion_through_a_walk_is_an_error_and_no_crash(pods: list[Client], walk: str) -> None:
+    reply = pods[0].ask("EVAL", f"local function f() table.{walk}({{1}}, f) end f()", 0)
+    assert str(reply).startswith("-ERR C stack overflow")

@@ -2,10 +2,10 @@
 
 -- `host` has the ways out to Python, and `guards` the functions that keep a script within its limits.
 local host, guards, resp = ...
-local load_module = guards.load_module or select(6, ...)
 
 local format, insert, rep = string.format, table.insert, string.rep
 local raise, bound_nesting, bound_pattern = guards.raise, guards.bound_nesting, guards.bound_pattern
+local load_module = guards.load_module
 
 local MAX_UNPACKED = 8000 -- Lua's own limit
 local MAX_TABLE_STEPS = 2 ^ 22 -- more items than a script has memory for
