@@ -15,7 +15,7 @@ from gossip.frontends.http.collections_json import shown_value
 from gossip.frontends.http.conditions import matches_etag
 from gossip.frontends.http.encoding import JSON, max_json_bytes
 from gossip.frontends.http.events import KeyFilter
-from gossip.frontends.http.json_input import parse_json
+from gossip.frontends.http.json_input import MAX_JSON_ELEMENTS, parse_json
 from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.parameters import parse_path_key
 from gossip.frontends.http.services import ApiServices
@@ -221,6 +221,8 @@ def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
         raise _EvaluationError(
             "PARSE_ERROR", "the value of this flag is not valid UTF-8; write it as text or JSON"
         ) from None
+    if sum(map(text.count, '",[{')) > MAX_JSON_ELEMENTS:
+        raise _EvaluationError("PARSE_ERROR", "the value of this flag has too many elements; split it into several")
     value: Any = _BOOLEANS.get(text.strip())
     if value is None:
         try:

@@ -50,6 +50,9 @@ _MAX_SHORT_KEYS = 100
 """A read of more keys is slow."""
 MAX_JSON_VALUES = 16 * 2**20
 """Maximum total size in bytes of the values in one JSON response, which is built in memory before it is sent."""
+_UNCHARGED_VALUE_BYTES = 2**20
+"""A response refers to a value of up to this many bytes without a share of the memory budget. It needs one for a longer
+value, which may be replaced meanwhile, and then stays in memory for this response alone."""
 
 _CREATED = Response(201)
 _OVERWRITTEN = Response(204)
@@ -63,17 +66,27 @@ def read_values(services: ApiServices, request: Request) -> Response:
         raise HttpError(422, "no key given; name the keys to read: GET /map?k=<key>&k=<key>")
     if (parameters or b"accept" in head.headers) and asks_for_json(head):
         return _read_json(services.executor.admit(READ, is_slow=True), request, keys)
-    lines = _lines(request, services.executor.admit(READ, len(keys) > _MAX_SHORT_KEYS).get_many(keys))
+    keyspace = services.executor.admit(READ, len(keys) > _MAX_SHORT_KEYS)
+    lines = _lines(request, keyspace.get_many(keys))
+    if lines is None:
+        require_worker()
+        found = request.read_within_budget(lambda: keyspace.get_many(keys), _found_bytes)
+        lines = _lines(request, found, has_memory=True)
     return Response(200, lines, OCTET_STREAM, SAME_ORIGIN_HEADER) if lines else ABSENT
 
 
-def _lines(request: Request, found: Sequence[tuple[bytes, Entry]]) -> list[bytes]:
-    """Returns a `key=value` line for each (key, entry), as chunks of a response body."""
+def _lines(request: Request, found: Sequence[tuple[bytes, Entry]], has_memory: bool = False) -> list[bytes] | None:
+    """Returns a `key=value` line for each (key, entry), as chunks of a response body.
+
+    Returns None if a value needs a share of the memory budget, unless the request `has_memory`.
+    """
     lines: list[bytes] = []
     copied_bytes = SMALL_VALUE_BYTES if len(found) <= _FEW_KEYS else 0
     has_collections = False
     for key, entry in found:
         value = entry.value or b""
+        if len(value) > _UNCHARGED_VALUE_BYTES and not has_memory:
+            return None
         if entry.value_type is not STRING:
             if not has_collections:
                 has_collections = True
@@ -84,6 +97,16 @@ def _lines(request: Request, found: Sequence[tuple[bytes, Entry]]) -> list[bytes
         else:
             lines += (key, b"=", value, b"\n")
     return lines
+
+
+def _found_bytes(found: Sequence[tuple[bytes, Entry]]) -> int:
+    return _response_bytes([entry for _, entry in found])
+
+
+def _response_bytes(entries: Sequence[Entry]) -> int:
+    """Returns the share of the memory budget, in bytes, for a response with the entries' values."""
+    lengths = (len(entry.value or b"") for entry in entries if entry.value_type is STRING)
+    return max_collection_bytes(entries) + sum(length for length in lengths if length > _UNCHARGED_VALUE_BYTES)
 
 
 def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None:
@@ -99,7 +122,7 @@ def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None
         if size > MAX_JSON_BYTES:
             raise HttpError(422, "the hashes and sets are too large for one response; read fewer keys at once")
     require_worker()
-    request.acquire_memory(size)
+    request.acquire_memory(_response_bytes(entries))
 
 
 def _read_json(keyspace: Keyspace, request: Request, keys: tuple[bytes, ...]) -> Response:
@@ -112,9 +135,10 @@ def _json_bytes(entries: dict[bytes, Entry]) -> int:
     large.
     """
     size = sum(entry_size(key, entry) for key, entry in entries.items())
-    near_limit.note(Limit.REPLY_BYTES, size, MAX_JSON_VALUES)
-    if size > MAX_JSON_VALUES:
-        raise HttpError(422, f"the values take over {MAX_JSON_VALUES} bytes together; read fewer keys at once")
+    if len(entries) > 1:
+        near_limit.note(Limit.REPLY_BYTES, size, MAX_JSON_VALUES)
+        if size > MAX_JSON_VALUES:
+            raise HttpError(422, f"the values take over {MAX_JSON_VALUES} bytes together; read fewer keys at once")
     return max_json_bytes(entries=entries.items())
 
 
@@ -179,6 +203,11 @@ def read_value(services: ApiServices, request: Request) -> Response:
     """Returns the raw value of the key in the path: 404 if it has none, or 304 if the client already has the value."""
     key, keyspace = _path_key(request), services.executor.admit(READ)
     entry = keyspace.get(key)
+    if entry and len(entry.value or b"") > _UNCHARGED_VALUE_BYTES:
+        require_worker()
+        del entry  # it must not be held while the request waits for memory
+        found = request.read_within_budget(lambda: keyspace.get_many((key,)), _found_bytes)
+        entry = dict(found).get(key)
     if entry is None:
         return ABSENT
     headers = request.head.headers
