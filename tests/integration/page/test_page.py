@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from gossip.keyspace.attributes import volatile_attributes
+from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.collection import Fields
 from gossip.store.value_types import HASH
 from tests.integration.page.browser import Browser
@@ -95,7 +95,7 @@ def test_peer_of_an_older_release_is_marked(browser: Browser, node: FakeNode) ->
 
 
 def test_hash_is_shown_as_json_with_the_pod_that_wrote_it(browser: Browser, node: FakeNode) -> None:
-    node.store.write(b"cart", Fields.of({b"apples": b"3"}).encoded, volatile_attributes(0, HASH))
+    node.store.write(b"cart", Fields.of({b"apples": b"3"}).encoded, VOLATILE_LRU.make_attributes(0, HASH))
     browser.open(node.url)
     browser.wait(lambda: browser.texts("#key-rows .value") == ['{"apples": "3"}'], "the hash")
     browser.element("#key-rows summary").click()
@@ -105,7 +105,9 @@ def test_hash_is_shown_as_json_with_the_pod_that_wrote_it(browser: Browser, node
 def test_usage_shows_prefixes_and_marks_a_value_near_its_limit(browser: Browser, node: FakeNode) -> None:
     node.stats["nearLimits"] = "value_bytes:0.875,connections:0.9"
     node.store.put(b"queue:index", bytes(896 * 1024))
-    node.store.write(b"session:8f3a9c", bytes(128 * 1024), volatile_attributes(node.store.clock.wall() + 10**10))
+    node.store.write(
+        b"session:8f3a9c", bytes(128 * 1024), VOLATILE_LRU.make_attributes(node.store.clock.wall() + 10**10)
+    )
     browser.open(node.url)
     browser.wait(lambda: browser.texts("#prefix-rows th") == ["queue:", "session:"], "the prefixes")
     assert browser.text("#usage-state").endswith(": 1 MiB in 2 keys, of which 87.5 % can't be evicted")
