@@ -195,6 +195,7 @@ class Store:
 
         Also returns the internal and client keys, of any database, that await the sweep and so may have no value.
         """
+        self.flush_counters()  # a buffered increment may have changed a counter's expiry
         with self.lock:
             unswept = self.expiry.queue.until(self.clock.wall(), self.entries)
             if self.cache.is_flushing:
