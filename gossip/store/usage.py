@@ -29,14 +29,14 @@ prefixes may be too low in a map with more prefixes than this."""
 _BATCH_KEYS = 250
 """Number of keys that are measured between two releases of the GIL, in about a millisecond."""
 
-_WORD = rb"(?:[A-Z]?[a-z]{1,20}(?:[A-Z][a-z]{2,20}){0,2}[0-9]{0,2}|[A-Z]{1,12}|[0-9]{1,2})"
-_SEPARATOR = rb"[:/|._{}#-]"
+_WORD = rb"(?![A-Za-z0-9]{17})(?:[A-Z]?[a-z]+(?:[A-Z][a-z]{2,})*[0-9]{0,2}|[A-Z]+|[0-9]{1,2})"
+"""Matches a word that doesn't look like an ID: up to 16 letters in one case or in camel case, or a tiny number."""
+_SEPARATORS = rb":/|._{}#-"
 _PREFIX = re.compile(
-    rb"%(gap)b{0,3}(?:[0-9]{1,2}:)?(?:%(word)b%(gap)b{1,3}(?=[^:/|._{}#-])){1,2}" % {b"word": _WORD, b"gap": _SEPARATOR}
+    rb"(:[0-9]{1,2}:|[%(gap)b]{0,3})"  # Django's version, as in `:1:`, doesn't count as a word
+    rb"(?:%(word)b[%(gap)b]{1,3}(?=[^%(gap)b])){1,2}" % {b"word": _WORD, b"gap": _SEPARATORS}
 )
-"""Matches a key's prefix. A leading version, as in Django's `:1:`, doesn't count as a word."""
-_LONG_WORD = re.compile(rb"[A-Za-z0-9]{17}")
-"""Matches in a word that is too long to be told from a random ID of letters."""
+"""Matches the first one or two words of a key, each with its separators, if another word follows."""
 
 
 @dataclass(slots=True)
@@ -125,6 +125,7 @@ def key_prefix(key: bytes) -> bytes:
     """Returns the prefix under which a key is counted; only that of its database if the key has none."""
     start = len(database_prefix(key))
     match = _PREFIX.match(key, start)
-    if match and (long_word := _LONG_WORD.search(key, start, match.end())):
-        match = _PREFIX.match(key, start, long_word.start() + 1)
-    return key[: match.end() if match else start]
+    if not match:
+        return key[:start]
+    # In a key with colons, a word that ends in another separator may be the beginning of an ID, as in `sess:Ab-x9`.
+    return key[: key.rfind(b":", match.end(1), match.end()) + 1 or match.end()]

@@ -19,8 +19,7 @@ from gossip.frontends.redis.arguments import parse_integer
 from gossip.frontends.redis.replies import CommandError, Unsupported
 from gossip.keyspace.keyspace import Keyspace
 from gossip.metrics import Metrics
-from gossip.store.databases import DATABASES as DATABASES
-from gossip.store.databases import database_prefix, prefix_of_database
+from gossip.store.databases import DATABASES, database_prefix, prefix_of_database
 from gossip.store.entry import Entry
 from gossip.store.key_filter import KeyFilter
 from gossip.store.patterns import compile_pattern, literal_prefix
