@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from gossip import near_limit
+from gossip.allocator import release_free_memory
 from gossip.bounded import BoundedDict
 from gossip.clock import MonotonicSeconds
 from gossip.frontends.redis.replies import OK, CommandError, OverLimit, Reply, Unsupported
@@ -69,7 +70,10 @@ class _Pool:
             interpreter = interpreter or _new_interpreter(self._max_bytes)
             yield interpreter
         finally:
-            self._idle.put(interpreter if interpreter and interpreter.prepare_reuse() else None)
+            is_reusable = interpreter and interpreter.prepare_reuse()
+            if self._max_bytes > MAX_SMALL_BYTES:
+                release_free_memory()  # the next script's thread may allocate from another arena
+            self._idle.put(interpreter if is_reusable else None)
 
 
 class ScriptEngine:

@@ -7,9 +7,11 @@
 -- - No state: each run gets new tables for its globals and libraries, so nothing that it does outlasts it.
 -- - Limits can't be caught: once a limit is hit, `pcall` raises the error again. There are no coroutines, finalizers or
 --   message handlers of scripts, because Lua would run these without the hook that checks the time.
+-- - Limits hold between library calls: the hook runs between instructions, so it can't interrupt a C function. Most of
+--   these take time by the size of their arguments, but a pattern that backtracks can run without bound.
 -- - No stack overflow: library functions that recurse in C are bounded, because a node's threads have small stacks.
 
--- The functions of interpreter.py; the limit on live data, which is half of the heap, and the bytes from which it warns;
+-- The functions of interpreter.py; the limit on live data, which is half of the heap; the bytes from which it warns;
 -- and the texts of the other Lua files, by name.
 local add_arguments, call_command, is_late, sha1hex, log = ...
 local max_bytes, warn_bytes, redis_version, sources = select(6, ...)
@@ -205,7 +207,7 @@ local function compile(sha, source)
   return problem
 end
 
--- Returns the script's result or error as RESP, and the most live data that was measured; 0 if it was far from the limit.
+-- Returns the script's result or error as RESP, and the most live bytes that were measured, if any.
 local function run(sha, source, keys_and_args, is_client_resp3, seed, is_brief)
   must_be_brief = is_brief
   stack_kib, next_check = 0, cpu_seconds() + CHECK_CPU_SECONDS
