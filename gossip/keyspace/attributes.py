@@ -57,9 +57,9 @@ def make_attributes(
     """Returns the attributes of a new value, which never expires if `expires_at` is 0.
 
     An `evictable` value is a cache entry, and always `flushable`: the flush commands of Redis and memcached delete it.
-    A value that `follows_policy` is flushable, and is converted when EVICTION_POLICY changes (`policy.py`); so is each
-    flushable value that is not evictable.
-    Only a string has a `content_type` of its own, and only an evictable string has memcached's `client_flags`.
+    A value that `follows_policy` is flushable too, and is converted when EVICTION_POLICY changes (`policy.py`). A
+    flushable value that is not evictable always follows the policy. Only a string has a `content_type` of its own, and
+    only an evictable string has memcached's `client_flags`.
     """
     if value_type is not STRING:
         content_type, client_flags = value_type.content_type, COLLECTION_FLAGS
@@ -70,11 +70,6 @@ def make_attributes(
     if follows_policy or (flushable and not evictable):
         encoded += NO_EVICT
     return replace_lease_flags(encoded, lease_flags) if lease_flags else encoded
-
-
-def volatile_attributes(expires_at: UnixMicros, value_type: ValueType = STRING) -> Attributes:
-    """Returns the attributes of a value that is evictable only if it has a TTL, as under Redis' `volatile-lru`."""
-    return make_attributes(expires_at, evictable=expires_at > 0, flushable=True, value_type=value_type)
 
 
 def attributes_like(

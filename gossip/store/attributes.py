@@ -58,6 +58,8 @@ _FLAGS_HEAD_AT_END = slice(-_FLAGS_BYTES, -_FLAGS.size)
 NO_EVICT = _ATTRIBUTE.pack(_NO_EVICT, 0)
 """Marks a value that a Redis client wrote without a TTL. A flush deletes the value. It is evicted only if it has client
 flags as well, as under `allkeys-lru` (`gossip.keyspace.policy`)."""
+_EVICTABLE_STRING = _FLAGS_HEAD + _FLAGS.pack(0) + NO_EVICT
+"""The attributes that a plain SET writes under `allkeys-lru`, which need no decoding."""
 REBASES = _ATTRIBUTE.pack(_REBASES, 0)
 """An attribute of a shard whose node keeps its increments when the counter's TTL changes. Nodes of releases up to 0.5
 discard their increments then."""
@@ -116,7 +118,7 @@ def replace_flags(attributes: bytes, flags: int | None) -> bytes:
 
 def has_no_evict(attributes: bytes) -> bool:
     """Returns whether the attributes include `NO_EVICT`."""
-    return attributes == NO_EVICT or (
+    return attributes in (NO_EVICT, _EVICTABLE_STRING) or (
         NO_EVICT in attributes and any(tag == _NO_EVICT for tag, _ in _decode_attributes(attributes))
     )
 
@@ -137,7 +139,7 @@ def last_use_of(attributes: bytes, stamp: UnixMicros) -> UnixMicros:
     length = len(attributes) - start
     if not length:  # only an expiry
         return 0
-    if length == _FLAGS_BYTES and attributes.startswith(_FLAGS_HEAD, start):
+    if (length == _FLAGS_BYTES and attributes.startswith(_FLAGS_HEAD, start)) or attributes == _EVICTABLE_STRING:
         return stamp
     content = _cache_content(attributes)
     if len(content) <= _FLAGS.size:
@@ -176,7 +178,7 @@ def _cache_content(attributes: bytes) -> bytes:
         return b""
     if attributes.startswith(_CACHE_HEADS, start) and left == _ATTRIBUTE.size + attributes[start + _ATTRIBUTE.size - 1]:
         return attributes[start + _ATTRIBUTE.size :]
-    return _find(attributes, _CACHE, *_CACHE_SIZES)
+    return _FLAGS.pack(0) if attributes == _EVICTABLE_STRING else _find(attributes, _CACHE, *_CACHE_SIZES)
 
 
 # Lease flags and versions
@@ -263,7 +265,11 @@ def inherits_nothing(attributes: bytes, old: bytes) -> bool:
         return False
     # The new bytes are at least as great as the old ones, and an expiry is encoded first. So the new expiry is no
     # earlier if both have the same layout: only an expiry, or client flags at the end.
-    return len(attributes) == EXPIRY_BYTES or attributes[_FLAGS_HEAD_AT_END] == old[_FLAGS_HEAD_AT_END] == _FLAGS_HEAD
+    return (
+        len(attributes) == EXPIRY_BYTES
+        or attributes[_FLAGS_HEAD_AT_END] == old[_FLAGS_HEAD_AT_END] == _FLAGS_HEAD
+        or attributes == old == _EVICTABLE_STRING
+    )
 
 
 def split_attributes(attributes: bytes) -> tuple[bytes, bytes]:
