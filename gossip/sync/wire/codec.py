@@ -270,7 +270,7 @@ def decode_entries(data: bytes) -> list[tuple[bytes, Entry]]:
     MalformedMessage."""
     entries: list[tuple[bytes, Entry]] = []
     try:
-        _read_entries(data, entries, items=1)
+        _read_entries(data, 0, len(data), entries, items=1)
     except (struct.error, UnicodeDecodeError) as error:
         raise MalformedMessage(f"the message is malformed: {error}") from None
     return entries
@@ -343,7 +343,7 @@ def _decode(data: bytes) -> Message:
     """Decodes a message. May also raise struct.error or UnicodeDecodeError, which `decode` turns into
     MalformedMessage."""
     if len(data) < _HEADER.size:
-        raise _size_error(data, _HEADER.size)
+        raise _size_error(len(data), _HEADER.size)
     header = _Header._make(_HEADER.unpack_from(data))
     if header.magic != _MAGIC:
         raise MalformedMessage("this is not a Gossipcar message")
@@ -361,7 +361,7 @@ def _decode(data: bytes) -> Message:
     name = release = host = ""
     items, end = 0, _HEADER.size + header.cluster_length
     if end > len(data):
-        raise _size_error(data, end)
+        raise _size_error(len(data), end)
     cluster = data[_HEADER.size : end].decode()
     while end < len(data):
         tag, length = _SECTION.unpack_from(data, end)
@@ -369,7 +369,7 @@ def _decode(data: bytes) -> Message:
         end = start + length
         items += 1 + (length // _ITEM_BYTES[tag] if tag in _ITEM_BYTES else 0)
         if end > len(data) or items > MAX_ITEMS:
-            raise _size_error(data, end)
+            raise _size_error(len(data), end)
         if tag == _TAG_SYNC_WINDOW:
             sync_window = SyncWindow(*_TWO_TIMES.unpack(data[start:end]))
         elif tag == _TAG_GC_WATERMARK:
@@ -387,7 +387,7 @@ def _decode(data: bytes) -> Message:
         elif tag == _TAG_RELAY_TO:
             message.relay_to = BroadcastRange(*_RANGE.unpack(data[start:end]))
         elif tag == _TAG_ENTRIES:
-            items = _read_entries(data[start:end], message.entries, items)
+            items = _read_entries(data, start, end, message.entries, items)
         elif tag == _TAG_KEY_DIGESTS:
             items = _read_key_digests(data[start:end], message.key_digests, items)
         elif tag == _TAG_WANTS:
@@ -424,11 +424,11 @@ _PLACEHOLDER_SENDER = NodeMeta("", node_id=0, time=0, latest_time=0, fingerprint
 """Stands in for `Message.sender` during decoding, until the whole message is read and the real value can be built."""
 
 
-def _size_error(data: bytes, end: int) -> MalformedMessage:
-    """Returns the error for a failed size check: the message is cut off if `data` is shorter than `end` bytes, and
+def _size_error(length: int, end: int) -> MalformedMessage:
+    """Returns the error for a failed size check: the message is cut off if its `length` is less than `end` bytes, and
     otherwise has more sections and records than the limit, `MAX_ITEMS`."""
-    if end > len(data):
-        return MalformedMessage(f"the message ends {end - len(data)} bytes too early")
+    if end > length:
+        return MalformedMessage(f"the message ends {end - length} bytes too early")
     return MalformedMessage(f"the message has more than {MAX_ITEMS} items")
 
 
@@ -456,14 +456,14 @@ def _read_key_digests(data: bytes, digests: list[KeyDigest], items: int) -> int:
         end = start + count * _KEY_VERSION.size
         items += 1 + count
         if end > len(data) or items > MAX_ITEMS:
-            raise _size_error(data, end)
+            raise _size_error(len(data), end)
         keys = {}
         for time, check, length in _KEY_VERSION.iter_unpack(data[start:end]):
             start, end = end, end + length
             keys[_check_key(data[start:end])] = KeyVersion(time, check)
         digests.append(KeyDigest(subtree, keys, bool(partial)))
     if end > len(data):
-        raise _size_error(data, end)
+        raise _size_error(len(data), end)
     return items
 
 
@@ -480,13 +480,13 @@ def _read_wants(data: bytes, wants: list[bytes], items: int) -> int:
         end = start + length
         items += 1
         if end > len(data) or items > MAX_ITEMS:
-            raise _size_error(data, end)
+            raise _size_error(len(data), end)
         wants.append(_check_key(data[start:end]))
     return items
 
 
-def _read_entries(data: bytes, entries: list[tuple[bytes, Entry]], items: int) -> int:
-    """Decodes a section of entries and appends them to `entries`.
+def _read_entries(data: bytes, first: int, stop: int, entries: list[tuple[bytes, Entry]], items: int) -> int:
+    """Decodes the section of entries in `data[first:stop]`, without copying it, and appends them to `entries`.
 
     `items` is the number of sections and records decoded from the message so far, which `MAX_ITEMS` limits. Returns the
     new count. The loop slices the bytes itself, because a helper call per field would double the CPU time for large
@@ -494,14 +494,14 @@ def _read_entries(data: bytes, entries: list[tuple[bytes, Entry]], items: int) -
     """
     # Interns node IDs: the entries of one writer share one int object, which saves memory.
     node_ids: dict[int, int] = {}
-    end = 0
-    while end < len(data):
+    end = first
+    while end < stop:
         (count,) = _COUNT.unpack_from(data, end)
         start = end + _COUNT.size
         end = start + count * _ENTRY.size
         items += 1 + count
-        if end > len(data) or items > MAX_ITEMS:
-            raise _size_error(data, end)
+        if end > stop or items > MAX_ITEMS:
+            raise _size_error(stop, end)
         for time, node_id, key_length, value_length, attributes_length, kind in _ENTRY.iter_unpack(data[start:end]):
             start, end = end, end + key_length
             key = data[start:end]
@@ -516,8 +516,8 @@ def _read_entries(data: bytes, entries: list[tuple[bytes, Entry]], items: int) -
                 value = None
             entry = new_entry((time, node_ids.setdefault(node_id, node_id), value, data[start:end]))
             entries.append((key, entry))
-    if end > len(data):
-        raise _size_error(data, end)
+    if end > stop:
+        raise _size_error(stop, end)
     return items
 
 

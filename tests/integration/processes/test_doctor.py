@@ -328,15 +328,15 @@ def test_node_that_the_strict_policy_holds_back(pair: list[RunningNode], tmp_pat
 
 def test_node_that_has_started_without_the_whole_map() -> None:
     with RunningNode() as peer:
-        assert peer.put("large", bytes(2000)) == 201
-        flags = [f"--peers=127.0.0.1:{peer.peer_port}", "--max-value-bytes=1000"]
+        assert peer.put("large", bytes(3000)) == 201
+        flags = [f"--peers=127.0.0.1:{peer.peer_port}", "--max-store-bytes=1Ki"]
         with RunningNode(*flags) as node:
             wait_until(lambda: node.stats()["incompleteBecause"])
             report = doctor(*flags_of(node), *flags)
     assert report.about("readiness") == [
-        "warning readiness: the node here may have started without the whole map: the peer at "
-        f"127.0.0.1:{peer.peer_port} may withhold values that are too large for this node; set "
-        "MAX_VALUE_BYTES=1048576, as it is there; see docs/runbook.md#gossipcarstartedwithoutmap"
+        "warning readiness: the node here may have started without the whole map: this node had to refuse entries "
+        f"of the peer at 127.0.0.1:{peer.peer_port}; compare MAX_STORE_BYTES on both nodes; "
+        "see docs/runbook.md#gossipcarstartedwithoutmap"
     ]
 
 
