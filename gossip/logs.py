@@ -6,7 +6,7 @@ Invariants:
   word is written as a JSON string: ASCII, without line breaks.
 - Repeats are suppressed: a repeated warning or error is written only the first time, so a permanent failure cannot fill
   a disk. The repeats are counted, and `summarize_repeats` writes one line for them. Rejections of different commands,
-  or for different reasons, are not repeats of each other.
+  or for different reasons, are not repeats of each other, nor are warnings about different limits.
 - Recovery comes last: a recovery event (`log_recovery`) is written after the last line about its problem. Repeated
   recovery events are suppressed like warnings.
 
@@ -156,12 +156,13 @@ class LogHandler(logging.Handler):
         return self.format(logging.makeLogRecord(event)) + "\n"
 
     def _is_repeat(self, record: logging.LogRecord) -> bool:
-        """Returns whether `record` repeats an earlier one's logger, level, message, exception type and command.
+        """Returns whether `record` repeats an earlier one's logger, level, message, exception type, limit and command.
 
         If so, counts `record` as suppressed.
         """
         error = _exception_of(record)
-        kind = (record.name, record.levelno, str(record.msg), type(error), self._rejection_key(record))
+        limit = vars(record).get("limit")
+        kind = (record.name, record.levelno, str(record.msg), type(error), limit, self._rejection_key(record))
         if kind not in self._repeats:
             self._repeats[kind] = None
             return False

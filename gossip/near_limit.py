@@ -91,7 +91,7 @@ def log_new_uses() -> None:
         fields = {"limit": limit.label, "used": round(use.used, 3), "maximum": use.maximum}
         if use.key_prefix:
             fields["key_prefix"] = use.key_prefix.decode(errors="replace")
-        log.warning(f"near the limit on {limit.subject}; {limit.remedy}", extra=fields)
+        log.warning("near a limit", extra={**fields, "remedy": limit.remedy})
 
 
 def forget() -> None:

@@ -12,6 +12,7 @@ from gossip import near_limit
 from gossip.cli.doctor.reports import check_memory
 from gossip.cli.doctor.usage import check_growth, check_near_limits
 from gossip.clock import MICROS
+from gossip.logs import LogHandler
 from gossip.near_limit import Limit
 from gossip.store.table import StoreLimits
 from tests.support.commands import doctor
@@ -61,9 +62,18 @@ def test_log_has_one_line_with_the_beginning_of_the_key(key: bytes, field: str, 
     near_limit.log_new_uses()
     near_limit.log_new_uses()
     assert logged(caplog) == [
-        'level=warning logger=limits msg="near the limit on the size of a value; split the value, or raise '
-        f'MAX_VALUE_BYTES" limit=value_bytes used=900 maximum=1000{field}'
+        f'level=warning logger=limits msg="near a limit" limit=value_bytes used=900 maximum=1000{field} '
+        'remedy="split the value, or raise MAX_VALUE_BYTES"'
     ]
+
+
+def test_log_suppresses_repeats_of_each_limit_apart(monkeypatch: pytest.MonkeyPatch) -> None:
+    lines: list[str] = []
+    monkeypatch.setattr(near_limit.log, "handlers", [LogHandler("json", SimpleNamespace(write=lines.append))])
+    for limit in (Limit.VALUE_BYTES, Limit.VALUE_BYTES, Limit.CONNECTIONS, Limit.VALUE_BYTES):
+        near_limit.note(limit, 9, 10)
+        near_limit.log_new_uses()
+    assert [json.loads(line)["limit"] for line in lines] == ["value_bytes", "connections"]
 
 
 def test_use_is_reported_for_an_hour(monkeypatch: pytest.MonkeyPatch) -> None:

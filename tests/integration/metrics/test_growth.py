@@ -74,9 +74,8 @@ def test_growing_hash_warns_from_80_percent_of_its_limit(scale: int, tmp_path: P
 
         assert redis.ask("HSET", key, 8, field) == 1
         assert_alerts(tmp_path, before, samples(nodes), {"GossipcarNearLimit": 1})
-        message = 'msg="near the limit on the size of a value; split the value, or raise MAX_VALUE_BYTES"'
-        wait_until(lambda: message in nodes[0].log, what="the warning")
-        assert f"maximum={100_000 * scale} key_prefix=index:queue:\n" in nodes[0].log
+        wait_until(lambda: 'msg="near a limit" limit=value_bytes' in nodes[0].log, what="the warning")
+        assert f"maximum={100_000 * scale} key_prefix=index:queue: remedy=" in nodes[0].log
         assert not any("7f3a9c0d" in node.log for node in nodes)
         wait_until(have_equal_stores(nodes, 1), what="the hash at all nodes")
         for node in nodes:

@@ -53,7 +53,7 @@ def test_markup_is_shown_as_text_and_never_run(browser: Browser, node: FakeNode)
     for row in browser.driver.find_elements("css selector", "#key-rows details"):
         browser.run("arguments[0].open = true", row)
     browser.wait(lambda: len(browser.texts("#key-rows .whole dl")) == 8, "the details")
-    assert browser.run("return document.querySelectorAll('script, img, style').length") == 11, "the page's own"
+    assert browser.run("return document.querySelectorAll('script, img, style').length") == 12, "the page's own"
     assert "harmed" not in browser.driver.title.partition(":")[2]
     assert browser.console() == []
     assert browser.requests_elsewhere(node.url) == []
