@@ -19,7 +19,8 @@ from gossip.frontends.redis.arguments import parse_integer
 from gossip.frontends.redis.command_table import COMMANDS, SELECT, keys_of
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.dispatch import CommandRunner
-from gossip.frontends.redis.parser import ARG_OVERHEAD_BYTES
+from gossip.frontends.redis.oversized import outdated_keys
+from gossip.frontends.redis.parser import ARG_OVERHEAD_BYTES, too_long_reason
 from gossip.frontends.redis.replies import OK, CommandError, EncodedReply, OverLimit, Reply, Unsupported, error_for
 from gossip.frontends.redis.scripts.limits import MAX_BRIEF_BYTES, Budget, ScriptStopped
 from gossip.frontends.redis.session import Session
@@ -161,7 +162,7 @@ class ScriptCall:
         """Runs a command on the draft, and charges the budget for its arguments or for what it stores, if more."""
         paid_bytes = self._draft.held_bytes
         if command.writes:
-            self._check_lengths(args)
+            self._check_lengths(command, args)
             self._budget.spend_bytes(size := _held_bytes(args))
             paid_bytes += size
         if not may_block() and command.is_slow(self._database, args):
@@ -172,12 +173,13 @@ class ScriptCall:
             self._budget.spend_bytes(self._draft.held_bytes - paid_bytes)
         return reply
 
-    def _check_lengths(self, args: Args) -> None:
-        """Raises OverLimit for an argument that the parser would have refused."""
+    def _check_lengths(self, command: CommandSpec, args: Args) -> None:
+        """Refuses a write with a too long argument, as it is refused outside a script. Raises OverLimit."""
         size, limit = max(map(len, args), default=0), self._draft.max_value_bytes
         if size > limit:
-            advice = "write a shorter one, or raise MAX_VALUE_BYTES"
-            raise OverLimit(f"a key or value is too long: {size} bytes (limit {limit}); {advice}")
+            kept = [arg if len(arg) <= limit else None for arg in args]
+            self._draft.delete(outdated_keys(self._database, command.label.upper().encode(), kept))
+            raise OverLimit(too_long_reason(size, limit))
 
     def _publish_later(self, channel: bytes, data: bytes) -> int:
         self._broker.must_wait(channel, data)  # raises if the broker would refuse the message
