@@ -34,7 +34,7 @@ class RoundTrip:
             messages[-1].sender = sender._replace(latest_time=max(sender.latest_time, ask.shown_time))
         for message in messages:
             message.relay_to = NO_RELAY
-            message.encoded = codec.encode(message)
+        codec.cache_encodings(messages)
         self._acks: dict[Address, list[Message | None]] = {address: [] for address in ask.awaited}
         self.missing_acks = len(self._acks) * len(messages)
         """Number of pushes to the awaited peers that have been neither acked nor reported as failed."""

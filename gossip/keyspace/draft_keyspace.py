@@ -8,6 +8,7 @@ from gossip.keyspace.isolation import Keys
 from gossip.keyspace.keys import check_key, is_valid
 from gossip.keyspace.keyspace import Keyspace
 from gossip.store.attributes import is_flushable, replace_expiry
+from gossip.store.databases import database_prefix
 from gossip.store.draft import Draft
 from gossip.store.entry import Entry
 from gossip.store.errors import IsCounter
@@ -67,13 +68,18 @@ class DraftKeyspace(Keyspace):
     # Listing
 
     def scan(self, cursor: int, count: int, wanted: KeyFilter = ALL_KEYS) -> tuple[list[bytes], int]:
-        keys, next_cursor = super().scan(cursor, count)
-        written = [] if cursor else self._draft.written_keys()
-        return wanted.select([*written, *filter(self._draft.follows_store, keys)]), next_cursor
+        keys, next_cursor = super().scan(cursor, count, wanted)
+        written = [] if cursor else wanted.select(self._draft.written_keys())
+        return [*written, *filter(self._draft.follows_store, keys)], next_cursor
 
     def all_keys(self, wanted: KeyFilter = ALL_KEYS) -> Iterator[bytes]:
         yield from wanted.select(self._draft.written_keys())
-        yield from wanted.select(filter(self._draft.follows_store, super().all_keys()))
+        yield from filter(self._draft.follows_store, super().all_keys(wanted))
+
+    def count_keys(self, database: bytes) -> int:
+        changed = [key for key in self._draft.changed_keys() if database_prefix(key) == database]
+        stored = sum(self._store.get(key) is not None for key in changed)
+        return super().count_keys(database) - stored + len({*self._draft.written_keys()}.intersection(changed))
 
     # Writing
 

@@ -124,6 +124,10 @@ class Draft:
         """Returns the key's entry, with the draft's changes; None if the key has no value."""
         return self._use(key).entry
 
+    def changed_keys(self) -> list[bytes]:
+        """Returns the keys that the commands have changed, in any way."""
+        return [key for key, state in self._keys.items() if state.is_changed]
+
     def written_keys(self) -> list[bytes]:
         """Returns the keys that the commands have changed, and that have a value now."""
         return [*self._written_keys]

@@ -72,9 +72,11 @@ def test_listing_shows_the_commands_own_changes():
     def command(draft):
         draft.delete([b"deleted"])
         draft.put(b"new", b"")
-        return sorted(draft.all_keys()), sorted(draft.keys_from(0))
+        draft.put(b"newer", b"")
+        return sorted(draft.all_keys()), sorted(draft.keys_from(0)), draft.count_keys(b"")
 
-    assert run(api, [b"deleted", b"new"], command) == ([b"kept", b"new"], [b"kept", b"new"])
+    listed = [b"kept", b"new", b"newer"]
+    assert run(api, [b"deleted", b"new"], command) == (listed, listed, 3)
 
 
 @pytest.mark.parametrize(

@@ -178,7 +178,7 @@ class ScriptCall:
         size, limit = max(map(len, args), default=0), self._draft.max_value_bytes
         if size > limit:
             kept = [arg if len(arg) <= limit else None for arg in args]
-            self._draft.delete(outdated_keys(self._database, command.label.upper().encode(), kept))
+            self._draft.delete(outdated_keys(self._database, command.label.encode(), kept))
             raise OverLimit(too_long_reason(size, limit))
 
     def _publish_later(self, channel: bytes, data: bytes) -> int:
