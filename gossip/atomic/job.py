@@ -39,6 +39,8 @@ class Job:
 
     # The state of the job while it waits
 
+    arrival: int = 0
+    """The job's place in the order in which jobs have entered the queue."""
     deadline: MonotonicSeconds = math.inf
     """The deadline for the reservation, counted from when `previous` stops blocking the job."""
     failure: type[AtomicFailed] = KeysBusy

@@ -9,9 +9,11 @@ Invariants:
 - Fresh votes: a job is in its group before the group asks the peers. So it sees each write that was answered earlier.
 """
 
+import itertools
 import math
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
+from operator import attrgetter
 
 from gossip.atomic.coordinator import LocalNode
 from gossip.atomic.errors import TooManyKeys
@@ -46,6 +48,7 @@ class JobQueue:
         self._node = node
         self._fail = fail
         self.jobs: list[Job] = []
+        self._arrivals = itertools.count()
         self._running_keys: set[bytes] = set()
         self._awaited_keys: set[bytes] = set()
         """The keys that jobs wait for because other nodes have them, or have their turn."""
@@ -56,10 +59,16 @@ class JobQueue:
         """Whether a job waits for another node to release one of the keys. Thread-safe."""
         return bool(self._awaited_keys) and not self._awaited_keys.isdisjoint(keys)
 
-    def end_group(self, group: Group, unfinished: Iterable[Job]) -> None:
-        """Frees the keys of a group that has ended, and puts its unfinished jobs back at the head of the queue."""
+    def add(self, job: Job) -> None:
+        """Puts a new job at the end of the queue."""
+        job.arrival = next(self._arrivals)
+        self.jobs.append(job)
+
+    def end_group(self, group: Group, unfinished: Collection[Job]) -> None:
+        """Frees the keys of a group that has ended, and puts its unfinished jobs back in their places."""
         self._running_keys -= group.keys
-        self.jobs[:0] = unfinished
+        if unfinished:  # not at the head, where jobs that have just found a hot key would keep passing the older ones
+            self.jobs = sorted([*self.jobs, *unfinished], key=attrgetter("arrival"))
 
     def take_groups(self, now: MonotonicSeconds) -> list[Group]:
         """Removes the jobs that can start now, and returns them in groups. Fails the jobs that never will."""

@@ -177,7 +177,7 @@ class Scheduler:
     def _start_groups(self, now: MonotonicSeconds) -> None:
         queue = self._queue
         while self._submitted:
-            queue.jobs.append(self._submitted.popleft())
+            queue.add(self._submitted.popleft())
             self._has_changed = True
         is_gathering = now < self._gather_until and self._wants_more_jobs
         if not (self._is_urgent or now >= queue.due_at or (self._has_changed and not is_gathering)):

@@ -239,7 +239,7 @@ class Node:
 
         def arrive():
             if peer := world.nodes.get(address):
-                peer._do(lambda: respond(peer.receiver.answer(message.encoded, self.address.host)))
+                peer._do(lambda: respond(peer.receiver.answer(codec.encode(message), self.address.host)))
             else:
                 respond(PeerDead("connection refused"))
 

@@ -133,3 +133,19 @@ def test_scan_returns_reserved_keys_in_its_usual_batches():
     cluster.first.keyspace.put_all(dict.fromkeys(keys, (b"", b"")))
     batch, _ = cluster.first.run_atomic(keys, lambda draft: draft.scan(0, 10))
     assert 10 <= len(batch) < 100
+
+
+def test_commands_that_find_a_busy_key_get_it_in_the_order_of_their_arrival():
+    cluster = Cluster(3)
+    cluster.hold(b"n")
+    client, commands = cluster.first.executor(), []
+    for _ in range(3):
+        commands.append(client.run(lambda draft: draft.add(b"n", 1), [], ATOMIC, is_slow=True))
+        commands[-1].job.timeout_seconds = 60
+        client.submit(commands[-1:])
+        wait_until(lambda: commands[-1].job.keys)
+    wait_until(lambda: len(cluster.first.atomic.scheduler._queue.jobs) == 3)
+    cluster.hold(b"n", Step.RELEASE)
+    for command in commands:
+        command.wait()
+    assert [command.result() for command in commands] == [1, 2, 3]

@@ -12,6 +12,7 @@ Invariants:
 from collections.abc import Sequence
 from functools import partial
 
+from gossip.atomic.group import MAX_USED_BYTES
 from gossip.clock import MICROS
 from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.port import Port
@@ -50,13 +51,16 @@ class ScriptRunner:
 
     def run(self, command: CommandSpec, args: Args) -> Reply | Pending[Reply]:
         """Returns the script's job."""
+        is_slow = self._is_slow(command, args)
+        self._runner.acquire_memory(command, args, is_slow)
         run_on, keys = partial(self._run_on, command, args), self._session.database.keys(keys_of(command, args))
-        return then(self._executor.run(run_on, keys, ATOMIC, self._is_slow(command, args), SCRIPT), ScriptCall.finish)
+        return then(self._executor.run(run_on, keys, ATOMIC, is_slow, SCRIPT), ScriptCall.finish)
 
     def follow(self, jobs: Jobs[Reply], command: CommandSpec, args: Args) -> Pending[Reply] | None:
         """Returns the script's job behind the client's `jobs`; None if the script must wait for them."""
         if self._is_slow(command, args):
             return None
+        self._runner.acquire_memory(command, args, is_slow=False)
         run_on, keys = partial(self._run_on, command, args), self._session.database.keys(keys_of(command, args))
         pending = jobs.follow(run_on, keys, ATOMIC, SCRIPT)
         return pending.then(ScriptCall.finish) if pending else None
@@ -84,6 +88,8 @@ class ScriptCall:
         self._draft = database.keyspace
         self._database = database
         self._budget = budget
+        self._unpaid_bytes = 0
+        """Bytes that the script has made the draft hold, and for which the budget was not charged yet."""
         self._is_read_only = False
         self._publications: list[Args] = []
         self._refusals: dict[str, CommandError] = {}
@@ -159,7 +165,7 @@ class ScriptCall:
         return self._run_on_keys(command, args)
 
     def _run_on_keys(self, command: CommandSpec, args: Args) -> Reply:
-        """Runs a command on the draft, and charges the budget for its arguments or for what it stores, if more."""
+        """Runs a command on the draft, and charges the budget for its arguments, or for what it stores if more."""
         paid_bytes = self._draft.held_bytes
         if command.writes:
             self._check_lengths(command, args)
@@ -169,8 +175,11 @@ class ScriptCall:
             raise NeedsThread
         assert command.run
         reply = command.run(self._database, *args)
-        if self._draft.held_bytes > paid_bytes:  # as after COPY
-            self._budget.spend_bytes(self._draft.held_bytes - paid_bytes)
+        self._unpaid_bytes += max(0, self._draft.held_bytes - paid_bytes)  # as after COPY
+        # A script that adds one member to a large set is still brief, because a group bounds its values itself.
+        if self._unpaid_bytes and (may_block() or self._unpaid_bytes > MAX_USED_BYTES):
+            self._budget.spend_bytes(self._unpaid_bytes)
+            self._unpaid_bytes = 0
         return reply
 
     def _check_lengths(self, command: CommandSpec, args: Args) -> None:
