@@ -137,9 +137,13 @@ class Keyspace:
     def peek_many(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
         """Returns (key, entry) for each key that has a value, in the order given, without touching keys for LRU."""
         if len(keys) > MAX_SHORT_READS:
-            with self._locks.lock_long(keys, is_read_only=True):
+            with self.long_read(keys):
                 return [item for batch in _batches(keys, MAX_SHORT_READS) for item in self._find_all(batch)]
         return self._peek_batch(keys)
+
+    def long_read(self, keys: Iterable[bytes]) -> AbstractContextManager[None]:
+        """Keeps other clients from changing `keys` during the `with` block, which only reads them. Blocks."""
+        return self._locks.lock_long(frozenset(keys), is_read_only=True)
 
     def _peek_batch(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
         with self._mutex:

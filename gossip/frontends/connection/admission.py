@@ -108,10 +108,12 @@ class Admission:
     def _try_as_first(self, holder: Holder, waiter: _Waiter) -> bool:
         """Grants the share of the first waiter, or returns False. Disconnects the clients that keep it waiting."""
         with self._lock:
-            missing, others = self._missing_bytes(waiter.size), [*self._shares]
             if not self._has_turn(waiter):
                 return False
-            if missing <= 0 or not (others or missing <= self._draining_bytes(holder)):
+            others = [*self._shares]
+            draining = 0 if others else self._draining_bytes(holder)  # first, because clients read meanwhile
+            missing = self._missing_bytes(waiter.size)
+            if missing <= 0 or (not others and missing > draining):
                 self._grant(holder, waiter)
                 return True
         for other in others:

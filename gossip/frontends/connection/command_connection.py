@@ -541,6 +541,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             return
         self._before_reply()
         chunks, status = self._encode(reply)
+        if self._account.private_bytes > COALESCE_BYTES:
+            self._count_memory()  # ends the charge for encoding, or the queued reply would count twice
         self._replies.add(chunks, self._call, status)
         if self._input_share.size and self._replies.held:
             self._input_share.keep_until_acked()

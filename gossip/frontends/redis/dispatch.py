@@ -8,7 +8,7 @@ from gossip.frontends.connection.memory import Account
 from gossip.frontends.connection.output import Chunk
 from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.bulk_strings import StoredStrings
-from gossip.frontends.redis.replies import CommandError, OverLimit, Reply, encode_for_sending, error_for, size_of
+from gossip.frontends.redis.replies import CommandError, Reply, ReplyTooLarge, encode_for_sending, error_for, size_of
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.spec import Args, CommandSpec
 from gossip.keyspace.effect import OVERWRITE, READ, Effect
@@ -98,10 +98,5 @@ class CommandRunner:
         if is_checked and earlier_bytes + (size := size_of(reply)) > COALESCE_BYTES:
             near_limit.note(Limit.REPLY_BYTES, earlier_bytes + size, self._memory.max_reply_bytes)
             if earlier_bytes + size > self._memory.max_reply_bytes or not self._account.charge(size):
-                reply = self.report(self.reply_too_large(), label)
+                reply = self.report(ReplyTooLarge(self._memory.max_reply_bytes), label)
         return encode_for_sending(reply, self._session.is_resp3)
-
-    def reply_too_large(self) -> CommandError:
-        """Returns the error that replaces a reply which exceeds the clients' memory limits."""
-        limit = self._memory.max_reply_bytes
-        return OverLimit(f"the command has run, but its reply is too large (limit {limit} bytes); read less at once")

@@ -17,9 +17,6 @@ from gossip.store.value_types import STRING
 _OBJECT_BYTES = 100
 """Bytes that a decoded field, or an element of a reply, takes besides its string."""
 
-_ENTRY_BYTES = 300
-"""Bytes that the read of a key takes besides its value: the entry, and the element of the reply."""
-
 _LISTING_BYTES = 16 * 2**20
 
 
@@ -64,5 +61,5 @@ def _fields(database: Database, name: bytes) -> Fields:
 def _bytes_to_use(entry: Entry) -> int:
     size = len(entry.value or b"")
     if entry.value_type is STRING:
-        return size + _ENTRY_BYTES
+        return size + _OBJECT_BYTES
     return 2 * size + _OBJECT_BYTES * min(len(Fields(entry.value)), MAX_DECODED_FIELDS)

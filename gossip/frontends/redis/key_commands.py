@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 
-from gossip.frontends.redis import collection, estimates, expiry, hashes, keys, sets, strings
+from gossip.frontends.redis import collection, estimates, expiry, hashes, keys, many_keys, sets, strings
 from gossip.frontends.redis.arguments import MAX_FLOAT_BYTES, is_integer
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.replies import Reply
@@ -190,8 +190,8 @@ def _sum_of_sources(args: Args, stored: Callable[[bytes], int]) -> list[tuple[by
 
 KEY_COMMANDS: dict[bytes, CommandSpec] = {
     # Keys of any type
-    b"EXISTS": _read(keys.exists, 1, ANY_NUMBER, ALL_ARGS),
-    b"TOUCH": _read(keys.touch, 1, ANY_NUMBER, ALL_ARGS),
+    b"EXISTS": _read(many_keys.exists, 1, ANY_NUMBER, ALL_ARGS),
+    b"TOUCH": _read(many_keys.touch, 1, ANY_NUMBER, ALL_ARGS),
     b"TYPE": _read(keys.type_, 1, 1),
     b"MEMORY": _read(keys.memory, 1, ANY_NUMBER, _SECOND_ARG),
     b"DEL": _write(keys.delete, 1, ANY_NUMBER, names=ALL_ARGS),
@@ -218,7 +218,7 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"TIME": CommandSpec(expiry.time, 0, 0, is_on_database=True),
     # Strings
     b"GET": _whole_values(_read(strings.get, 1, 1)),
-    b"MGET": _whole_values(_read(strings.mget, 1, ANY_NUMBER, ALL_ARGS)),
+    b"MGET": _whole_values(_read(many_keys.mget, 1, ANY_NUMBER, ALL_ARGS)),
     b"STRLEN": _read(strings.strlen, 1, 1),
     b"GETRANGE": _whole_values(_read(strings.getrange, 3, 3)),
     b"GETEX": _whole_values(_write(strings.getex, 1, ANY_NUMBER)._replace(effect=_effect_of_getex)),

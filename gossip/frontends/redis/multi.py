@@ -25,6 +25,7 @@ from gossip.frontends.redis.replies import (
     CommandError,
     EncodedReply,
     Reply,
+    ReplyTooLarge,
     SimpleString,
     Unsupported,
     error_for,
@@ -210,7 +211,7 @@ class TransactionRunner:
             if isinstance(reply, StoredStrings) and id(reply.source) not in kept_values:
                 size = max(size, len(reply.source))  # a short reply, as to HKEYS, keeps a version of the whole hash
             if reply_bytes + size > self._port.memory.max_reply_bytes:
-                reply, size = self._runner.reply_too_large(), 0
+                reply, size = ReplyTooLarge(self._port.memory.max_reply_bytes), 0
             elif isinstance(reply, StoredStrings):
                 kept_values.add(id(reply.source))
             reply_bytes += size

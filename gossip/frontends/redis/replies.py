@@ -54,6 +54,15 @@ class OverLimit(CommandError):
         super().__init__(f"OVERLIMIT {message}", is_reported=True)
 
 
+class ReplyTooLarge(OverLimit):
+    """The error that replaces a reply which exceeds the clients' memory limits."""
+
+    def __init__(self, limit_bytes: int) -> None:
+        super().__init__(
+            f"the command has run, but its reply is too large (limit {limit_bytes} bytes); read less at once"
+        )
+
+
 class AtomicFailure(CommandError):
     """The error reply for an atomic command that could not reserve its keys, or got too few acks.
 
@@ -150,6 +159,10 @@ class PairsReply(list[bytes]):
     """Alternating names and values. Encoded as an array of pairs in RESP3, and as a flat array in RESP2."""
 
 
+class OneTimeList(list[bytes | None]):
+    """A long array whose elements are dropped as they are encoded, so that it is never in memory twice."""
+
+
 class Push(tuple[Reply, ...]):
     """A pub/sub event, such as a subscription's confirmation. Encoded as a push in RESP3, and as an array in RESP2."""
 
@@ -226,6 +239,8 @@ def _resp3_header(reply: StoredStrings) -> bytes:
 def _encode_all(replies: Sequence[Reply], is_resp3: bool, chunks: list[Chunk]) -> None:
     for start in range(0, len(replies), _VALUES_PER_BATCH):
         batch = replies[start : start + _VALUES_PER_BATCH]
+        if isinstance(replies, OneTimeList):
+            replies[start : start + len(batch)] = [None] * len(batch)
         if {*map(type, batch)} == {bytes}:
             chunks += encode_values(cast("Sequence[bytes]", batch))
         else:
