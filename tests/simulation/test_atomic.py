@@ -3,9 +3,11 @@
 import logging
 from collections import Counter
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
+from gossip.atomic import messages
 from gossip.atomic.coordinator import Coordinator
 from gossip.atomic.errors import KeysBusy, NoMajority
 from gossip.atomic.reservations import Reservations
@@ -394,6 +396,27 @@ def times_that_went_back(seed):
 
 def test_scripts_on_one_key_never_see_time_go_back(seed):
     assert times_that_went_back(seed) == 0
+
+
+@pytest.mark.parametrize("faults", [bad_network, partitions, pauses])
+def test_acked_command_has_deleted_all_keys_that_it_found(seed, faults, monkeypatch):
+    monkeypatch.setattr(messages, "MAX_KEYS", 3)
+    world, invalidations = World(seed, skew_seconds=5), []
+
+    def invalidate():
+        keys = [b"%d-%d" % (len(invalidations), number) for number in range(8)]
+        written = [(key, world.pick().store.write(key, b"old", NO_EVICT)[0]) for key in keys]
+        for node in world.nodes.values():
+            node.store.merge(written)
+        invalidations.append((keys, world.pick().submit([], lambda draft: [*map(draft.delete, keys)], "majority")))
+
+    for seconds in range(20):
+        world.later(seconds, invalidate)
+    faults(world, SimpleNamespace(next_commands=lambda: None))
+    world.heal()
+    acked = [key for keys, outcome in invalidations if outcome.is_acked for key in keys]
+    assert {outcome.is_done for _, outcome in invalidations} == {True}
+    assert {world.pick().store.get(key) for key in acked} == {None}
 
 
 def tokens_lost_to_a_late_write(seed):

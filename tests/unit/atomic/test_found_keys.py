@@ -4,6 +4,7 @@ import itertools
 
 import pytest
 
+from gossip import near_limit
 from gossip.atomic import found_keys, late_deletes, messages
 from gossip.atomic.errors import TooManyKeys, Unconfirmed
 from gossip.atomic.messages import Step
@@ -58,6 +59,16 @@ def test_command_that_reads_more_keys_than_fit_deletes_nothing(cluster):
     with pytest.raises(TooManyKeys):
         cluster.first.run_atomic([], lambda draft: [draft.get(key) and draft.delete([key]) for key in KEYS])
     assert remaining(cluster) == [b"a b c d e f g"] * 3
+
+
+def test_only_keys_that_must_be_reserved_count_for_the_warning_about_too_many(monkeypatch):
+    monkeypatch.setattr(near_limit, "_latest", {})
+    monkeypatch.setattr(near_limit, "_unlogged", {})
+    node, keys = Cluster(1).first, [b"%01024d" % number for number in range(224)]
+    node.run_atomic([], lambda draft: draft.delete(keys))
+    assert not near_limit.ratios().get("atomic_keys")
+    node.run_atomic([], lambda draft: draft.peek_many(keys))
+    assert near_limit.ratios()["atomic_keys"] == pytest.approx(0.875, abs=0.01)
 
 
 def test_command_that_fails_deletes_nothing(cluster):
