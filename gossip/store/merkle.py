@@ -31,6 +31,8 @@ _FEW_CHANGES = 50
 _TOMBSTONE = 0xFFFF_FFFF
 """The value length that stands for a tombstone in the hashed form of an entry."""
 _ENTRY_HEAD = struct.Struct(">QQII")
+_JOINED_VALUE_BYTES = 64 * 1024
+"""A value of up to this many bytes is joined with the rest of its entry for hashing, which is faster but copies it."""
 _EMPTY_HASH = blake2b(digest_size=8)
 
 
@@ -72,7 +74,11 @@ def fingerprint(key: bytes, entry: Entry) -> int:
     stamp, origin, value, attributes = entry
     head = _ENTRY_HEAD.pack(stamp, origin, len(key), _TOMBSTONE if value is None else len(value))
     hashed = _EMPTY_HASH.copy()  # copying a hash object is a fifth faster than creating one
-    hashed.update(b"".join((head, key, value or b"", attributes)))
+    if value and len(value) > _JOINED_VALUE_BYTES:
+        for part in (head, key, value, attributes):
+            hashed.update(part)
+    else:
+        hashed.update(b"".join((head, key, value or b"", attributes)))
     return int.from_bytes(hashed.digest(), "big")
 
 
