@@ -84,6 +84,7 @@ class Keyspace:
         self._locks = locks = locks or KeyLocks()
         self._mutex = locks.mutex
         self._record = record
+        self._touch = store.cache.reads.add  # as `Store.touch`, but saves each GET a call
         self.long_transactions: Collection[int] = locks.long_transactions
         """IDs of the threads that have locked keys for a slow operation, such as a write of many keys.
 
@@ -118,7 +119,7 @@ class Keyspace:
         if entry is None or key[0] == INTERNAL:
             return None
         if touch:
-            self._store.touch(key)
+            self._touch(key)
         return entry
 
     def peek(self, key: bytes) -> Entry | None:

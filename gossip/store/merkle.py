@@ -20,6 +20,8 @@ from gossip.store.entry import Entry
 ROOT = 0
 FANOUT = 16
 LEAVES = 65_536
+LEAF_SHIFT = 16
+"""The bits by which a key's CRC-32 is shifted to give the index of its leaf."""
 FIRST_LEAF = 4_369
 """The subtree number of the first leaf. Subtrees are numbered level by level, and the root is 0."""
 SUBTREES = FIRST_LEAF + LEAVES
@@ -38,12 +40,12 @@ _EMPTY_HASH = blake2b(digest_size=8)
 
 def leaf_index(key: bytes) -> int:
     """Returns the index of the Merkle leaf that holds the key, from 0 to 65,535."""
-    return crc32(key) >> 16
+    return crc32(key) >> LEAF_SHIFT
 
 
 def keys_of_leaves(keys: Iterable[bytes], first: int, stop: int) -> list[bytes]:
     """Returns those of the keys whose `leaf_index` is from `first` up to `stop`."""
-    return [key for key in keys if first <= crc32(key) >> 16 < stop]
+    return [key for key in keys if first <= crc32(key) >> LEAF_SHIFT < stop]
 
 
 def leaf_of(key: bytes) -> int:

@@ -125,7 +125,7 @@ class Store:
     def get(self, key: bytes) -> Entry | None:
         """Returns the entry that a client sees: the unexpired value, or a counter's total; None without a value."""
         if key not in self.counter_keys:
-            return self._unexpired(self.get_stored(key))
+            return self._unexpired(self.get_stored(key) if self.cache.is_flushing else self._table.find(key))
         while True:
             stored = self.get_stored(key)
             visible = self._visible(key, stored)

@@ -25,10 +25,20 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, fields
 from itertools import compress, islice
 from typing import NamedTuple, Protocol, TypeVar
+from zlib import crc32
 
 from gossip.clock import MICROS, HybridClock, UnixMicros
 from gossip.store.entry import INTERNAL, Entry, entry_size, expiry_and_last_use, new_entry
-from gossip.store.merkle import FANOUT, FIRST_LEAF, LEAVES, MerkleTree, fingerprint, leaf_index, leaf_indexes
+from gossip.store.merkle import (
+    FANOUT,
+    FIRST_LEAF,
+    LEAF_SHIFT,
+    LEAVES,
+    MerkleTree,
+    fingerprint,
+    leaf_index,
+    leaf_indexes,
+)
 from gossip.store.outbox import Outbox
 from gossip.store.tombstone_rules import add_shadowed_expiry, last_expiry
 
@@ -224,8 +234,15 @@ class Table:
 
     def find(self, key: bytes) -> Entry | None:
         """Returns the key's stored entry, which may be a tombstone or expired; None if the key has no entry."""
-        leaf = self._leaves[leaf_index(key)]
-        return _unpack(stored) if leaf and (stored := leaf.get(key)) else None
+        # `leaf_index` and `_unpack` are inlined here, because each read and write runs this.
+        leaf = self._leaves[crc32(key) >> LEAF_SHIFT]
+        stored = leaf.get(key) if leaf else None
+        if not isinstance(stored, bytes):
+            return stored
+        form = stored[0]
+        head = _HEADS[form]
+        stamp, origin, attributes = head.unpack_from(stored)
+        return new_entry((stamp, origin, stored[head.size :] if form < _TOMBSTONE else None, attributes))
 
     def find_all(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
         """Returns (key, stored entry) for each of the keys that has an entry, in the order of `keys`."""
@@ -301,13 +318,13 @@ class Table:
 
     def set(self, key: bytes, new: Entry | None) -> None:
         """Replaces the key's entry and calls the listeners. None removes the entry and leaves no tombstone."""
-        index = leaf_index(key)
+        # `leaf_index`, `entry_size` and the packing are inlined here, because each write runs this at each node.
+        index = crc32(key) >> LEAF_SHIFT
         leaf = self._leaves[index]
         if leaf is None:
             leaf = self._leaves[index] = {}
         old = None
         old_size = new_size = 0
-        # `entry_size` and the packing are inlined here, because each write runs this at each node.
         if stored := leaf.get(key):
             _, _, value, attributes = old = _unpack(stored)
             old_size = len(key) + len(value or b"") + len(attributes)
