@@ -408,7 +408,8 @@ def test_acked_command_has_deleted_all_keys_that_it_found(seed, faults, monkeypa
         written = [(key, world.pick().store.write(key, b"old", NO_EVICT)[0]) for key in keys]
         for node in world.nodes.values():
             node.store.merge(written)
-        invalidations.append((keys, world.pick().submit([], lambda draft: [*map(draft.delete, keys)], "majority")))
+        outcome = world.pick().submit([], lambda draft: [*map(draft.delete, keys)], "majority", is_slow=True)
+        invalidations.append((keys, outcome))
 
     for seconds in range(20):
         world.later(seconds, invalidate)
