@@ -17,7 +17,7 @@ from gossip.clock import MICROS, UnixMicros
 from gossip.metrics import ReplicationLag
 from gossip.store.attributes import has_revision, inherits_nothing, revision_of
 from gossip.store.counter_buffer import CounterBuffer
-from gossip.store.entry import INTERNAL, REVISED_SEED_TIME, Entry, expiry_and_last_use, last_use, newest
+from gossip.store.entry import INTERNAL, MAX_TYPE_BYTES, REVISED_SEED_TIME, Entry, expiry_and_last_use, last_use, newest
 from gossip.store.eviction import LruEvictor
 from gossip.store.expiry import Expiry
 from gossip.store.pn_counter import client_key
@@ -29,6 +29,10 @@ from gossip.store.tombstone_rules import absent_since, inherit_expiry, is_premat
 PEER_ALLOWANCE = 2
 """Multiple of the store's limits up to which entries of peers are accepted, while writes of clients stop at the limits.
 Without this slack, nodes that filled up during a network partition could not converge."""
+
+_MAX_FREEING_ATTRIBUTES_BYTES = MAX_TYPE_BYTES + 100
+"""The most bytes of attributes with which an entry gets past a full store: the longest content type, and all other
+attributes that nodes write. Larger ones come only from a faulty peer."""
 
 REFUSAL_REASONS = ("future", "large", "full")
 """Why a peer's entry is refused: its timestamp is too far ahead, its value is too large, or the store is full."""
@@ -233,6 +237,8 @@ class Merger:
     def _frees_room(self, key: bytes, entry: Entry) -> bool:
         """Returns whether a peer's entry frees room, or lets it be freed: a TTL change, a delete, a shorter value, or
         the anchor that holds a counter's TTL. A full store accepts it, although its attributes may take more bytes."""
+        if len(entry.attributes) > _MAX_FREEING_ATTRIBUTES_BYTES:
+            return False
         old = self._table.find(key)
         if old and old.value is not None and len(entry.value or b"") <= len(old.value):
             return True

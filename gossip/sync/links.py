@@ -44,11 +44,8 @@ TLS_LINK_SECONDS = 8.0
 again."""
 
 MAX_QUEUED_PUSHES, MAX_QUEUED_BYTES = 4_096, 16 * 2**20
-"""Limits on the number and the bytes of unacked pushes queued for one peer. Further pushes to the peer are dropped."""
-
-MAX_UNENCODED_BYTES = 32 * 2**20
-"""Limit on the bytes of one peer's queued pushes that have no cached encoding. They take memory only if their values
-are replaced meanwhile. They count apart from `MAX_QUEUED_BYTES`, so that a few large values displace no small push."""
+"""Limits on the number and the bytes of unacked pushes queued for one peer. Further pushes to the peer are dropped.
+The bytes of pushes with and without a cached encoding count apart, so that large values displace no small push."""
 
 ACK_DELAY_SECONDS = 0.25
 """Maximum seconds for which an ack that isn't urgent stays unread. After half this time, the thread reads it if it
@@ -122,7 +119,7 @@ class Links:
         is_full = (
             link.queued_bytes - link.unencoded_bytes >= MAX_QUEUED_BYTES
             or len(link.unsent) + len(link.unacked) >= MAX_QUEUED_PUSHES
-            or (link.unencoded_bytes >= MAX_UNENCODED_BYTES and not all(message.encoded for message in messages))
+            or (link.unencoded_bytes >= MAX_QUEUED_BYTES and not all(message.encoded for message in messages))
         )
         for message in messages:
             push = Push(message, timeout, on_ack, math.inf if is_urgent else time.monotonic())

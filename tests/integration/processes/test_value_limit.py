@@ -1,5 +1,6 @@
 """Changing MAX_VALUE_BYTES on a running cluster, pod by pod."""
 
+import itertools
 import random
 
 import requests
@@ -35,7 +36,7 @@ def test_rollouts_raise_and_lower_the_limit_without_a_stale_value(is_full_run):
         ports, limits = [node.peer_port for node in nodes], ["1Mi"] * 3
         assert write(nodes[0], keys[0], bytes(8 * MIB)) == (413, None)
         written = 0
-        for limit, at in [("8Mi", 0), ("8Mi", 1), ("8Mi", 2), ("1Mi", 0), ("1Mi", 1), ("1Mi", 2)]:
+        for limit, at in itertools.product(("8Mi", "1Mi"), range(3 if is_full_run else 2)):
             staying = [node for node in nodes if node is not nodes[at]]
             with BackgroundWrites(staying, prefix=f"{limit}-{at}") as writes:
                 nodes[at].process.terminate()
