@@ -1,4 +1,4 @@
-"""The Redis commands that work on keys of any type: existence, deletion, renaming, listing and flushing."""
+"""The Redis commands that work on keys of any type: type, size, deletion, renaming, listing and flushing."""
 
 import random
 from collections.abc import Iterable, Sequence
@@ -25,16 +25,6 @@ from gossip.store.listing import MAX_SCAN_KEYS
 
 MAX_LISTED = 250_000
 """The most keys that KEYS returns. A longer listing is refused, because it would take too much memory."""
-
-
-def exists(database: Database, *names: bytes) -> int:
-    """EXISTS: returns how many of the keys have a value; a repeated key counts each time."""
-    return len(database.keyspace.peek_many([*map(database.key, names)]))
-
-
-def touch(database: Database, *names: bytes) -> int:
-    """TOUCH: delays the LRU eviction of the keys, and returns how many have a value."""
-    return len(names) - database.read_many(names).count(None)
 
 
 def type_(database: Database, name: bytes) -> SimpleString:
