@@ -10,8 +10,8 @@ Invariants:
 
 - Lock-free reads: a read is two atomic lookups and returns an immutable entry. Methods that change the table are called
   with the lock held, unless they say otherwise.
-- Packed entries: a small entry is stored as one `bytes` object, and each read makes a new `Entry` of it. So compare
-  entries with `==`, never with `is`. No other module sees the packed form.
+- Packed entries: a small entry is stored as one `bytes` object once its key is no longer dirty, and each read then
+  makes a new `Entry` of it. So compare entries with `==`, never with `is`. No other module sees the packed form.
 - One write path: every change goes through `Table.set`, which calls the listeners.
 - Lazy hashing: changed keys are hashed when the Merkle tree is read, or when many keys have changed. So a hot key, such
   as a counter, is hashed once per update of the tree, however often it has changed.
@@ -36,7 +36,6 @@ from gossip.store.merkle import (
     LEAVES,
     MerkleTree,
     fingerprint,
-    leaf_index,
     leaf_indexes,
 )
 from gossip.store.outbox import Outbox
@@ -87,6 +86,17 @@ _TOMBSTONE = 128
 _HEADS = [struct.Struct(f"<xQQ{length}s") for length in range(_TOMBSTONE)] * 2
 """By format byte: decodes (stamp, origin, attributes) in one call."""
 _pack_head = struct.Struct("<BQQ").pack
+
+
+def _pack(entry: Entry) -> _Stored:
+    """Returns the form in which a leaf holds an entry that isn't dirty."""
+    stamp, origin, value, attributes = entry
+    length = len(attributes)
+    if length >= _TOMBSTONE:
+        return entry
+    if value is None:
+        return _pack_head(length + _TOMBSTONE, stamp, origin) + attributes
+    return _pack_head(length, stamp, origin) + attributes + value if len(value) <= MAX_PACKED_VALUE_BYTES else entry
 
 
 def _unpack(stored: _Stored) -> Entry:
@@ -213,6 +223,8 @@ class Table:
         """Number of changed keys that were hashed into the Merkle tree since the start."""
         self._leaves: list[dict[bytes, _Stored] | None] = [None] * LEAVES
         """The entries of each Merkle leaf. This is a list, because resizing a dict would copy megabytes at a time."""
+        self._last_found: tuple[bytes, Entry | None] = b"", None
+        """The entry that `find` unpacked last, as (packed, unpacked). A write finds an entry before it replaces it."""
         self._extension: Extension | None = None
         self._dirty: dict[bytes, Entry | None] = {}
         """The dirty keys, each with the old entry that the Merkle tree still includes."""
@@ -242,19 +254,21 @@ class Table:
         form = stored[0]
         head = _HEADS[form]
         stamp, origin, attributes = head.unpack_from(stored)
-        return new_entry((stamp, origin, stored[head.size :] if form < _TOMBSTONE else None, attributes))
+        entry = new_entry((stamp, origin, stored[head.size :] if form < _TOMBSTONE else None, attributes))
+        self._last_found = stored, entry
+        return entry
 
     def find_all(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
         """Returns (key, stored entry) for each of the keys that has an entry, in the order of `keys`."""
         leaves = self._leaves
         found = []
-        unpacked: dict[bytes, tuple[bytes, Entry]] = {}  # a client that repeats a key must not multiply its value
+        unpacked: dict[bytes, Entry] = {}  # a client that repeats a key must not multiply its value
         for key in keys:
-            if key in unpacked:
-                found.append(unpacked[key])
-            elif (leaf := leaves[leaf_index(key)]) and (stored := leaf.get(key)):
-                unpacked[key] = item = key, _unpack(stored)
-                found.append(item)
+            leaf = leaves[crc32(key) >> LEAF_SHIFT]
+            if leaf and (stored := leaf.get(key)):
+                if isinstance(stored, bytes):
+                    stored = unpacked.get(key) or unpacked.setdefault(key, _unpack(stored))
+                found.append((key, stored))
         return found
 
     def leaf_items(self, index: int) -> list[tuple[bytes, Entry]]:
@@ -318,33 +332,26 @@ class Table:
 
     def set(self, key: bytes, new: Entry | None) -> None:
         """Replaces the key's entry and calls the listeners. None removes the entry and leaves no tombstone."""
-        # `leaf_index`, `entry_size` and the packing are inlined here, because each write runs this at each node.
+        # `leaf_index` and `entry_size` are inlined here, because each write runs this at each node.
         index = crc32(key) >> LEAF_SHIFT
         leaf = self._leaves[index]
         if leaf is None:
             leaf = self._leaves[index] = {}
-        old = None
-        old_size = new_size = 0
-        if stored := leaf.get(key):
-            _, _, value, attributes = old = _unpack(stored)
-            old_size = len(key) + len(value or b"") + len(attributes)
-        else:
-            self.entries += 1
+        old = leaf.get(key)
+        if isinstance(old, bytes):
+            packed, found = self._last_found
+            old = found if old is packed else _unpack(old)
         if new is None:
             del leaf[key]
             if not leaf:
                 self._leaves[index] = None  # otherwise short-lived keys would leave an empty dict in every leaf
             self.entries -= 1
         else:
-            stamp, origin, value, attributes = new
-            form, length = len(attributes), len(value or b"")
-            new_size = len(key) + length + form
-            if length > MAX_PACKED_VALUE_BYTES or form >= _TOMBSTONE:
-                leaf[key] = new
-            elif value is None:
-                leaf[key] = _pack_head(form + _TOMBSTONE, stamp, origin) + attributes
-            else:
-                leaf[key] = _pack_head(form, stamp, origin) + attributes + value
+            leaf[key] = new
+        if old is None:
+            self.entries += 1
+        old_size = len(key) + len(old.value or b"") + len(old.attributes) if old else 0
+        new_size = len(key) + len(new.value or b"") + len(new.attributes) if new else 0
         growth = new_size - old_size
         self.total_bytes += growth
 
@@ -470,23 +477,25 @@ class Table:
                 self.merkle_tree.propagate()
 
     def hash_dirty_keys(self) -> None:
-        """Hashes the changed keys into the leaves of the Merkle tree."""
+        """Hashes the changed keys into the leaves of the Merkle tree, and packs their entries."""
         deltas: dict[int, int] = {}
         for key, hashed_entry in self._dirty.items():
-            index = leaf_index(key)
+            index = crc32(key) >> LEAF_SHIFT
             leaf, subtree = self._leaves[index] or {}, FIRST_LEAF + index
             if len(leaf) <= 1:
                 # `delta` is XORed into the leaf's hash. Starting from that hash cancels it, which saves hashing the
                 # replaced entry; only the leaf's one entry, if any, is hashed.
                 delta = self.merkle_tree.fingerprint(subtree)
-                for only_key in leaf:
-                    delta ^= fingerprint(only_key, _unpack(leaf[only_key]))
+                if leaf and key not in leaf:
+                    [(only_key, stored)] = leaf.items()
+                    delta ^= fingerprint(only_key, _unpack(stored))
             else:
                 delta = deltas.get(subtree, 0)
-                if key in leaf:
-                    delta ^= fingerprint(key, _unpack(leaf[key]))
                 if hashed_entry is not None:
                     delta ^= fingerprint(key, hashed_entry)
+            if isinstance(entry := leaf.get(key), Entry):  # true unless the key is gone, as a dirty key is not packed
+                delta ^= fingerprint(key, entry)
+                leaf[key] = _pack(entry)
             deltas[subtree] = delta
         self.merkle_tree.toggle(deltas)
         self.hashed_changes += len(self._dirty)
