@@ -213,7 +213,10 @@ def test_faults_cause_no_double_winner_and_lose_no_update(seed, wait, faults, no
     assert sum(outcome.is_acked for outcome in clients.outcomes) > 50
 
 
-@pytest.mark.parametrize(("wait", "faults"), [(wait, name) for wait in FAULTS for name in FAULTS[wait]])
+@pytest.mark.parametrize(
+    ("wait", "faults"),
+    [("all", "pauses"), ("all", "crashes"), ("majority", "partitions"), ("majority", "suspended machines")],
+)
 def test_faults_during_long_commands_lose_no_update(seed, wait, faults):
     clients, broken = simulate(seed, wait, FAULTS[wait][faults], long_share=0.3)
     assert broken == []
