@@ -105,6 +105,7 @@ class World:
         for peer in self.nodes.values():
             if peer is not node:
                 peer.peers.heard(node.anti_entropy.ping_message(joining=True).sender, node.address.host)
+                node.store.observe_time(peer.store.clock.latest)
         node.store.merge(source.store.items())
         return node
 
