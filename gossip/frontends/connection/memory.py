@@ -58,8 +58,8 @@ class ClientMemory:
         """While the buffers of all clients together take fewer bytes than this, replies are queued even for clients
         that send commands without reading."""
         self.max_bytes = self.max_queued_bytes + _READERS_BYTES
-        """When the buffered input and replies of all clients together take more bytes than this, the client that uses
-        the most is disconnected."""
+        """When the buffered input and replies of all clients together take more bytes than this, a client is
+        disconnected."""
         self.tight_bytes = max_reply_bytes // 2
         """Above this total, memory is *tight*: even a command as quick as GET acquires a share for a large reply."""
         self.admission = Admission(self._free_for_shares, self._draining_bytes, self._make_room)
@@ -133,8 +133,8 @@ class ClientMemory:
         if account.close():
             self._evictions.add()
             log.warning(
-                "client disconnected, because all clients together held too much memory, and this one the most",
-                extra={"bytes": size, "limit": self.max_bytes},
+                "client disconnected, because all clients together held too much memory",
+                extra={"bytes": size, "limit": self.max_bytes, "stopped_reading": account.is_stalled},
             )
             account.disconnect()
 
