@@ -5,6 +5,7 @@ import socket
 import threading
 from collections import Counter
 from contextlib import ExitStack
+from itertools import pairwise
 
 import pytest
 
@@ -25,7 +26,7 @@ def awkward_hash() -> dict[bytes, bytes]:
     rng = random.Random(1)
     lengths = [*rng.choices(range(40), k=2000), 16_383, 16_384, 50_000, *rng.choices(range(40), k=100)]
     strings = [bytes(rng.choices(b"\xf5\xf6\xf7012\r\n", k=length)) for length in lengths]
-    return dict(zip(strings, strings[1:], strict=False))
+    return dict(pairwise(strings))
 
 
 def flat(fields: dict[bytes, bytes]) -> list[bytes]:
