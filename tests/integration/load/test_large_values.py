@@ -34,7 +34,7 @@ def redis_set(node, key):
 def redis_set_if_exists(node, key):
     with connected(node.redis_port, SECONDS) as client:
         reply = client.ask("SET", key, TEXT, "XX")
-    assert reply == "+OK" or reply.startswith(("-TRYAGAIN", "-UNCONFIRMED")), "only a slow machine gives an error"
+    assert reply == "+OK" or reply.startswith(("-TRYAGAIN", "-NOREPLICAS")), "only a slow machine gives an error"
 
 
 def redis_get(node, key):
