@@ -47,11 +47,6 @@ def get(database: Database, name: bytes) -> bytes | None:
     return entry.value if entry.value_type is STRING else _string(entry)
 
 
-def mget(database: Database, *names: bytes) -> Reply:
-    """MGET: returns the value of each key, with None for each key that is missing or holds another type."""
-    return [entry.value if entry and entry.value_type is STRING else None for entry in database.read_many(names)]
-
-
 def strlen(database: Database, name: bytes) -> int:
     """STRLEN: returns the value's length in bytes; 0 for a missing key."""
     return len(get(database, name) or b"")
