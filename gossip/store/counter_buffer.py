@@ -23,6 +23,7 @@ from gossip.store.pn_counter import (
     decode_shard,
     encode_shard,
     follow_ttl_change,
+    is_orphan,
     superseded_shard,
 )
 from gossip.store.rate_limits import RateLimits, SharedHits
@@ -158,12 +159,15 @@ class CounterBuffer:
     def reconcile(self, name: bytes) -> None:
         """Updates the shards of the counter `name` to match its plain entry.
 
-        Shards that add to the plain entry get its TTL. Superseded shards become tombstones.
+        Shards that add to the plain entry get its TTL. Superseded shards become tombstones, and those of an evicted
+        entry are removed.
         """
         table, plain = self._table, self._table.find(name)
         if plain is None or self._is_rebasing:
             return
         self._follow_ttl_change(name, plain)
+        if plain.value is None:
+            self._drop_evicted_shards(name, plain)
         superseded = self.shards.superseded_keys(name, plain, MAX_SUPERSEDED_AT_ONCE)
         for key, shard_entry in table.find_all(superseded):
             table.set(key, superseded_shard(shard_entry, plain))
@@ -177,6 +181,15 @@ class CounterBuffer:
             self.unreconciled.add(name)
         else:
             self.unreconciled.discard(name)
+
+    def _drop_evicted_shards(self, name: bytes, tombstone: Entry) -> None:
+        """Removes the shards whose base was evicted and has left `tombstone`, as when a peer's copy arrives too late.
+
+        Peers refuse such shards, so the stores would differ for as long as one of them stayed.
+        """
+        for key, shard in [*self.shards.shards_of(name).items()]:
+            if shard.base.write_id == tombstone.write_id and is_orphan(shard, tombstone) and self._table.find(key):
+                self._table.set(key, None)
 
     def _follow_ttl_change(self, name: bytes, plain: Entry) -> None:
         """Gives the shards of the counter `name` the TTL of `plain`.

@@ -35,8 +35,9 @@ def test_conversion_and_its_undo_reach_earlier_nodes(
         replace(nodes, 0, *flags, ALLKEYS)
         wait_for_cache_entries(nodes, pages + 4)
         with connected(nodes[0].redis_port) as client:
+            assert client.ask("DEL", "hits") == 1  # a node of 0.6 may keep a shard of an evicted counter
             assert {*client.pipeline([("SET", f"new:{n}", bytes(1000)) for n in range(2 * pages)])} == {"+OK"}
         wait_for_equal_stores(nodes)
-        assert ask_each(nodes, "EXISTS", "page:0", "hash", "set", "hits", "late") == [0, 0, 0]
+        assert ask_each(nodes, "EXISTS", "page:0", "hash", "set", "late") == [0, 0, 0]
         assert ask_each(nodes, "GET", "flag") == [b"on"] * 3
         assert not any("Traceback" in node.log for node in nodes)

@@ -4,11 +4,12 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.keyspace.attributes import make_attributes
-from gossip.keyspace.policy import VOLATILE_LRU
+from gossip.keyspace.policy import ALLKEYS_LRU, VOLATILE_LRU
+from gossip.store.attributes import replace_last_use
 from gossip.store.errors import StoreFull
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.support.fakes import FakeWallClock, make_store
+from tests.support.fakes import FakeWallClock, exchange_between, make_store
 
 IN_A_MINUTE = FakeWallClock()() + 60 * MICROS
 
@@ -44,3 +45,30 @@ def test_full_store_refuses_a_longer_value_or_content_type() -> None:
     for value, attributes in ((b"123456", b""), (b"1234", make_attributes(content_type=b"text/plain"))):
         with pytest.raises(StoreFull):
             store.write(b"k", value, attributes)
+
+
+def test_overfull_peer_refuses_a_shorter_value_with_huge_attributes() -> None:
+    store, peer = full_store(), make_store(2, StoreLimits(store_bytes=500))
+    peer.merge(store.items())
+    entry, _ = store.write(b"k", b"1")
+    assert peer.merge([(b"k", entry._replace(attributes=bytes(10_000)))]).refused == {"full": 1}
+    assert peer.get(b"k").value == b"12345"
+
+
+def test_counter_that_is_evicted_as_its_promotion_arrives_leaves_no_shard() -> None:
+    wall = FakeWallClock()
+    store, peer = make_store(1, wall=wall), make_store(2, wall=wall)
+    store.add(b"hits", 1, VOLATILE_LRU.without_ttl)
+    store.change_attributes(b"hits", ALLKEYS_LRU.converted)
+    anchor = store.get_stored(b"hits")
+    promoted = anchor._replace(attributes=replace_last_use(anchor.attributes, wall.now + 1000))
+    wall.now += 2000
+    later, _ = store.write(b"later", b"1", ALLKEYS_LRU.without_ttl)
+    exchange_between(store, peer)
+    wall.now += 1000
+    for each in (store, peer):
+        each.cache.adopt_watermark(later.stamp, legacy_until=0, latest_time=wall.now)
+    peer.merge([(b"hits", promoted)])
+    exchange_between(store, peer)
+    assert (store.entries, peer.entries) == (1, 1)
+    assert store.fingerprint() == peer.fingerprint()
