@@ -9,6 +9,7 @@ thread would take longer than the answer. All other messages are answered on a w
 """
 
 import threading
+import time
 from functools import partial
 
 from gossip.frontends.http.services import ApiServices
@@ -60,6 +61,7 @@ def _is_slow(services: ApiServices, request: Request) -> bool:
 
     The event loop answers only small, uncompressed messages that push writes or carry this store's Merkle root hash,
     and only while this node is bootstrapped and has synced recently. Verifying an unknown sender takes a thread, too.
+    So do atomic commands after a vote with a large value, because only a thread can wait for the memory budget.
     """
     length, last = request.head.framing.length, services.gossiper.last_exchange
     synced_recently = (
@@ -72,6 +74,8 @@ def _is_slow(services: ApiServices, request: Request) -> bool:
     if admission and not _is_signed(services, request) and not admission.known_host(request.client_ip, _claim(request)):
         return True
     body, store = request.body, services.store
+    if time.monotonic() < services.receiver.large_votes_until and codec.split_atomic(body)[0]:
+        return True
     if codec.is_cheap_to_answer(body):
         return False
     return store.needs_sweep or codec.sent_fingerprint(body) != store.fingerprint()

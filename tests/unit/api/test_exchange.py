@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from gossip.atomic.messages import Request, Step, encode_request
 from gossip.frontends.peer.port import PEER_ROUTES
 from gossip.net.http.request import Endpoint
 from gossip.net.http.response import Response
@@ -25,8 +26,8 @@ LIMITS = StoreLimits(peer_value_bytes=1000)
 
 
 class PeerApi(Api):
-    def __init__(self, signer: Signer | None = None) -> None:
-        super().__init__(PEER_ROUTES, limits=LIMITS, signer=signer)
+    def __init__(self, signer: Signer | None = None, limits: StoreLimits = LIMITS) -> None:
+        super().__init__(PEER_ROUTES, limits=limits, signer=signer)
 
     @property
     def endpoint(self) -> Endpoint:
@@ -326,3 +327,13 @@ def test_signed_push_that_arrives_in_pieces_is_no_replay(signed_api: PeerApi) ->
     signed_api.services.gossiper.last_exchange = 990.0
     request = request_bytes(SMALL_PUSH, Gossip_Proof=signature(SMALL_PUSH))
     assert answering_thread(signed_api, request[:50], request[50:-10], request[-10:]) == "serve"
+
+
+def test_votes_leave_the_event_loop_once_one_has_carried_a_large_value() -> None:
+    api = PeerApi(limits=StoreLimits())
+    api.services.gossiper.last_exchange = 990.0
+    api.services.store.put(b"large", bytes(3 * 2**20))
+    reserve = codec.decode(push())
+    reserve.atomic = encode_request(Request(Step.RESERVE, 1, NOON, [b"large"], [0]))
+    request = request_bytes(codec.encode(reserve))
+    assert [answering_thread(api, request) == "serve" for _ in range(2)] == [True, False]
