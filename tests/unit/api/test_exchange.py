@@ -333,7 +333,10 @@ def test_votes_leave_the_event_loop_once_one_has_carried_a_large_value() -> None
     api = PeerApi(limits=StoreLimits())
     api.services.gossiper.last_exchange = 990.0
     api.services.store.put(b"large", bytes(3 * 2**20))
-    reserve = codec.decode(push())
-    reserve.atomic = encode_request(Request(Step.RESERVE, 1, NOON, [b"large"], [0]))
-    request = request_bytes(codec.encode(reserve))
-    assert [answering_thread(api, request) == "serve" for _ in range(2)] == [True, False]
+
+    def is_answered_on_event_loop(key: bytes) -> bool:
+        reserve = codec.decode(push())
+        reserve.atomic = encode_request(Request(Step.RESERVE, 1, NOON, [key], [0]))
+        return answering_thread(api, request_bytes(codec.encode(reserve))) == "serve"
+
+    assert [is_answered_on_event_loop(key) for key in (b"absent", b"large", b"absent")] == [True, True, False]
