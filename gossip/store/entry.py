@@ -197,11 +197,12 @@ def last_use(entry: Entry) -> UnixMicros:
 
 def expiry_and_last_use(entry: Entry) -> tuple[UnixMicros, UnixMicros]:
     """Returns the results of `effective_expiry` and `last_use`, and is faster for a newly written cache entry."""
-    if not entry.attributes:
+    stamp, _, _, attributes = entry
+    if not attributes:
         return 0, 0
-    expiry = new_cache_entry_expiry(entry.attributes)
-    if expiry and expiry - entry.stamp <= _MAX_TTL_MICROS:
-        return expiry, entry.stamp
+    expiry = new_cache_entry_expiry(attributes)
+    if expiry and expiry - stamp <= _MAX_TTL_MICROS:
+        return expiry, stamp
     return effective_expiry(entry), last_use(entry)
 
 

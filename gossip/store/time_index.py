@@ -64,13 +64,19 @@ class TimeIndex:
         if old_time:
             if unsorted.get(key) == old_time:
                 del unsorted[key]
-            elif found := self._find(key, old_time):
-                at, block, position = found
-                del block.times[position], block.keys[position]
-                if block.read_times:
-                    del block.read_times[position]
-                if position == len(block.keys):
-                    self._on_removed(at)
+            elif (at := bisect_left(self._last_items, (old_time, key))) < len(self._blocks):
+                # `_find` is inlined here, because each overwrite of a cache entry runs this twice at each node.
+                block = self._blocks[at]
+                times, keys = block.times, block.keys
+                position = bisect_left(times, old_time)
+                if keys[position] != key:
+                    position = _position(block, old_time, key)
+                if keys[position] == key and times[position] == old_time:
+                    del times[position], keys[position]
+                    if block.read_times:
+                        del block.read_times[position]
+                    if position == len(keys):
+                        self._on_removed(at)
         if new_time:
             unsorted[key] = new_time
             if new_time < self._first_unsorted:
