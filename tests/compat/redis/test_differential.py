@@ -93,9 +93,20 @@ def test_value_that_another_pod_has_read_stays_flushed(servers: Servers, referen
     _compare(FIRST_SEED, steps, servers, reference)
 
 
+_MEMORY_STEPS = [
+    Command(0, number, ("MEMORY", "USAGE", *args))
+    for number, args in enumerate([(), (Key("absent"),), (Key("absent"), "SAMPLES", "5"), (Key("absent"), "SAMPLES")])
+]
+"""The forms of MEMORY that can be compared. The size of a key differs from Redis', so no generated sequence has it."""
+
+
+def test_memory_usage_of_a_missing_key(servers: Servers, reference: Servers) -> None:
+    _compare(FIRST_SEED, _MEMORY_STEPS, servers, reference)
+
+
 def test_default_run_sends_every_data_command() -> None:
     sequences = [generate(Generator(seed)) for generate, count in KINDS.values() for seed in range(count)]
-    steps = [step for sequence in (*sequences, Generator(0).every_form([])) for step in sequence]
+    steps = [step for sequence in (*sequences, Generator(0).every_form([]), _MEMORY_STEPS) for step in sequence]
     assert {*KEY_COMMANDS} - {step.args[0].upper().encode() for step in steps if isinstance(step, Command)} == set()
 
 
