@@ -19,6 +19,7 @@ from tests.packaging.docs.markdown import RUNBOOK, SECURITY, Example, examples
 from tests.packaging.manifests.manifest import Document, kubectl_or_skip, load, only, parse
 from tests.packaging.manifests.test_kubernetes_docs import render_example, with_components
 from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.releases import write_release
 
 OLD_SECRET = "the old secret, at random"
 PODS = ("POD", "shop-2", "shop-3")
@@ -89,10 +90,13 @@ class Cluster:
             "PEERS": ",".join(f"127.0.0.1:{port}" for port in ports),
             "PEER_SECRET_FILE": str(self._mounted),
         }
-        limits = ("1Mi", "1Mi", "1000")  # so one node refuses what the others send
+        earlier = folder / "release"
+        earlier.mkdir()
+        write_release("0.6.0", earlier, "gossipcar.py", "gossip")
+        variants = (("1Mi", ROOT), ("1Mi", ROOT), ("1000", earlier))  # so the others withhold values from one node
         self.nodes = [
-            stack.enter_context(RunningNode(peer_port=port, environ={**settings, "MAX_VALUE_BYTES": limit}))
-            for port, limit in zip(ports, limits, strict=True)
+            stack.enter_context(RunningNode(peer_port=port, environ={**settings, "MAX_VALUE_BYTES": limit}, root=root))
+            for port, (limit, root) in zip(ports, variants, strict=True)
         ]
         logs = dict(zip(PODS, self.nodes, strict=True))
         self.api = stack.enter_context(KubernetesApi(objects(), lambda pod: logs[pod].log))
