@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 from gossip.clock import UnixMicros
 from gossip.store.attributes import (
-    NO_EVICT,
+    PERSISTENT,
     content_type_of,
     encode_attributes,
     expiry_of,
-    has_no_evict,
+    is_persistent,
     replace_expiry,
     replace_lease_flags,
 )
@@ -48,7 +48,7 @@ def make_attributes(
     *,
     evictable: bool = False,
     flushable: bool = False,
-    follows_policy: bool = False,
+    persistent: bool = False,
     value_type: ValueType = STRING,
     content_type: bytes = b"",
     client_flags: int = 0,
@@ -57,7 +57,7 @@ def make_attributes(
     """Returns the attributes of a new value, which never expires if `expires_at` is 0.
 
     An `evictable` value is a cache entry, and always `flushable`: the flush commands of Redis and memcached delete it.
-    A value that `follows_policy` is flushable too, and is converted when EVICTION_POLICY changes (`policy.py`). A
+    A `persistent` value is flushable too, and is converted when EVICTION_POLICY changes (`policy.py`). A
     flushable value that is not evictable always follows the policy. Only a string has a `content_type` of its own, and
     only an evictable string has memcached's `client_flags`.
     """
@@ -67,8 +67,8 @@ def make_attributes(
         encoded = encode_attributes(expires_at, content_type, client_flags)
     else:
         encoded = encode_attributes(expires_at, content_type)
-    if follows_policy or (flushable and not evictable):
-        encoded += NO_EVICT
+    if persistent or (flushable and not evictable):
+        encoded += PERSISTENT
     return replace_lease_flags(encoded, lease_flags) if lease_flags else encoded
 
 
@@ -83,7 +83,7 @@ def attributes_like(
         expires_at,
         evictable=entry.is_evictable,
         flushable=flushable or entry.is_flushable,
-        follows_policy=has_no_evict(entry.attributes),
+        persistent=is_persistent(entry.attributes),
         content_type=entry.content_type,
         client_flags=entry.client_flags,
         lease_flags=lease_flags,

@@ -6,14 +6,14 @@ written, and `conversion.py` changes the values that were written under the othe
 Invariants:
 
 - With a TTL, a Redis client's value is a cache entry under both policies.
-- Without a TTL, it has the attribute `NO_EVICT` under both policies, which tells it from a memcached client's value.
+- Without a TTL, it has the attribute `PERSISTENT` under both policies, which tells it from a memcached client's value.
   `allkeys-lru` adds client flags, which make it a cache entry at nodes of earlier releases, too.
 - The values of HTTP and memcached clients don't depend on the policy.
 """
 
 from gossip.clock import UnixMicros
 from gossip.keyspace.attributes import COLLECTION_FLAGS, Attributes, make_attributes
-from gossip.store.attributes import NO_EVICT, flags_of, has_no_evict, replace_expiry, replace_flags
+from gossip.store.attributes import PERSISTENT, flags_of, is_persistent, replace_expiry, replace_flags
 from gossip.store.entry import Entry
 from gossip.store.value_types import STRING, ValueType
 
@@ -32,7 +32,7 @@ class EvictionPolicy:
         """Returns the attributes of a new value, which never expires if `expires_at` is 0."""
         if expires_at:
             return make_attributes(expires_at, evictable=True, value_type=value_type)
-        return make_attributes(evictable=self.evicts_all, follows_policy=True, value_type=value_type)
+        return make_attributes(evictable=self.evicts_all, persistent=True, value_type=value_type)
 
     def with_expiry(self, entry: Entry, expires_at: UnixMicros) -> Attributes:
         """Returns an entry's attributes with another expiry; 0 removes the TTL.
@@ -41,17 +41,17 @@ class EvictionPolicy:
         loses its TTL.
         """
         attributes, value_type = entry.attributes, entry.value_type
-        if not (expires_at or entry.expires_at) and has_no_evict(attributes):
+        if not (expires_at or entry.expires_at) and is_persistent(attributes):
             return attributes
         if value_type is STRING:
-            is_remarked = attributes == NO_EVICT or (flags_of(attributes) == 0 and not expires_at)
+            is_remarked = attributes == PERSISTENT or (flags_of(attributes) == 0 and not expires_at)
         else:
             is_remarked = not (entry.is_evictable and expires_at)
         return self.make_attributes(expires_at, value_type) if is_remarked else replace_expiry(attributes, expires_at)
 
     def must_convert(self, entry: Entry) -> bool:
         """Whether the entry is a Redis client's value that was written under the other policy."""
-        if not has_no_evict(entry.attributes):
+        if not is_persistent(entry.attributes):
             return False
         return not entry.is_evictable if self.evicts_all else entry.is_evictable and not entry.expires_at
 

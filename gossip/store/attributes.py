@@ -28,7 +28,7 @@ _CONTENT_TYPE = 2  # the HTTP content type
 _SHADOWED_EXPIRY = 3  # the shadowed expiry (8 bytes)
 _CACHE = 4  # the client flags (4 bytes), then the last use (8 bytes) unless it is the time of the write
 _VERSION = 5  # a mask that is XORed into the version that clients see (8 bytes), then the lease flags (1 byte)
-_NO_EVICT = 6  # no content; see `NO_EVICT`
+_PERSISTENT = 6  # no content; see `PERSISTENT`
 _REVISION = 7  # the revision number (4 bytes)
 _REBASES = 8  # no content; see `REBASES`
 
@@ -55,15 +55,15 @@ _CACHE_HEADS = _FLAGS_HEAD, _FLAGS_AND_USE_HEAD = tuple(_ATTRIBUTE.pack(_CACHE, 
 _FLAGS_HEAD_AT_END = slice(-_FLAGS_BYTES, -_FLAGS.size)
 """Selects the header of the client flags, if they are the last attribute."""
 
-NO_EVICT = _ATTRIBUTE.pack(_NO_EVICT, 0)
+PERSISTENT = _ATTRIBUTE.pack(_PERSISTENT, 0)
 """Marks a value that a Redis client wrote without a TTL. A flush deletes the value. It is evicted only if it has client
 flags as well, as under `allkeys-lru` (`gossip.keyspace.policy`)."""
-_EVICTABLE_STRING = _FLAGS_HEAD + _FLAGS.pack(0) + NO_EVICT
+_EVICTABLE_STRING = _FLAGS_HEAD + _FLAGS.pack(0) + PERSISTENT
 """The attributes that a plain SET writes under `allkeys-lru`, which need no decoding."""
 REBASES = _ATTRIBUTE.pack(_REBASES, 0)
 """An attribute of a shard whose node keeps its increments when the counter's TTL changes. Nodes of releases up to 0.5
 discard their increments then."""
-_ONLY_MARKERS = NO_EVICT, NO_EVICT + REBASES, REBASES
+_ONLY_MARKERS = PERSISTENT, PERSISTENT + REBASES, REBASES
 """The usual attributes of a value or a shard without a TTL, which need no decoding."""
 
 
@@ -112,20 +112,20 @@ def flags_of(attributes: bytes) -> int | None:
 
 def replace_flags(attributes: bytes, flags: int | None) -> bytes:
     """Returns the attributes of a cache entry with these client flags and no last use; for None, of another entry."""
-    others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag not in (_CACHE, _NO_EVICT)]
-    return _join(others) + encode_attributes(flags=flags) + (NO_EVICT if has_no_evict(attributes) else b"")
+    others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag not in (_CACHE, _PERSISTENT)]
+    return _join(others) + encode_attributes(flags=flags) + (PERSISTENT if is_persistent(attributes) else b"")
 
 
-def has_no_evict(attributes: bytes) -> bool:
-    """Returns whether the attributes include `NO_EVICT`."""
-    return attributes in (NO_EVICT, _EVICTABLE_STRING) or (
-        NO_EVICT in attributes and any(tag == _NO_EVICT for tag, _ in _decode_attributes(attributes))
+def is_persistent(attributes: bytes) -> bool:
+    """Returns whether the attributes include `PERSISTENT`."""
+    return attributes in (PERSISTENT, _EVICTABLE_STRING) or (
+        PERSISTENT in attributes and any(tag == _PERSISTENT for tag, _ in _decode_attributes(attributes))
     )
 
 
 def is_flushable(attributes: bytes) -> bool:
     """Returns whether a memcached or Redis client wrote the value, so that their flush commands delete it."""
-    return attributes == NO_EVICT or any(tag in (_CACHE, _NO_EVICT) for tag, _ in _decode_attributes(attributes))
+    return attributes == PERSISTENT or any(tag in (_CACHE, _PERSISTENT) for tag, _ in _decode_attributes(attributes))
 
 
 def is_renewable(attributes: bytes) -> bool:
@@ -236,7 +236,7 @@ def has_rebases(attributes: bytes) -> bool:
     """Returns whether a shard's attributes include `REBASES`."""
     if REBASES not in attributes:
         return False
-    return attributes in (REBASES, NO_EVICT + REBASES) or any(
+    return attributes in (REBASES, PERSISTENT + REBASES) or any(
         tag == _REBASES for tag, _ in _decode_attributes(attributes)
     )
 
@@ -259,7 +259,7 @@ def inherits_nothing(attributes: bytes, old: bytes) -> bool:
 
     The new entry then needs no shadowed expiry. False means that `inherit_expiry` must decide.
     """
-    if attributes == NO_EVICT:  # these attributes have no TTL, so the overwritten value can't expire later
+    if attributes == PERSISTENT:  # these attributes have no TTL, so the overwritten value can't expire later
         return True
     if len(attributes) != len(old) or old > attributes:
         return False

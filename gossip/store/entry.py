@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from gossip.clock import MICROS, UnixMicros
 from gossip.store.attributes import (
-    NO_EVICT,
+    PERSISTENT,
     content_type_of,
     expiry_of,
     flags_of,
@@ -190,7 +190,7 @@ def apply_expiry(entry: Entry, now: UnixMicros) -> Entry:
 def last_use(entry: Entry) -> UnixMicros:
     """Returns the last use of a cache entry; 0 for other entries."""
     attributes = entry.attributes
-    if not attributes or attributes == NO_EVICT:
+    if not attributes or attributes == PERSISTENT:
         return 0
     return last_use_of(attributes, entry.stamp)
 

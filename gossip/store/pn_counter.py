@@ -41,15 +41,15 @@ from typing import NamedTuple
 from gossip.bounded import BoundedDict
 from gossip.clock import MICROS, HybridClock, UnixMicros
 from gossip.store.attributes import (
-    NO_EVICT,
+    PERSISTENT,
     REBASES,
     encode_attributes,
     encode_revision,
     expiry_of,
     flags_of,
-    has_no_evict,
     has_rebases,
     has_revision,
+    is_persistent,
     replace_expiry,
     revision_of,
 )
@@ -113,8 +113,8 @@ class CounterShard(NamedTuple):
     """The (timestamp, node ID) of the shard's entry."""
     is_cached: bool = False
     """Whether the base is a cache entry. The shard then counts only while the base exists, and is evicted with it."""
-    no_evict: bool = False
-    """Whether a Redis client created the counter. Its entries then carry the attribute `NO_EVICT`, which marks data
+    persistent: bool = False
+    """Whether a Redis client created the counter. Its entries then carry the attribute `PERSISTENT`, which marks data
     that `FLUSHDB` deletes even if it is no cache entry."""
     is_bound: bool = False
     """Whether the shard is bound to its base. Always True if the base is a cache entry."""
@@ -155,8 +155,8 @@ def client_key(key: bytes) -> bytes:
 def encode_shard(shard: CounterShard) -> Entry:
     """Returns the entry in which a counter shard is stored and replicated."""
     attributes = encode_attributes(shard.expiry, flags=0 if shard.is_cached else None)
-    if shard.no_evict:
-        attributes += NO_EVICT
+    if shard.persistent:
+        attributes += PERSISTENT
     if shard.revision or (shard.is_bound and not shard.is_cached):
         attributes += encode_revision(shard.revision)
     if shard.rebases:
@@ -181,7 +181,7 @@ def _decode_shard_attributes(attributes: bytes) -> tuple[UnixMicros, tuple[bool,
     """Returns a shard's expiry, and the fields of `CounterShard` from `is_cached` on."""
     is_cached, revision = flags_of(attributes) is not None, revision_of(attributes)
     is_bound = is_cached or revision > 0 or has_revision(attributes)
-    return expiry_of(attributes), (is_cached, has_no_evict(attributes), is_bound, revision, has_rebases(attributes))
+    return expiry_of(attributes), (is_cached, is_persistent(attributes), is_bound, revision, has_rebases(attributes))
 
 
 def superseded_shard(shard: Entry, plain: Entry) -> Entry:
@@ -354,8 +354,8 @@ class CounterShards:
             attributes = replace_expiry(start.attributes, _last_expiry_of(counting, start))
         else:
             attributes = encode_attributes(_last_expiry_of(counting, start))
-            if any(shard.no_evict for shard in counting):
-                attributes += NO_EVICT
+            if any(shard.persistent for shard in counting):
+                attributes += PERSISTENT
         latest_stamp, _ = max(writes)
         return Entry(stamp=latest_stamp, origin=(mixed_id + revision) & MAX_ORIGIN, value=total, attributes=attributes)
 
@@ -366,13 +366,13 @@ class CounterShards:
         amount: int,
         expiry: UnixMicros | None,
         plain: Entry | None,
-        no_evict: bool = False,
+        persistent: bool = False,
     ) -> tuple[CounterShard, int] | None:
         """Returns (this node's shard, the counter's total) as they would be after adding `amount`. Stores nothing.
 
         `own_key` is the shard's internal key. With the `expiry` None, the shard lasts as long as the rest of the
-        counter. For `no_evict`, see `CounterShard`. Returns None if the key has a value that is not an integer, or has
-        shards with a different type tag than `own_key`.
+        counter. For `persistent`, see `CounterShard`. Returns None if the key has a value that is not an integer, or
+        has shards with a different type tag than `own_key`.
         """
         now, tag = self._clock.wall(), own_key[1:2]
         combine = COMBINE[tag]
@@ -392,14 +392,14 @@ class CounterShards:
             for other in counting:
                 if other.is_bound and other.expiry == expiry:
                     is_bound, revision = True, other.revision
-        no_evict = no_evict or any(shard.no_evict for shard in counting)
+        persistent = persistent or any(shard.persistent for shard in counting)
         if own := shards.get(own_key):
             counting.remove(own)
             amount = combine((own.amount, amount))
         if not base.tag:  # this is the first increment since the counter's key was last written or deleted
             base = base._replace(tag=tag)
         write, rebases = (self._clock.issue(), self._node_id), True
-        shard = CounterShard(amount, base, expiry, write, is_cached, no_evict, is_bound, revision, rebases)
+        shard = CounterShard(amount, base, expiry, write, is_cached, persistent, is_bound, revision, rebases)
         if not 0 < expiry <= now:
             counting.append(shard)
         return shard, combine([shard.amount for shard in counting]) if counting else 0
@@ -480,13 +480,13 @@ def _as_shard(plain: Entry, base: Base) -> CounterShard:
     """Returns `plain`, which `base` identifies, as one more shard to sum up. A non-integer value counts as 0."""
     amount = integer_of(plain.value or b"") or 0
     attributes = plain.attributes
-    expiry, no_evict = expiry_of(attributes), has_no_evict(attributes)
+    expiry, persistent = expiry_of(attributes), is_persistent(attributes)
     return CounterShard(
         amount=amount,
         base=base,
         expiry=expiry,
         write=plain.write_id,
-        no_evict=no_evict,
+        persistent=persistent,
         is_bound=True,
         revision=revision_of(attributes),
     )

@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from gossip import near_limit
 from gossip.clock import HybridClock, UnixMicros
 from gossip.near_limit import Limit
-from gossip.store.attributes import NO_EVICT, encode_attributes, expiry_of, flags_of, is_flushable, replace_expiry
+from gossip.store.attributes import PERSISTENT, encode_attributes, expiry_of, flags_of, is_flushable, replace_expiry
 from gossip.store.capacity import Capacity
 from gossip.store.changes import Changes
 from gossip.store.clock_repair import ClockRepair
@@ -168,7 +168,7 @@ class Store:
         entry = self._table.find(key)
         if entry and entry.value is not None and is_flushable(entry.attributes):
             return True
-        return any(shard.no_evict for shard in [*self._counters.shards.shards_of(key).values()])
+        return any(shard.persistent for shard in [*self._counters.shards.shards_of(key).values()])
 
     # Listing
 
@@ -300,9 +300,9 @@ class Store:
             if condition and not condition(self._visible(key, plain)):
                 raise ConditionFailed
             own_key = shards.own_key(tag, key)
-            no_evict = attributes == NO_EVICT
-            expiry = expiry_of(attributes) if attributes and not no_evict else None
-            planned = shards.plan_increment(key, own_key, amount, expiry=expiry, plain=plain, no_evict=no_evict)
+            persistent = attributes == PERSISTENT
+            expiry = expiry_of(attributes) if attributes and not persistent else None
+            planned = shards.plan_increment(key, own_key, amount, expiry=expiry, plain=plain, persistent=persistent)
             if planned is None:
                 raise NotAnInteger
             shard, total = planned

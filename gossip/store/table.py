@@ -63,7 +63,10 @@ RECENT_WRITES = 10_000
 """Number of recent local writes that are sent to peers first at shutdown."""
 
 ENTRY_OVERHEAD = 220
-"""Bytes of memory that any entry takes besides its key, value and attributes. `bench/memory.py` measures this."""
+"""The most bytes of memory that an entry takes besides its key, value and attributes (`bench/memory.py`).
+
+A packed entry takes fewer. But this figure decides when a node evicts, on which nodes of all releases must agree.
+"""
 
 CACHE_OVERHEAD = 130
 """Bytes of memory that a cache entry takes in addition to `ENTRY_OVERHEAD`, for LRU eviction."""

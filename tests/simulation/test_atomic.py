@@ -12,7 +12,7 @@ from gossip.atomic.coordinator import Coordinator
 from gossip.atomic.errors import KeysBusy, NoMajority
 from gossip.atomic.reservations import Reservations
 from gossip.atomic.turns import Turns
-from gossip.store.attributes import NO_EVICT
+from gossip.store.attributes import PERSISTENT
 from gossip.store.draft import Draft
 from gossip.store.errors import ConditionFailed
 from gossip.store.store import Store
@@ -33,7 +33,7 @@ def no_logs():
 def append(keys, token, draft):
     for key in keys:
         old = draft.get(key)
-        draft.write(key, (old.value if old else b"") + token + b" ", NO_EVICT, None)
+        draft.write(key, (old.value if old else b"") + token + b" ", PERSISTENT, None)
 
 
 def append_and_fail(draft):
@@ -42,11 +42,11 @@ def append_and_fail(draft):
 
 
 def set_if_absent(key, draft):
-    return draft.get(key) is None and bool(draft.write(key, b"taken", NO_EVICT, None))
+    return draft.get(key) is None and bool(draft.write(key, b"taken", PERSISTENT, None))
 
 
 def increment(draft):
-    return draft.add(b"counter", 1, NO_EVICT, None, None)
+    return draft.add(b"counter", 1, PERSISTENT, None, None)
 
 
 class Clients:
@@ -381,7 +381,7 @@ def times_that_went_back(seed):
     def read_time(is_writing, draft):
         old = draft.get(b"time")
         if is_writing:
-            draft.write(b"time", b"%d" % draft.time(), NO_EVICT, None)
+            draft.write(b"time", b"%d" % draft.time(), PERSISTENT, None)
         return draft.time() < int(old.value if old else 0)
 
     for _ in range(3):
@@ -408,7 +408,7 @@ def test_acked_command_has_deleted_all_keys_that_it_found(seed, faults, monkeypa
 
     def invalidate():
         keys = [b"%d-%d" % (len(invalidations), number) for number in range(8)]
-        written = [(key, world.pick().store.write(key, b"old", NO_EVICT)[0]) for key in keys]
+        written = [(key, world.pick().store.write(key, b"old", PERSISTENT)[0]) for key in keys]
         for node in world.nodes.values():
             node.store.merge(written)
         outcome = world.pick().submit([], lambda draft: [*map(draft.delete, keys)], "majority", is_slow=True)
@@ -449,12 +449,12 @@ def undone_deletes(seed):
     """Returns how often a plain delete was undone by a concurrent command that rewrites the key if it exists."""
 
     def rewrite(key, draft):
-        return draft.get(key) and draft.write(key, b"new", NO_EVICT, None)
+        return draft.get(key) and draft.write(key, b"new", PERSISTENT, None)
 
     world = World(seed, skew_seconds=5)
     keys = [b"session-%d" % number for number in range(100)]
     for key in keys:
-        written, _ = world.pick().store.write(key, b"old", NO_EVICT)
+        written, _ = world.pick().store.write(key, b"old", PERSISTENT)
         for node in world.nodes.values():
             node.store.merge([(key, written)])
         world.run(0.05)
@@ -473,7 +473,7 @@ def test_plain_increments_beside_atomic_ones_all_count(seed):
     world = World(seed, skew_seconds=5)
     for _ in range(100):
         world.pick().submit([b"counter"], increment, "all")
-        world.later(world.rng.uniform(0, 0.01), partial(world.pick().store.add, b"counter", 1, NO_EVICT))
+        world.later(world.rng.uniform(0, 0.01), partial(world.pick().store.add, b"counter", 1, PERSISTENT))
         world.run(0.02)
     world.heal()
     assert world.pick().store.get(b"counter").value == b"200"

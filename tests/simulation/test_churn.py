@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.attributes import NO_EVICT, encode_attributes
+from gossip.store.attributes import PERSISTENT, encode_attributes
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.simulation.earlier_release import NodeOf050
@@ -26,12 +26,12 @@ def expiring(store: Store, seconds: int) -> bytes:
 
 
 def incr_and_expire(store: Store, key: bytes) -> None:
-    store.add(key, 1, NO_EVICT)
+    store.add(key, 1, PERSISTENT)
     store.change_attributes(key, lambda _: expiring(store, 1))
 
 
 def mset_and_expire(store: Store, key: bytes) -> None:
-    store.put_all({key: (b"v", NO_EVICT)})
+    store.put_all({key: (b"v", PERSISTENT)})
     store.change_attributes(key, lambda _: expiring(store, 1))
 
 
@@ -41,7 +41,7 @@ def setex_and_del(store: Store, key: bytes) -> None:
 
 
 def set_and_del(store: Store, key: bytes) -> None:
-    store.write(key, b"v", NO_EVICT)
+    store.write(key, b"v", PERSISTENT)
     store.delete([key])
 
 

@@ -108,7 +108,7 @@ def test_front_ends_leave_it_to_the_executor_how_a_command_runs() -> None:
 
 def test_front_ends_name_attributes_and_never_see_their_bytes() -> None:
     assert {module for module in FRONT_ENDS if "gossip.store.attributes" in MODULES[module]} == set()
-    assert front_ends_using("NO_EVICT", "MIN_TYPED_BYTES", "encode_attributes") == set()
+    assert front_ends_using("PERSISTENT", "MIN_TYPED_BYTES", "encode_attributes") == set()
     nodes = [(module, node) for module, tree in FRONT_ENDS.items() for node in ast.walk(tree)]
     assert {module for module, node in nodes if isinstance(node, ast.Attribute) and node.attr == "attributes"} == set()
     assert {

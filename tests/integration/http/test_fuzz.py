@@ -17,7 +17,7 @@ from tests.support.sockets import STATUS_LINE, Resources, connect
 
 TOTAL = int(os.environ.get("FUZZ_REQUESTS", "5000" if os.environ.get("CI") else "2000"))
 BATCH = 50
-NO_EVICT = {f"kept-{number}-7f3a9c51e2": f"value {number}".encode() for number in range(20)}
+KEPT = {f"kept-{number}-7f3a9c51e2": f"value {number}".encode() for number in range(20)}
 
 HOST = b" HTTP/1.1\r\nHost: localhost\r\n"
 VALID = [
@@ -52,14 +52,12 @@ def mutate(request: bytes, changes: list[tuple[int, int, bytes]]) -> bytes:
 @pytest.fixture(scope="module")
 def node() -> Iterator[RunningNode]:
     with RunningNode() as running:
-        for key, value in NO_EVICT.items():
+        for key, value in KEPT.items():
             running.put(key, value)
         resources = Resources(running)
         yield running
         resources.wait_until_released()
-        assert {key: running.get(key) for key in NO_EVICT} == {
-            k: f"{k}=".encode() + v + b"\n" for k, v in NO_EVICT.items()
-        }
+        assert {key: running.get(key) for key in KEPT} == {k: f"{k}=".encode() + v + b"\n" for k, v in KEPT.items()}
         assert requests.get(f"{running.peer_url}/healthz", timeout=5).text == "alive\n"
         assert "Traceback" not in running.log
         assert running.process.poll() is None

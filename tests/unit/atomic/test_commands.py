@@ -9,7 +9,7 @@ from gossip.address import Address
 from gossip.atomic.errors import TooManyKeys
 from gossip.atomic.reservations import MAX_RESERVED_KEYS, Holder, Reservations
 from gossip.clock import MICROS
-from gossip.store.attributes import NO_EVICT, encode_attributes, expiry_of, replace_expiry
+from gossip.store.attributes import PERSISTENT, encode_attributes, expiry_of, replace_expiry
 from gossip.store.draft import Draft
 from gossip.store.entry import Entry
 from gossip.store.errors import StoreDraining, StoreFull
@@ -90,14 +90,14 @@ def test_listing_shows_the_commands_own_changes():
 )
 def test_peers_plain_write_during_a_command_wins(change):
     api = Api()
-    api.store.write(b"a", b"5", NO_EVICT)
+    api.store.write(b"a", b"5", PERSISTENT)
 
     def command(draft):
-        api.store.merge([(b"a", Entry(NOON + 100, 2, b"100", NO_EVICT))])
+        api.store.merge([(b"a", Entry(NOON + 100, 2, b"100", PERSISTENT))])
         change(draft)
 
     run(api, [b"a"], command)
-    assert api.store.get(b"a") == Entry(NOON + 100, 2, b"100", NO_EVICT)
+    assert api.store.get(b"a") == Entry(NOON + 100, 2, b"100", PERSISTENT)
 
 
 def test_counter_that_expires_during_a_command_starts_again_with_a_ttl():
@@ -106,7 +106,7 @@ def test_counter_that_expires_during_a_command_starts_again_with_a_ttl():
     api.store.write(b"hits", b"5", encode_attributes(NOON + MICROS, flags=0))
 
     def limit(draft):
-        if (hits := draft.add(b"hits", 1, NO_EVICT)) == 1:
+        if (hits := draft.add(b"hits", 1, PERSISTENT)) == 1:
             draft.change_attributes(b"hits", lambda _: encode_attributes(NOON + 60 * MICROS, flags=0))
         api.wall.now = NOON + 2 * MICROS
         return hits
@@ -121,7 +121,7 @@ def test_counter_keeps_a_ttl_whenever_it_expires_during_the_commit(readings):
     api.store.write(b"hits", b"5", encode_attributes(NOON + MICROS, flags=0))
 
     def limit(draft):
-        if draft.add(b"hits", 1, NO_EVICT) == 1:
+        if draft.add(b"hits", 1, PERSISTENT) == 1:
             draft.change_attributes(b"hits", lambda _: encode_attributes(NOON + 60 * MICROS, flags=0))
         api.store.clock.wall = lambda: NOON + (2 * MICROS if next(calls) >= readings else 0)
 
@@ -163,8 +163,8 @@ def test_wait_sends_an_atomic_write_that_a_peer_has_not_acked():
 
 def test_ttl_change_does_not_land_on_a_write_that_arrives_after_the_increment_before_it():
     api = Api()
-    api.store.write(b"n", b"5", NO_EVICT)
-    later, add = Entry(NOON + MICROS, 2, b"100", NO_EVICT), api.store.add
+    api.store.write(b"n", b"5", PERSISTENT)
+    later, add = Entry(NOON + MICROS, 2, b"100", PERSISTENT), api.store.add
 
     def add_then_merge(*args, **options):
         total = add(*args, **options)
@@ -182,8 +182,8 @@ def test_ttl_change_does_not_land_on_a_write_that_arrives_after_the_increment_be
 
 def test_increment_is_not_added_to_a_write_that_arrives_while_the_draft_reads_the_key():
     api = Api()
-    api.store.write(b"n", b"5", NO_EVICT)
-    get, overwrite = api.store.get, threading.Thread(target=api.store.write, args=(b"n", b"100", NO_EVICT))
+    api.store.write(b"n", b"5", PERSISTENT)
+    get, overwrite = api.store.get, threading.Thread(target=api.store.write, args=(b"n", b"100", PERSISTENT))
 
     def get_then_overwrite(key):
         entry = get(key)
@@ -195,6 +195,6 @@ def test_increment_is_not_added_to_a_write_that_arrives_while_the_draft_reads_th
     api.store.get = get_then_overwrite
     draft = Draft(api.store, [b"n"], api.store.issue_timestamp())
     overwrite.join()
-    total = draft.add(b"n", 1, NO_EVICT, None, None)
+    total = draft.add(b"n", 1, PERSISTENT, None, None)
     draft.apply()
     assert (total, get(b"n").value) == (6, b"100")

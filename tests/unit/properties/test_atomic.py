@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from gossip.atomic.messages import Request, Step, Vote, decode_request, decode_vote, encode_request, encode_vote
 from gossip.clock import MICROS
 from gossip.keyspace.keyspace import is_absent, is_present
-from gossip.store.attributes import NO_EVICT, encode_attributes, expiry_of, replace_expiry
+from gossip.store.attributes import PERSISTENT, encode_attributes, expiry_of, replace_expiry
 from gossip.store.errors import WriteRefused
 from gossip.sync.wire.codec import MalformedMessage
 from tests.support.fakes import NOON
@@ -42,13 +42,13 @@ def test_damaged_message_is_malformed_or_consistent(start, inserted, end):
 KEYS = [b"a", b"b"]
 keys, conditions = st.sampled_from(KEYS), st.sampled_from([None, is_absent, is_present])
 expiries = st.sampled_from([NOON + 60 * MICROS, NOON + 120 * MICROS])
-attributes = st.just(NO_EVICT) | expiries.map(lambda expiry: encode_attributes(expiry, flags=0))
+attributes = st.just(PERSISTENT) | expiries.map(lambda expiry: encode_attributes(expiry, flags=0))
 values = st.sampled_from([b"5", b"text"])
 ttl_changes = (st.just(0) | expiries).map(lambda expiry: lambda entry: replace_expiry(entry.attributes, expiry))
 operations = st.one_of(
     st.tuples(st.just("put"), keys, values, attributes, conditions),
     st.tuples(st.just("put_all"), st.dictionaries(keys, st.tuples(values, attributes), min_size=1), conditions),
-    st.tuples(st.just("add"), keys, st.integers(-3, 3), st.just(NO_EVICT), conditions),
+    st.tuples(st.just("add"), keys, st.integers(-3, 3), st.just(PERSISTENT), conditions),
     st.tuples(st.just("change_attributes"), keys, ttl_changes, conditions),
     st.tuples(st.just("delete"), st.lists(keys, min_size=1, max_size=2), conditions),
 )

@@ -4,7 +4,7 @@ import pytest
 
 from gossip.atomic.messages import Step
 from gossip.keyspace import executor
-from gossip.store.attributes import NO_EVICT
+from gossip.store.attributes import PERSISTENT
 from tests.support.resp import encode
 from tests.unit.keyspace.cluster import Cluster
 from tests.unit.logged import logged
@@ -119,7 +119,7 @@ def test_too_many_keys_are_refused_for_an_atomic_command_but_not_for_a_delete() 
 
 def test_transaction_that_runs_again_publishes_and_selects_once() -> None:
     cluster = Cluster(3)
-    cluster.write(b"old", b"v", NO_EVICT)
+    cluster.write(b"old", b"v", PERSISTENT)
     with serving(api=cluster.first) as redis, redis.client() as client, redis.client() as subscriber:
         subscriber.ask("SUBSCRIBE", "c")
         flush = ("FLUSHDB",)  # uses a key that it doesn't name, which causes a second run

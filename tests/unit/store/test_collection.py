@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from gossip.keyspace.policy import VOLATILE_LRU
-from gossip.store.attributes import NO_EVICT, flags_of, is_flushable
+from gossip.store.attributes import PERSISTENT, flags_of, is_flushable
 from gossip.store.collection import (
     DamagedCollection,
     Fields,
@@ -67,7 +67,7 @@ def test_value_without_a_matching_header_is_a_string(value):
 
 
 def test_encoded_hash_without_the_content_type_is_a_string():
-    assert Entry(1, 1, ENCODED, NO_EVICT).value_type is STRING
+    assert Entry(1, 1, ENCODED, PERSISTENT).value_type is STRING
     assert entry_of(ENCODED).value_type is HASH
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.attributes import NO_EVICT, encode_attributes, replace_expiry
+from gossip.store.attributes import PERSISTENT, encode_attributes, replace_expiry
 from gossip.store.entry import version_of, write_of
 from gossip.store.errors import OutOfRange
 from gossip.store.pn_counter import COUNTER, shard_key_of
@@ -262,12 +262,12 @@ def test_entry_keys_include_the_shards_of_all_nodes() -> None:
 def test_total_that_is_not_accepted_changes_nothing() -> None:
     store = make_store()
     with pytest.raises(OutOfRange):
-        store.add(KEY, 11, NO_EVICT, accepts=lambda total: total <= 10)
+        store.add(KEY, 11, PERSISTENT, accepts=lambda total: total <= 10)
     assert store.entries == 0
-    assert store.add(KEY, 10, NO_EVICT, accepts=lambda total: total <= 10) == 10
+    assert store.add(KEY, 10, PERSISTENT, accepts=lambda total: total <= 10) == 10
     before = store.get(KEY)
     with pytest.raises(OutOfRange):
-        store.add(KEY, 1, NO_EVICT, accepts=lambda total: total <= 10)
+        store.add(KEY, 1, PERSISTENT, accepts=lambda total: total <= 10)
     assert store.get(KEY) == before
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from gossip.clock import MICROS
-from gossip.store.attributes import NO_EVICT, encode_attributes, expiry_of, flags_of, replace_expiry
+from gossip.store.attributes import PERSISTENT, encode_attributes, expiry_of, flags_of, replace_expiry
 from gossip.store.errors import NotAnInteger
 from gossip.store.store import Store
 from tests.support.fakes import NOON, FakeWallClock, make_store
@@ -29,8 +29,8 @@ def expire_at(store: Store, expiry: int) -> None:
     """Changes the TTL as the Redis port does: only values with a TTL are cache entries. 0 removes the TTL."""
 
     def with_expiry(attributes: bytes) -> bytes:
-        if attributes == NO_EVICT or (flags_of(attributes) == 0 and not expiry):
-            return encode_attributes(expiry, flags=0) if expiry else NO_EVICT
+        if attributes == PERSISTENT or (flags_of(attributes) == 0 and not expiry):
+            return encode_attributes(expiry, flags=0) if expiry else PERSISTENT
         return replace_expiry(attributes, expiry)
 
     store.change_attributes(KEY, lambda entry: with_expiry(entry.attributes))
@@ -40,14 +40,14 @@ def run(store: Store, *commands: Command) -> None:
     """Runs the commands on one store. SETEX writes the value 100; PUT writes as an HTTP client does."""
     for name, number in commands:
         if name == "SET":
-            store.write(KEY, b"%d" % number, NO_EVICT)
+            store.write(KEY, b"%d" % number, PERSISTENT)
         elif name in ("SETEX", "PUT"):
             store.write(KEY, b"100", encode_attributes(at(number), flags=0 if name == "SETEX" else None))
         elif name == "DEL":
             store.delete([KEY])
         elif name == "INCRBY":
             with suppress(NotAnInteger):
-                store.add(KEY, number, NO_EVICT)
+                store.add(KEY, number, PERSISTENT)
         else:
             expire_at(store, at(number) if name == "EXPIRE" else 0)
 
