@@ -119,15 +119,15 @@ class StoreLimits(NamedTuple):
     """Maximum bytes of all keys, values and attributes together."""
     value_bytes: int = 1024 * 1024
     """Maximum bytes of a value that a client of this node writes."""
-    peer_value_bytes: int = 16 * 1024 * 1024
-    """Maximum bytes of a value from a peer. It is the most that `value_bytes` can be set to, so that nodes with
-    different settings hold the same entries."""
     skew_micros: int = 60 * MICROS
     """Microseconds by which the timestamp of a peer's entry may be ahead of this node's wall clock."""
     tombstone_micros: int = 24 * 3600 * MICROS
     """Microseconds for which a tombstone is kept, unless tombstones take more than their share of the store."""
     min_tombstone_micros: int = 300 * MICROS
     """Microseconds for which a tombstone is kept at least, unless `tombstone_micros` is less or the store is full."""
+    peer_value_bytes: int = 16 * 1024 * 1024
+    """Maximum bytes of a value from a peer. It is the most that `value_bytes` can be set to, so that nodes with
+    different settings hold the same entries."""
 
     @property
     def entries(self) -> int:

@@ -42,9 +42,7 @@ class NodeOf030:
     def __init__(self, release: Path, node_id: int, wall: Callable[[], int], limits: StoreLimits, rng: object) -> None:
         names = "store.clock", "store.table", "store.store", "sync.anti_entropy", "sync.codec"
         clock, table, store, anti_entropy, self._codec = _import_from(release, names)
-        its_limits = table.StoreLimits(
-            *(value for name, value in limits._asdict().items() if name != "peer_value_bytes")
-        )
+        its_limits = table.StoreLimits(*limits[: len(table.StoreLimits._fields)])
         self.store: Any = store.Store(node_id, clock.Clock(wall), its_limits)
         self._exchange = anti_entropy.AntiEntropy(self.store, "test", rng, now=lambda: wall() / clock.MICROS)
 
