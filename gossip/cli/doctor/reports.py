@@ -22,7 +22,7 @@ _ATOMIC_FAILURES = {
     "busy": "other commands held their keys for too long: look for a hot key, a slow script or a paused pod",
     "no_majority": "the node could not reach a majority of the pods: check the peers and the network",
     "unconfirmed": "too few peers acked the write in time: check the peers, their CPU limits and the network",
-    "entry_refused": "the node could not store a peer's newer value: compare the pods' clocks and size limits",
+    "entry_refused": "the node could not store a peer's newer value: compare the pods' clocks and MAX_STORE_BYTES",
     "too_many_keys": "they had more keys than a reservation holds: name fewer keys in one command or transaction",
 }
 """The cause and the advice for each label in the statistics `failedAtomicCommands` and `atomicFallbacks`."""
