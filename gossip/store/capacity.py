@@ -5,7 +5,7 @@ Invariants:
 - Only live values count: tombstones and pub/sub's internal entries never cause a write to be refused.
 - Evict after the write: a write is refused only if values that can't be evicted leave no space for it. Cache entries
   are evicted, and tombstones are shed, once the write is stored.
-- Freeing room always works: a delete, a TTL change, and a write that makes a value no longer are admitted although
+- Freeing room always works: a delete, a TTL change, and a write that enlarges no value are admitted although
   their attributes may take a few more bytes. This can't add up, because a key's attributes have a bounded size.
 """
 
@@ -75,7 +75,7 @@ class Capacity:
         new_bytes = new_entries = 0
         for key, (value, attributes) in items.items():
             size, count = self._table.growth(key, value, attributes)
-            new_bytes += 0 if size > 0 and not count and self._is_no_longer(key, value, attributes) else size
+            new_bytes += 0 if size > 0 and not count and self._does_not_enlarge(key, value, attributes) else size
             new_entries += count
         self.check_growth(new_bytes, new_entries, items)
 
@@ -83,9 +83,9 @@ class Capacity:
         """Returns the bytes to name to `check_sizes` or `admit` for a write of this key. Needs no lock."""
         size = len(value or b"") + len(attributes)
         growth, _ = self._table.growth(key, value, attributes)
-        return size - growth if growth > 0 and self._is_no_longer(key, value, attributes) else size
+        return size - growth if growth > 0 and self._does_not_enlarge(key, value, attributes) else size
 
-    def _is_no_longer(self, key: bytes, value: bytes | None, attributes: bytes) -> bool:
+    def _does_not_enlarge(self, key: bytes, value: bytes | None, attributes: bytes) -> bool:
         """Returns whether a write replaces a value that is at least as long, counting the content types."""
         old = self._table.find(key)
         if old is None or old.value is None:

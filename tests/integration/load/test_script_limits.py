@@ -92,7 +92,7 @@ def test_each_node_stops_scripts_at_its_own_limit_and_warns(nodes: list[RunningN
     reply = ask(nodes[2], "EVAL", "redis.call('SET', KEYS[1], 1) while true do end", 1, "lost")
     assert str(reply).startswith("-TIMEOUT the script was stopped after 0.5 s of CPU time")
     assert [ask(node, "GET", "lost") for node in nodes] == [None] * 3
-    wait_until(lambda: "near the limit on the CPU time of a script" in nodes[2].log)
+    wait_until(lambda: "limit=script_time" in nodes[2].log)
 
 
 def test_scripts_stuck_in_a_c_function_stall_neither_other_keys_nor_health_checks() -> None:
@@ -140,7 +140,7 @@ def test_script_decodes_and_encodes_a_megabyte_of_json(nodes: list[RunningNode])
 
 
 def test_memory_limit_warns_before_it_stops_a_script(nodes: list[RunningNode]) -> None:
-    script, warning = HOLD + INCREMENT, "near the limit on the memory of a script"
+    script, warning = HOLD + INCREMENT, "limit=script_memory"
     assert ask(nodes[1], "EVAL", script, 1, "held", 240) == 1  # 15 MiB
     wait_until(lambda: warning in nodes[1].log)
     assert code_of(ask(nodes[1], "EVAL", script, 1, "held", 300)) == "-OOM"
