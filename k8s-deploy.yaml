@@ -184,11 +184,11 @@ spec:
               # An idle node needs under 1 percent of a core. No CPU limit, because throttling would add latency.
               cpu: 50m
               # Enough for a full map of sessions. A machine that is short of memory evicts pods above their request first.
-              memory: 256Mi
+              memory: 192Mi
             limits:
-              # 7 x MAX_STORE_BYTES + 64 MiB: enough for a full map, also after a network partition. If you raise
+              # 6 x MAX_STORE_BYTES + 64 MiB: enough for a full map, also after a network partition. If you raise
               # MAX_STORE_BYTES, raise this, too.
-              memory: 512Mi
+              memory: 448Mi
           # Meets the pod security standard `restricted`. There is no `runAsUser`, because OpenShift chooses the user.
           # Elsewhere, it is the user of the image.
           securityContext:

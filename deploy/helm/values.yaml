@@ -22,9 +22,9 @@ env:
 resources:
   requests:
     cpu: 50m
-    memory: 256Mi
+    memory: 192Mi
   limits:
-    memory: 512Mi
+    memory: 448Mi
 
 # Meets the pod security standard `restricted`. It names no user, because OpenShift chooses one. If your pod has
 # `runAsUser: 0`, add `runAsUser: 65532`.

@@ -170,7 +170,7 @@ def test_runbook(cluster: Cluster) -> None:
     (reasons,) = [output for command, output in printed.items() if 'msg="entry ' in command]
     assert 'msg="entry withheld"' in reasons
     assert node.get("report/1") is None
-    assert cluster.container["resources"]["limits"]["memory"] == "1Gi"
+    assert cluster.container["resources"]["limits"]["memory"] == "832Mi"
     assert {"name": "MAX_STORE_BYTES", "value": "128Mi"} in cluster.container["env"]
     assert ("Pod", "POD") not in cluster.api.objects
     assert cluster.api.objects["Node", "MACHINE"]["spec"] == {"unschedulable": True}

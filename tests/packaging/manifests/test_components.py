@@ -142,7 +142,7 @@ def test_cpu_limit_meets_a_quota_on_limits(tmp_path: Path) -> None:
     for rendered in render_with(tmp_path, ["sidecar", "cpu-limit"], own):
         assert schema_errors([rendered]) == []
         node = template_of(rendered)["spec"]["initContainers"][0]
-        assert node["resources"]["limits"] == {"cpu": "1", "memory": "512Mi"}
+        assert node["resources"]["limits"] == {"cpu": "1", "memory": "448Mi"}
 
 
 def test_daemon_set_in_the_host_network_starts_with_the_patch_of_the_docs(tmp_path: Path) -> None:
@@ -243,7 +243,7 @@ def test_components_of_earlier_releases_gain_only_settings_and_memory(tmp_path, 
     paths = [f"deploy/kustomize/components/{name}" for name in COMPONENTS]
     (tmp_path / "kustomization.yaml").write_text(f"resources: [workloads.yaml]\ncomponents: {paths}\n")
     today.node["env"] = [variable for variable in today.node["env"] if variable["name"] not in new_settings]
-    assert today.node["resources"]["requests"]["memory"] == "256Mi"
+    assert today.node["resources"]["requests"]["memory"] == "192Mi"
     today.node["resources"]["requests"]["memory"] = "128Mi"
     assert today.documents == render_documents(tmp_path)
 

@@ -73,7 +73,7 @@ gossipcar:
     assert len(manifest.node["env"]) == len(manifest.environ), "a variable is set twice"
     assert not {"PEER_ADMISSION", "PEER_SECRET_FILE"} & manifest.environ.keys()
     assert (manifest.pod["volumes"], manifest.node.get("volumeMounts")) == (None, None)
-    assert manifest.node["resources"] == {"requests": {"cpu": "50m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}
+    assert manifest.node["resources"] == {"requests": {"cpu": "50m", "memory": "192Mi"}, "limits": {"memory": "1Gi"}}
 
 
 def render_subcharts(folder, names, template=HELM_TEMPLATE, values=HELM_VALUES):

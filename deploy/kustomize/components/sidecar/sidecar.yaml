@@ -77,9 +77,9 @@ spec:
           resources:
             requests:
               cpu: 50m
-              memory: 256Mi
+              memory: 192Mi
             limits:
-              memory: 512Mi
+              memory: 448Mi
           securityContext:
             runAsNonRoot: true
             seccompProfile:
