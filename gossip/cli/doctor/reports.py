@@ -42,7 +42,10 @@ def check_memory(stats: Mapping[str, str], max_store_bytes: int) -> Iterator[Fin
         "entries": entries / StoreLimits(max_store_bytes).entries,
     }.items():
         if used >= _NEARLY_FULL:
-            advice = f"delete keys, or raise MAX_STORE_BYTES ({max_store_bytes}) on all nodes"
+            advice = (
+                "give Redis keys TTLs or set EVICTION_POLICY=allkeys-lru, delete keys, or raise MAX_STORE_BYTES "
+                f"({max_store_bytes}) on all nodes"
+            )
             yield warning("store", f"values that can't be evicted take {used:.0%} of the limit for {name}: {advice}")
         elif used > _SQUEEZING and is_eviction_near:
             yield warning(

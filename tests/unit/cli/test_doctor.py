@@ -74,7 +74,10 @@ def test_agreement_with_peers(peers: dict[str, Any], level: str, text: str) -> N
 
 def test_nearly_full_memory_is_a_warning() -> None:
     assert [*check_memory({"bytes": "89000", "entries": "1400"}, 100_000)] == []
-    advice = "delete keys, or raise MAX_STORE_BYTES (100000) on all nodes"
+    advice = (
+        "give Redis keys TTLs or set EVICTION_POLICY=allkeys-lru, delete keys, or raise MAX_STORE_BYTES "
+        "(100000) on all nodes"
+    )
     assert [*check_memory({"bytes": "91000", "entries": "1562"}, 100_000)] == [
         ("warning", "store", f"values that can't be evicted take 91% of the limit for bytes: {advice}"),
         ("warning", "store", f"values that can't be evicted take 100% of the limit for entries: {advice}"),
