@@ -94,7 +94,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
 
     def _dispatch(self, request: Request) -> Reply | Pending[Reply]:
         if isinstance(request, OversizedCommand) and self._login.is_valid():
-            discard_outdated(self._session.database, self._executor, request)
+            discard_outdated(self._transactions.database, self._executor, request)
         command, args = self._admit(request)
         if self._transactions.open and command.in_transaction is not InTransaction.RUNS:
             return self._transactions.queue(command, args)

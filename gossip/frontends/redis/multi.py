@@ -61,6 +61,13 @@ class TransactionRunner:
         self._runner = runner
         self.open: Transaction | None = None
         """The commands queued since MULTI; None outside a transaction."""
+        self._selected: Database | None = None
+        """The database that is selected after the open transaction's queued commands, if it has any."""
+
+    @property
+    def database(self) -> Database:
+        """The database for which the client's next command is meant, also after a queued SELECT."""
+        return self._selected or self._session.database
 
     @property
     def size(self) -> int:
@@ -73,11 +80,12 @@ class TransactionRunner:
         if command.in_transaction is InTransaction.REFUSED:
             raise Unsupported(f"{command.label.upper()} is not allowed in transactions; send it after EXEC")
         self.open.add(command, args)
+        self._selected = _database_after(command, args, self.database)
         return _QUEUED
 
     def close(self) -> None:
         """Drops the open transaction, if any, and stops watching keys."""
-        self.open = None
+        self.open = self._selected = None
         self._watched.clear()
 
     def on_refusal(self, label: str, error: CommandError) -> None:
@@ -251,10 +259,16 @@ class TransactionRunner:
 def _with_databases(transaction: Transaction, database: Database) -> Iterator[tuple[CommandSpec, Args, Database]]:
     """Yields each command of a transaction that begins on `database`, with the database that is then selected."""
     for command, args in transaction.commands:
-        if command is SELECT:
-            with suppress(CommandError):  # an invalid SELECT keeps the database
-                database = database.select(args[0])
+        database = _database_after(command, args, database)
         yield command, args, database
+
+
+def _database_after(command: CommandSpec, args: Args, database: Database) -> Database:
+    """Returns the database that is selected after a command that begins on `database`."""
+    if command is SELECT:
+        with suppress(CommandError):  # an invalid SELECT keeps the database
+            return database.select(args[0])
+    return database
 
 
 def _take_step(step: _Step) -> Reply:

@@ -100,6 +100,13 @@ def test_too_long_set_deletes_the_old_value_although_it_aborts_its_transaction()
         assert client.ask("MGET", "k", "other") == [None, b"old"]
 
 
+def test_too_long_set_deletes_the_value_in_the_database_that_its_transaction_has_selected() -> None:
+    with node() as redis, redis.client() as client:
+        client.pipeline([("SET", "k", "zero"), ("SELECT", 3), ("SET", "k", "three"), ("SELECT", 0)])
+        client.pipeline([("MULTI",), ("SELECT", 3), ("SET", "k", LONG), ("EXEC",)])
+        assert client.pipeline([("GET", "k"), ("SELECT", 3), ("GET", "k")]) == [b"zero", "+OK", None]
+
+
 def test_error_for_a_too_long_set_waits_for_the_acks_of_its_delete() -> None:
     acked: list[set[bytes]] = []
     api = Api(limits=StoreLimits(value_bytes=1000), eviction_policy="allkeys-lru")
