@@ -4,7 +4,7 @@ import json
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -13,6 +13,8 @@ import requests
 from gossip.frontends.redis.scripts import limits
 from gossip.frontends.redis.scripts.engine import ScriptEngine
 from gossip.frontends.redis.scripts.limits import Budget, ScriptStopped
+from gossip.net.blocking import blocking_allowed
+from gossip.net.errors import NeedsThread
 from tests.support.cluster import cluster
 from tests.support.margins import assert_below
 from tests.support.nodes import RunningNode, wait_until
@@ -145,6 +147,17 @@ def test_memory_limit_warns_before_it_stops_a_script(nodes: list[RunningNode]) -
     wait_until(lambda: warning in nodes[1].log)
     assert code_of(ask(nodes[1], "EVAL", script, 1, "held", 300)) == "-OOM"
     assert [ask(node, "GET", "held") for node in nodes] == [b"1"] * 3
+
+
+def test_scripts_behind_a_large_one_in_its_transaction_need_no_further_run() -> None:
+    engine, runs = ScriptEngine(), 0
+    script = engine.load(HOLD.encode() + b"return redis.call('PING')")
+    replies = None
+    while replies is None:
+        runs, budget = runs + 1, Budget()
+        with suppress(NeedsThread), blocking_allowed(True):
+            replies = [engine.run(script, ([b"%d" % n], [b"80"]), lambda _: 1, False, budget) for n in range(5)]
+    assert (replies, runs) == ([b":1\r\n"] * 5, 2)
 
 
 def test_many_scripts_at_the_memory_limit_fit_into_the_nodes_memory(scale: int) -> None:

@@ -163,9 +163,10 @@ class ScriptEngine:
         writes, and run its command again where it may block: the script must be brief but is not, or has turned out to
         be large. The latter also happens on a thread that may block.
         """
-        is_large = budget.spent_bytes > MAX_SMALL_BYTES or self._was_large(script, keys_and_args)
+        is_large = budget.is_large or self._was_large(script, keys_and_args)
         if is_large:
             require_worker()
+            budget.note_large_script()
         with (self._large if is_large else self._small).lend(budget.seconds_for_turn()) as interpreter:
             is_slow = False
             budget.begin_script(self._cpu_seconds)

@@ -81,6 +81,7 @@ class Budget:
     def __init__(self) -> None:
         self.spent_bytes = 0
         """Bytes of writes, pub/sub messages and replies."""
+        self._has_large_script = False
         self._wall_deadline = time.monotonic() + MAX_SCRIPT_WALL_SECONDS
         self._cpu_limit_seconds = math.inf
         self._cpu_seconds = 0.0
@@ -90,6 +91,15 @@ class Budget:
         self._must_be_brief = False
         self._check_from: MonotonicSeconds = 0.0
         """Before this time, the current script is still brief. The CPU clock costs a system call to read."""
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the next script needs the large interpreter, because of the scripts before it."""
+        return self._has_large_script or self.spent_bytes > MAX_SMALL_BYTES
+
+    def note_large_script(self) -> None:
+        """Makes the later scripts large from their start. Otherwise, each could make the transaction run again."""
+        self._has_large_script = True
 
     def seconds_for_turn(self) -> float:
         """Returns for how long the next script may wait for an interpreter."""
