@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from gossip import near_limit
+from gossip.allocator import release_free_memory
 from gossip.frontends.connection.memory import MAX_REPLY_BYTES
 from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.replies import OneTimeList, Reply, ReplyTooLarge, size_of
@@ -25,6 +26,7 @@ def mget(database: Database, *names: bytes) -> Reply:
     if len(names) <= MAX_SHORT_READS:
         return _values(database, names)
     reply = OneTimeList()
+    release_free_memory()  # small values take other memory than the chunks that earlier replies have freed
 
     def read(batch: Names) -> int:
         values = _values(database, batch)

@@ -181,7 +181,7 @@ class RedisParser(Parser[Request]):
                     # each hold some and wait for more could deadlock.
                     has_memory = True
                     estimate = needed * (count - 1) // max(1, number - 1)  # the command's name is no typical argument
-                    yield NeedsMemory(max(needed, min(_COPIES * estimate, limit // 2)))
+                    yield NeedsMemory(max(needed, min(estimate, limit), min(_COPIES * estimate, limit // 2)))
                 args.append((yield from self._read(size)))
             if (yield from self._read(2)) != b"\r\n":
                 raise ProtocolError("Protocol error: a key or value is longer than its length says")
