@@ -22,8 +22,17 @@ from gossip.frontends.redis.database import Database
 from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.oversized import outdated_keys
 from gossip.frontends.redis.parser import ARG_OVERHEAD_BYTES, too_long_reason
-from gossip.frontends.redis.replies import OK, CommandError, EncodedReply, OverLimit, Reply, Unsupported, error_for
-from gossip.frontends.redis.scripts.limits import MAX_BRIEF_BYTES, Budget, ScriptStopped
+from gossip.frontends.redis.replies import (
+    OK,
+    CommandError,
+    EncodedReply,
+    OverLimit,
+    Reply,
+    ReplyTooLarge,
+    Unsupported,
+    error_for,
+)
+from gossip.frontends.redis.scripts.limits import MAX_BRIEF_BYTES, Budget, OutOfMemory, ScriptStopped
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.spec import Args, CommandSpec
 from gossip.frontends.redis.unsupported import UNSUPPORTED
@@ -133,6 +142,8 @@ class ScriptCall:
             return self._run_command(name, request[1:])
         except ScriptStopped:
             raise
+        except ReplyTooLarge:  # far over the script's own limit, which it must not be able to catch
+            raise OutOfMemory from None
         except WriteRefused as error:
             refusal = error_for(error)
             if refusal.is_reported:
