@@ -49,7 +49,7 @@ def test_messages_of_another_cluster(node: RunningNode, attack: Callable[..., At
 def test_entries_from_the_future_or_over_the_size_limit(node: RunningNode, attack: Callable[..., Attack]) -> None:
     later, ahead = messages.now() + messages.YEAR, [(b"future %d" % n, Entry(0, 1, b"v", b"")) for n in range(5000)]
     future = [(key, entry._replace(stamp=later)) for key, entry in ahead]
-    large = [(b"large", Entry(messages.now(), 1, bytes(2**20 + 1), b""))]
+    large = [(b"large", Entry(messages.now(), 1, bytes(16 * 2**20 + 1), b""))]
     with attack():
         for entries in (future, large):
             for _ in range(5):
