@@ -232,7 +232,7 @@ def test_network_policy_allows_only_the_peer_port_between_nodes(tmp_path):
 @pytest.mark.parametrize(
     ("release", "new_settings"), [("0.5.0", ("PEER_ADMISSION", "BOOTSTRAP_POLICY")), ("0.6.0", ())]
 )
-def test_components_of_earlier_releases_gain_only_settings_and_memory(tmp_path, release, new_settings):
+def test_components_of_earlier_releases_differ_only_in_settings_and_memory(tmp_path, release, new_settings):
     """The Service, the map's name and the policy of `secured` stay, so existing installs keep their map and traffic.
 
     No budget appears, because pods that match two can't be evicted.
@@ -244,7 +244,9 @@ def test_components_of_earlier_releases_gain_only_settings_and_memory(tmp_path, 
     (tmp_path / "kustomization.yaml").write_text(f"resources: [workloads.yaml]\ncomponents: {paths}\n")
     today.node["env"] = [variable for variable in today.node["env"] if variable["name"] not in new_settings]
     assert today.node["resources"]["requests"]["memory"] == "192Mi"
+    assert today.node["resources"]["limits"]["memory"] == "448Mi"
     today.node["resources"]["requests"]["memory"] = "128Mi"
+    today.node["resources"]["limits"]["memory"] = "512Mi"
     assert today.documents == render_documents(tmp_path)
 
 
