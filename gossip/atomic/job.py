@@ -52,7 +52,7 @@ class Job:
     key_extensions: int = 0
     """How often the command has used keys that were not reserved."""
     optional_keys: Set[bytes] = frozenset()
-    """Those of `keys` that the command has found and only deleted (`found_keys.py`)."""
+    """The subset of `keys` that the command did not declare, and has only deleted (`found_keys.py`)."""
 
     # The outcome
 

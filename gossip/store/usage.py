@@ -1,4 +1,4 @@
-"""What fills the map: bytes by key prefix, the largest keys, and the bytes that can't be evicted.
+"""Measures the map's usage: bytes by key prefix, the largest keys, and the bytes that can't be evicted.
 
 Bytes are those that count against the store's limit: of keys, values and attributes, without tombstones and pub/sub.
 
@@ -68,7 +68,7 @@ class LargeKey(NamedTuple):
 
 
 class Usage(NamedTuple):
-    """What fills the map. It is not a snapshot: keys may change during the walk."""
+    """The result of `measure_usage`. It is not a snapshot: keys may change during the walk."""
 
     total: Group
     prefixes: list[Group]

@@ -91,7 +91,7 @@ REPORT_SECONDS = 2.0
 """If the bootstrap takes longer than this, the node logs why it is not ready."""
 
 _LIMIT_OF_REFUSAL = {"future": "MAX_CLOCK_SKEW", "large": "the release", "full": "MAX_STORE_BYTES"}
-"""What differs between two nodes, for each reason for which the store refuses a peer's entry."""
+"""The setting or property to compare on both nodes, by the reason for which the store refuses a peer's entry."""
 
 FAST_RETRY_SECONDS = 0.02
 """Delay between gossip rounds during the bootstrap, while there are peers that have not failed or discovery has found
