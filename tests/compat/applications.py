@@ -1,6 +1,6 @@
 """Web applications and helpers that the Redis and memcached framework tests share.
 
-Each application is source code with a `{settings}` placeholder, which a test fills from `docs/redis-memcached.md`.
+Each application is source code with a `{settings}` placeholder, which a test fills from `docs/frameworks.md`.
 """
 
 import subprocess

@@ -1,4 +1,4 @@
-"""Runs small web applications with the memcached settings of `docs/redis-memcached.md`, each beside a node."""
+"""Runs small web applications with the memcached settings of `docs/frameworks.md`, each beside a node."""
 
 import re
 import sys
@@ -11,7 +11,7 @@ from tests.compat.applications import DJANGO, FLASK, SERVE, running
 from tests.packaging.docs.markdown import DOCS
 from tests.support.nodes import RunningNode
 
-PAGE = (DOCS / "redis-memcached.md").read_text().partition("\n## memcached\n")[2]
+PAGE = (DOCS / "frameworks.md").read_text().partition("\n## memcached\n")[2]
 
 FLASK_WITH_RATE_LIMIT = f"""
 from flask_limiter import Limiter

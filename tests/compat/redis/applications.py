@@ -1,4 +1,4 @@
-"""Runs small web applications with the Redis settings of `docs/redis-memcached.md`, each beside a node."""
+"""Runs small web applications with the Redis settings of `docs/frameworks.md`, each beside a node."""
 
 import re
 import sys
@@ -12,7 +12,7 @@ from tests.packaging.docs.markdown import DOCS
 from tests.support.nodes import RunningNode
 from tests.support.programs import program
 
-PAGE = (DOCS / "redis-memcached.md").read_text().partition("\n## Redis\n")[2]
+PAGE = (DOCS / "frameworks.md").read_text().partition("\n## Redis\n")[2]
 
 EXPRESS = """
 import express from "express";

@@ -15,11 +15,12 @@ from gossip.settings import SETTINGS
 from tests.packaging.docs.markdown import (
     API,
     CONFIGURATION,
-    GUIDE,
     PAGES,
     README,
     RUNBOOK,
     SECURITY,
+    TUTORIAL,
+    UPGRADING,
     Example,
     examples,
 )
@@ -126,20 +127,20 @@ def test_readme(machine: Machine) -> None:
     follow(machine, examples())
 
 
-def test_guide_leaves_an_empty_map_for_the_examples_of_the_api(machine: Machine) -> None:
-    follow(machine, [*examples(GUIDE), Example("python3 gossipcar.py keys --url http://localhost:8002", "")])
+def test_tutorial_leaves_an_empty_map_for_the_examples_of_the_api(machine: Machine) -> None:
+    follow(machine, [*examples(TUTORIAL), Example("python3 gossipcar.py keys --url http://localhost:8002", "")])
 
 
-def test_api_with_the_three_nodes_of_the_guide(machine: Machine) -> None:
-    nodes = [example for example in examples(GUIDE) if example.runs_nodes]
+def test_api_with_the_three_nodes_of_the_tutorial(machine: Machine) -> None:
+    nodes = [example for example in examples(TUTORIAL) if example.runs_nodes]
     assert len(nodes) == 3
     follow(machine, nodes + examples(API))
 
 
 def test_every_command_is_tested() -> None:
-    followed = {README, GUIDE, API}
+    followed = {README, TUTORIAL, API}
     run_by_ci = {ROOT / "CONTRIBUTING.md"}
-    run_as_a_whole = {RUNBOOK, SECURITY}  # in test_kubectl.py
+    run_as_a_whole = {RUNBOOK, SECURITY, UPGRADING}  # in test_kubectl.py
     assert {page for page in PAGES if examples(page)} == followed | run_by_ci | run_as_a_whole
     others = [e for page in followed for e in examples(page) if not (e.runs_nodes or e.is_request)]
     elsewhere = {"docker"}  # in tests/packaging/image

@@ -15,7 +15,7 @@ import pytest
 from gossip.client import Client
 from gossip.client.ports import free_ports
 from tests.packaging.docs.kubernetes_api import KubernetesApi
-from tests.packaging.docs.markdown import RUNBOOK, SECURITY, Example, examples
+from tests.packaging.docs.markdown import RUNBOOK, SECURITY, UPGRADING, Example, examples
 from tests.packaging.manifests.manifest import Document, kubectl_or_skip, load, only, parse
 from tests.packaging.manifests.test_kubernetes_docs import render_example, with_components
 from tests.support.nodes import ROOT, RunningNode, wait_until
@@ -162,8 +162,8 @@ def test_runbook(cluster: Cluster) -> None:
     assert [node.put(key, b"ann") for key in ("sess:8f3a", "sess:77c1", "5be2")] == [201] * 3
     wait_until(lambda: "entry withheld" in node.log, what="a node that refuses a value")
     page = examples(RUNBOOK)
-    (upgrade,) = [at for at, example in enumerate(page) if "set image" in example.command]
-    printed = {example.command: cluster.run(example) for example in page[:upgrade]}
+    (export,) = [at for at, example in enumerate(page) if "gossipcar.py export" in example.command]
+    printed = {example.command: cluster.run(example) for example in page[:export]}
     (usage,) = [output for command, output in printed.items() if "grep usage:" in command]
     assert "prefix 'report/': 2,008 bytes in 1 key" in usage
     assert "prefix 'sess:': 24 bytes in 2 keys" in usage
@@ -177,7 +177,7 @@ def test_runbook(cluster: Cluster) -> None:
 
 
 def test_upgrade_and_rollback(cluster: Cluster) -> None:
-    page = examples(RUNBOOK)
+    page = examples(UPGRADING)
     (upgrade,) = [at for at, example in enumerate(page) if "set image" in example.command]
     (undo,) = [at for at, example in enumerate(page) if "rollout undo" in example.command]
     for example in page[upgrade:undo]:
@@ -185,6 +185,9 @@ def test_upgrade_and_rollback(cluster: Cluster) -> None:
     assert cluster.container["image"] == "IMAGE"
     cluster.run(page[undo])
     assert cluster.container["image"] == "gossipcar:old"
+    for example in page[undo + 1 :]:
+        cluster.run(example)
+    assert cluster.api.objects["Deployment", "shop"]["spec"]["replicas"] == 3
 
 
 def test_copy_a_map(cluster: Cluster) -> None:
@@ -198,7 +201,6 @@ def test_copy_a_map(cluster: Cluster) -> None:
         cluster.run(example)
     assert [node.get("session") for node in cluster.nodes] == [b"session=ann\n"] * 3
     assert not (cluster.folder / "map.jsonl").exists()
-    assert cluster.api.objects["Deployment", "shop"]["spec"]["replicas"] == 3
 
 
 def test_security(cluster: Cluster) -> None:

@@ -18,12 +18,12 @@ from websockets.sync.client import ClientConnection, connect
 from gossip.client import Client
 from gossip.client.ports import free_ports
 from tests.compat.applications import Pods
-from tests.packaging.docs.markdown import GUIDE
+from tests.packaging.docs.markdown import DOCS
 from tests.support.cluster import cluster
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.programs import program
 
-INTRODUCTION, *RECIPES = GUIDE.read_text().partition("\n## Recipes\n")[2].split("\n### ")
+INTRODUCTION, *RECIPES = (DOCS / "recipes.md").read_text().split("\n## ")
 
 CALLS = {
     "python": """

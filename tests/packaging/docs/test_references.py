@@ -16,7 +16,6 @@ from tests.packaging.docs.markdown import API, DOCS
 from tests.support.cluster import cluster
 
 CLIENT = DOCS / "client.md"
-PORTS = DOCS / "redis-memcached.md"
 
 
 def tables(page, heading):
@@ -88,7 +87,7 @@ def test_client_results_and_errors() -> None:
 
 
 def test_redis_commands_and_which_are_atomic() -> None:
-    table, _ = tables(PORTS, "Redis commands")
+    table, _ = tables(DOCS / "redis.md", "Redis commands")
     listed = [(name, words) for _, commands, words in table for name in names(commands)]
     assert sorted(name for name, _ in listed) == sorted(name.decode() for name in REDIS_COMMANDS)
     meanings = {"no": (NONE, OVERWRITE, READ, IN_PLACE), "if writes wait": (CHECKED, CONDITIONAL), "yes": (ATOMIC,)}
@@ -98,5 +97,5 @@ def test_redis_commands_and_which_are_atomic() -> None:
 
 
 def test_memcached_commands() -> None:
-    (table,) = tables(PORTS, "memcached commands")
+    (table,) = tables(DOCS / "memcached.md", "memcached commands")
     assert sorted(first_column(table)) == sorted(name.decode() for name in MEMCACHED_COMMANDS)

@@ -1,11 +1,11 @@
-"""One Docker engine for all tests, with the image built as `docs/guide.md` says."""
+"""One Docker engine for all tests, with the image built as `docs/tutorial.md` says."""
 
 import re
 from collections.abc import Iterator
 
 import pytest
 
-from tests.packaging.docs.markdown import GUIDE, examples
+from tests.packaging.docs.markdown import TUTORIAL, examples
 from tests.packaging.image.engine import Engine, engine_or_skip
 from tests.support.nodes import ROOT
 
@@ -29,5 +29,5 @@ def engine(tmp_path_factory: pytest.TempPathFactory, base: str) -> Iterator[Engi
 @pytest.fixture(scope="session")
 def image(engine: Engine) -> str:
     """The name of the image."""
-    engine.run(next(example.command for example in examples(GUIDE) if example.program == "docker"))
+    engine.run(next(example.command for example in examples(TUTORIAL) if example.program == "docker"))
     return "gossipcar"

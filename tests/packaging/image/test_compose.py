@@ -1,4 +1,4 @@
-"""compose.yaml is valid, and its commands in `docs/guide.md` run a cluster on a laptop."""
+"""compose.yaml is valid, and its commands in `docs/tutorial.md` run a cluster on a laptop."""
 
 import json
 import shutil
@@ -8,17 +8,17 @@ import sys
 import pytest
 import yaml
 
-from tests.packaging.docs.markdown import GUIDE, examples
+from tests.packaging.docs.markdown import TUTORIAL, examples
 from tests.packaging.image.engine import Engine
 from tests.support.nodes import ROOT, wait_until
 
 # Debian's package has Compose as a program of its own, not as a plugin of `docker`.
 UP, DOWN = (
     example.command.replace("docker compose", "docker-compose")
-    for example in examples(GUIDE)
+    for example in examples(TUTORIAL)
     if example.command.startswith("docker compose")
 )
-PUT, GET = (e for e in examples(GUIDE) if e.program == "curl" and "/map/colour'" in e.command)
+PUT, GET = (e for e in examples(TUTORIAL) if e.program == "curl" and "/map/colour'" in e.command)
 
 
 def test_compose_file_is_valid_and_publishes_ports_on_loopback_only() -> None:

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 import gossip
-from tests.packaging.docs.markdown import GUIDE, examples
+from tests.packaging.docs.markdown import TUTORIAL, examples
 from tests.packaging.image.engine import Engine
 from tests.packaging.manifests.manifest import load
 from tests.support.nodes import wait_until
 
-BUILD, RUN, STOP = [e.command for e in examples(GUIDE) if e.program == "docker"][:3]
+BUILD, RUN, STOP = [e.command for e in examples(TUTORIAL) if e.program == "docker"][:3]
 REQUESTS = [example for example in examples() if example.program == "curl" and "/map?k=" in example.command]
 
 HARDENED = RUN.replace(" --rm ", " --rm --read-only --cap-drop ALL --security-opt no-new-privileges ")
