@@ -24,6 +24,7 @@ from .results import (
     ManyWritten,
     NotConfirmed,
     RateLimit,
+    RequestRefused,
     Written,
     encode_value,
     parse_entry,
@@ -54,6 +55,8 @@ _CLAIM_POLL_SECONDS = 0.05
 """Seconds between polls while `get_or_compute` waits for another client to compute the value."""
 
 _LIMIT_HEADERS = ("RateLimit", "RateLimit-Policy", "Retry-After")
+
+_CANNOT_SKIP = "this node is older than 0.7, and can't skip existing keys; upgrade the nodes first"
 
 
 class Operations:
@@ -407,37 +410,68 @@ class Operations:
             for key in page["keys"]:
                 yield key, parse_entry(page["entries"][key])
 
-    async def export_records(self) -> AsyncIterator[bytes]:
-        """Iterates over the whole map in pages of records: a line of JSON for each key, with all its attributes.
+    async def export_records(self, prefix: str = "") -> AsyncIterator[bytes]:
+        """Iterates over the keys that start with `prefix`, in pages of records: a line of JSON for each key.
 
-        Pass each page to `import_records` of another node's client to copy the map.
+        A record has the key's value and all its attributes. Pass each page to `import_records` of another node's client
+        to copy the keys.
 
-        >>> _ = client.put("colour", "blue")
-        >>> any(b'"colour"' in page for page in client.export_records())
-        True
+        >>> _ = client.put("export/colour", "blue")
+        >>> list(client.export_records("export/"))
+        [b'{"key": "export/colour", "value": "blue"}\\n']
         """
         after = b""
-        while page := (await self._request("POST", "/export", after)).body:
-            last_record = page.removesuffix(b"\n").rpartition(b"\n")[2]
-            after = json.loads(last_record)["key"].encode()
-            yield page
+        while page := (await self._request("POST", "/export", after, prefix=prefix or None)).body:
+            records = page.splitlines(keepends=True)
+            first_key, last_key = _key_of(records[0]), _key_of(records[-1])
+            after = last_key.encode()
+            # A node of release 0.6 ignores the prefix. Keys are sorted, so a page's ends show whether it has others.
+            if not (first_key.startswith(prefix) and last_key.startswith(prefix)):
+                page = b"".join(record for record in records if _key_of(record).startswith(prefix))
+            if page:
+                yield page
 
     async def import_records(
-        self, records: bytes, *, first_line: int = 1, wait: int | str | None = None, wait_timeout: float | None = None
+        self,
+        records: bytes,
+        *,
+        first_line: int = 1,
+        skip_existing: bool = False,
+        wait: int | str | None = None,
+        wait_timeout: float | None = None,
     ) -> Imported:
         """Writes up to 1,000 `records`, the JSON lines from `export_records`: all, or none if the node refuses.
 
         Errors count the lines from `first_line`. With `wait` (a number of peers, `"majority"` or `"all"`), the call
         waits up to `wait_timeout` seconds for their acks. Too few acks raise no error: check `is_acked` in the result.
 
+        With `skip_existing`, keys that have a value or a tombstone stay as they are, and count as `skipped`. The call
+        then waits for all peers, unless `wait` is `"majority"`. A node before 0.7 can't skip: RequestRefused is raised
+        with the status 501, and nothing is written.
+
         >>> client.import_records(b'{"key": "copied", "value": "tea"}')
         Imported(imported=1, expired=0, is_acked=True)
+        >>> client.import_records(b'{"key": "copied", "value": "coffee"}', skip_existing=True)
+        Imported(imported=0, expired=0, is_acked=True, skipped=1)
         """
+        if skip_existing:
+            # A node of release 0.6 would ignore the parameter and overwrite the keys, so ask without records first.
+            probe = await self._request("POST", "/import", b"", skip_existing=1)
+            if "skipped" not in probe.json():
+                raise RequestRefused(501, _CANNOT_SKIP)
+            wait = "all" if wait is None else wait
         response = await self._request(
-            "POST", "/import", records, wait=wait, timeout=wait_timeout, needs_acks=False, line=first_line
+            "POST",
+            "/import",
+            records,
+            wait=wait,
+            timeout=wait_timeout,
+            needs_acks=False,
+            line=first_line,
+            skip_existing=1 if skip_existing else None,
         )
         counts = response.json()
-        return Imported(counts["imported"], counts["expired"], is_acked=response.status != 202)
+        return Imported(counts["imported"], counts["expired"], response.status != 202, counts.get("skipped", 0))
 
     async def _pages(self, method: str, **parameters: Any) -> AsyncIterator[dict[str, Any]]:
         """Yields each page of a paginated request to `/keys`, as parsed JSON."""
@@ -465,6 +499,10 @@ def target(path: str, **parameters: object) -> str:
     """
     query = urlencode({name: _to_query(value) for name, value in _without_none(parameters).items()}, doseq=True)
     return f"{path}?{query}" if query else path
+
+
+def _key_of(record: bytes) -> str:
+    return str(json.loads(record)["key"])
 
 
 def _to_query(value: object) -> object:

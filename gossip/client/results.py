@@ -93,13 +93,29 @@ class ManyWritten(NamedTuple):
     """Number of peers that acked the writes, or None if the call did not ask to wait for acks."""
 
 
-class Imported(NamedTuple):
-    """The result of `import_records`: how many keys were written, and how many were skipped as expired."""
-
+class _ImportedTuple(NamedTuple):
     imported: int
     expired: int
     is_acked: bool
     """False if an import was asked to wait for acks, and too few peers acked its keys in time."""
+
+
+class Imported(_ImportedTuple):
+    """The result of `import_records`: how many records were written, had expired, and were skipped."""
+
+    # An attribute and no field, because callers unpack this tuple into three names.
+    skipped: int = 0
+    """Number of records that `skip_existing` has left out, because their keys had a value or a tombstone."""
+
+    def __new__(cls, imported: int, expired: int, is_acked: bool, skipped: int = 0) -> "Imported":  # noqa: ARG004
+        return super().__new__(cls, imported, expired, is_acked)
+
+    def __init__(self, imported: int, expired: int, is_acked: bool, skipped: int = 0) -> None:
+        self.skipped = skipped
+
+    def __repr__(self) -> str:
+        fields = super().__repr__()
+        return f"{fields[:-1]}, skipped={self.skipped})" if self.skipped else fields
 
 
 class RateLimit(NamedTuple):

@@ -171,6 +171,10 @@ class Keyspace:
         total = entry.value if self.is_counter(key) else None
         return write_of(entry), entry.expires_at, total
 
+    def is_unknown(self, key: bytes) -> bool:
+        """Whether a key has neither a value nor a tombstone: it was never written, or has left no trace."""
+        return self.peek(key) is None and self._store.get_stored(key) is None
+
     def size_of(self, key: bytes) -> int | None:
         """Returns the bytes that a key counts against the store's limit; None if the key has no value."""
         entry = self.peek(key)

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from gossip.frontends.http.encoding import json_response, max_json_bytes, write_entries
-from gossip.frontends.http.parameters import all_values, parse_query
+from gossip.frontends.http.parameters import all_values, parse_query, parse_switch
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write
 from gossip.keyspace.effect import READ
@@ -23,8 +23,6 @@ DEFAULT_LIMIT, MAX_LIMIT = 1_000, 10_000
 
 PAGE_BYTES = 4 * 2**20
 """A page of a key listing ends early when its keys, and its values if requested, reach this many bytes."""
-
-_BOOLEANS = {"": False, "0": False, "false": False, "1": True, "true": True}
 
 _build_lock = threading.Lock()
 """Lets one thread at a time build a page of a key listing.
@@ -44,9 +42,7 @@ def list_keys(services: ApiServices, request: Request) -> Response:
     """Returns a page of keys, with their entries if requested, and the key after which the next page starts."""
     parameters = parse_query(request.head.query).parameters
     limit = _parse_limit(parameters)
-    with_values = _BOOLEANS.get(parameters.get("values", "").lower())
-    if with_values is None:
-        raise HttpError(422, "values must be 1 or 0: with 1, the response includes the values")
+    with_values = parse_switch(parameters, "values", "the response includes the values")
     prefix, after = parameters.get("prefix", "").encode(), parameters.get("after", "").encode()
     keyspace = services.executor.admit(READ)
 

@@ -5,7 +5,7 @@ Callers share the cached results, and must not modify them.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import NamedTuple, TypeVar
 from urllib.parse import unquote_to_bytes
 
@@ -23,6 +23,7 @@ _PERCENT = ord("%")
 
 _BAD_PERCENT = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _SECONDS = re.compile(r"([0-9]{1,20}(\.[0-9]{0,20})?|\.[0-9]{1,20})([eE][+-]?[0-9]{1,3})?")
+_SWITCHES = {"": False, "0": False, "false": False, "1": True, "true": True}
 
 _KEY_PROBLEMS = {
     KeyProblem.EMPTY: "a key is empty; name it with k=<key>",
@@ -115,6 +116,14 @@ def has_parameter(query: bytes, name: str) -> bool:
 def parse_seconds(text: str) -> float | None:
     """Parses a non-negative decimal number of seconds. Returns None if the text is no such number."""
     return float(text) if _SECONDS.fullmatch(text) else None
+
+
+def parse_switch(parameters: Mapping[str, str], name: str, effect: str) -> bool:
+    """Returns whether the query parameter `name` is on. Raises HttpError 422, which explains its `effect`."""
+    is_on = _SWITCHES.get(parameters.get(name, "").lower())
+    if is_on is None:
+        raise HttpError(422, f"{name} must be 1 or 0: with 1, {effect}")
+    return is_on
 
 
 def _decode(encoded: bytes) -> str:

@@ -6,27 +6,30 @@ Invariants:
 
 - Same behaviour: a record has each attribute that decides how its value expires, is evicted, and is flushed.
 - New writes: a record has no timestamp. An imported value is a new write, so importing twice is harmless.
+- Skipping is atomic: with `skip_existing`, the keys are reserved at all nodes. So a client's write or delete at another
+  node is either seen, and its key is skipped, or gets a later timestamp than the imported value.
 - ASCII only: records survive shells that re-encode the output of a program, as PowerShell does.
 - Strict import: an unknown field is an error, because it may be the damaged name of a known field.
 """
 
 import io
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from gossip.atomic.messages import MAX_KEYS_BYTES, fit_one_reservation
 from gossip.frontends.http.encoding import json_response, max_json_bytes, write_value
 from gossip.frontends.http.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock
 from gossip.frontends.http.keys import entries_with_prefix
-from gossip.frontends.http.parameters import parse_query, validate_key
+from gossip.frontends.http.parameters import parse_query, parse_switch, validate_key
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write, expiry_after
 from gossip.keyspace.attributes import (
     Item,
     make_attributes,
 )
-from gossip.keyspace.effect import READ
+from gossip.keyspace.effect import ATOMIC, READ
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.policy import POLICIES, VOLATILE_LRU
 from gossip.net.http.request import BodyLimit, Request
@@ -42,7 +45,7 @@ _RECORD_OVERHEAD_BYTES = 512 * 1024
 
 _SWITCHES = ("evictable", "flushable", "counter")
 _MAX_NUMBERS = {"flags": 2**32 - 1, "leaseFlags": 255}
-_FIELDS = {"key", "value", "base64", "expiry", "contentType", *_SWITCHES, *_MAX_NUMBERS}
+_FIELDS = {"key", "value", "base64", "ttl", "expiry", "contentType", *_SWITCHES, *_MAX_NUMBERS}
 _LINE_NUMBER = re.compile("[0-9]{1,15}")
 
 
@@ -68,13 +71,15 @@ def records_limit(services: ApiServices) -> BodyLimit:
 def export_records(services: ApiServices, request: Request) -> Response:
     """Returns a page of JSON lines, one per key, for the keys that sort after the key in the request body.
 
-    An empty page ends the export. The cursor is in the body, because a key can be longer than a URL.
+    The query parameter `prefix` limits the keys. An empty page ends the export. The cursor is in the body, because a
+    key can be longer than a URL.
     """
+    prefix = parse_query(request.head.query).parameters.get("prefix", "").encode()
     keyspace, after = services.executor.admit(READ), request.body
 
     def read_page() -> list[tuple[bytes, Entry]]:
         page, size = [], 0
-        for key, entry in entries_with_prefix(keyspace, prefix=b"", after=after):
+        for key, entry in entries_with_prefix(keyspace, prefix, after):
             page.append((key, entry))
             size += entry_size(key, entry)
             if len(page) == MAX_ITEMS or size >= PAGE_BYTES:
@@ -109,30 +114,61 @@ def _write_record(out: io.BytesIO, keyspace: Keyspace, key: bytes, entry: Entry)
 
 
 def import_records(services: ApiServices, request: Request) -> Response:
-    """Writes the keys in the body, one JSON line each: all or none. Skips keys that have expired.
+    """Writes the keys in the body, one JSON line each: all or none. Leaves out records that have expired.
 
-    Returns the numbers of written and skipped keys as JSON. An error names the wrong line; the query parameter `line`
-    is the number of the body's first line.
+    With the query parameter `skip_existing`, also leaves out each key that has a value or a tombstone. Returns the
+    numbers of records as JSON. An error names the wrong line; the query parameter `line` is the number of the body's
+    first line.
     """
     parameters = parse_query(request.head.query).parameters
-    write, first_line = Write(services, parameters, READ), parameters.get("line", "1")
+    skips_existing = parse_switch(parameters, "skip_existing", "keys that exist or were deleted stay as they are")
+    if skips_existing:
+        write = Write(services, {"wait": "all", **parameters}, ATOMIC)
+    else:
+        write = Write(services, parameters, READ)
+    first_line = parameters.get("line", "1")
     if not _LINE_NUMBER.fullmatch(first_line):
         raise HttpError(422, "line must be the number of the body's first line, for example line=1")
-    keyspace = write.replica
     with parse_lock:
         records = _parse_records(services, request.body, int(first_line))
-    now = keyspace.now()
+    now = write.replica.now()
     live = [record for record in records if not 0 < record.item.expires_at <= now]
-    keyspace.put_all({record.key: record.item for record in live})
+    expired = len(records) - len(live)
+    if skips_existing:
+        return _import_unknown(write, live, expired)
+    _store_records(write.replica, live)
+    # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
+    request.acquire_memory(0)
+    return write.after_plain_write(json_response({"imported": len(live), "expired": expired}))
+
+
+def _import_unknown(write: Write, live: Sequence[_Record], expired: int) -> Response:
+    """Writes the records whose keys have neither a value nor a tombstone at any node, in one atomic command."""
+    # Keys that this node knows need no reservation, which would delay the clients that use them.
+    candidates = [record for record in live if write.replica.is_unknown(record.key)]
+    keys = {record.key for record in candidates}
+    if not fit_one_reservation(keys):
+        raise HttpError(413, f"with skip_existing, the keys may have {MAX_KEYS_BYTES} bytes together; send fewer lines")
+
+    def store_unknown(keyspace: Keyspace) -> int:
+        unknown = [record for record in candidates if keyspace.is_unknown(record.key)]
+        _store_records(keyspace, unknown)
+        return len(unknown)
+
+    def respond(imported: int) -> Response:
+        return json_response({"imported": imported, "expired": expired, "skipped": len(live) - imported})
+
+    return write.run(store_unknown, keys, respond) if keys else respond(0)
+
+
+def _store_records(keyspace: Keyspace, records: Sequence[_Record]) -> None:
+    keyspace.put_all({record.key: record.item for record in records})
     # A counter is imported as an ordinary number, to which all nodes can add, and which is smaller than a PN-counter.
     # Only a negative total becomes a PN-counter, because memcached's `incr` refuses other negative numbers.
-    for record in live:
+    for record in records:
         if record.is_counter and record.item.value.startswith(b"-"):
             with suppress(WriteRefused):
                 keyspace.add(record.key, 0)
-    # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
-    request.acquire_memory(0)
-    return write.after_plain_write(json_response({"imported": len(live), "expired": len(records) - len(live)}))
 
 
 def _parse_records(services: ApiServices, body: bytes, first_line: int) -> list[_Record]:
