@@ -9,17 +9,16 @@ from tests.packaging.docs.markdown import PAGES, README, anchors, links
 from tests.support.nodes import ROOT
 
 
+def exists(link: str, page: Path) -> bool:
+    """Return whether the file, and the heading, that a link on the page names exist."""
+    path, _, anchor = link.partition("#")
+    target = page.parent / path if path else page
+    return target.exists() and (not anchor or anchor in anchors(target.read_text()))
+
+
 def broken_links(page: Path) -> list[str]:
     """Return a page's links to files or headings that do not exist. External links are skipped."""
-    found = []
-    for link in links(page.read_text()):
-        path, _, anchor = link.partition("#")
-        target = page.parent / path if path else page
-        if re.match(r"\w+:", link):
-            continue
-        if not target.exists() or (anchor and anchor not in anchors(target.read_text())):
-            found.append(link)
-    return found
+    return [link for link in links(page.read_text()) if not re.match(r"\w+:", link) and not exists(link, page)]
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
@@ -27,6 +26,13 @@ def test_links_and_named_files_exist(page: Path) -> None:
     assert broken_links(page) == []
     names = re.findall(r"`((?:gossip|tests|docs|bench|deploy)/[\w./-]*)`", page.read_text())
     assert [name for name in names if not (ROOT / name).exists()] == []
+
+
+def test_pages_that_alerts_and_messages_name_exist() -> None:
+    files = [*ROOT.glob("gossip/**/*.py"), *ROOT.glob("deploy/**/*.yaml"), ROOT / "k8s-deploy.yaml"]
+    named = {link for file in files for link in re.findall(r"docs/[\w-]+\.md(?:#[\w-]+)?", file.read_text())}
+    assert "docs/runbook.md#gossipcarmapemptied" in named
+    assert [link for link in sorted(named) if not exists(link, README)] == []
 
 
 def test_every_page_can_be_reached_from_the_readme() -> None:
