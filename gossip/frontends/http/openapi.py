@@ -31,6 +31,7 @@ EVENTS = "text/event-stream"
 
 STRING: Spec = {"type": "string"}
 BYTES: Spec = {"type": "string", "format": "binary"}
+SWITCH = {"type": "string", "pattern": "^(1|0|true|false)?$"}
 COUNT: Spec = {"type": "integer", "minimum": 0}
 KEY: Spec = {"type": "string", "minLength": 1, "maxLength": 65_535, "pattern": "^[^\\u0000]"}
 CHANNEL: Spec = {"type": "string", "minLength": 1, "maxLength": MAX_CHANNEL_BYTES // 4}
@@ -271,7 +272,7 @@ def _list_keys() -> Spec:
         _parameter("prefix", STRING, "only keys that begin with this text"),
         _parameter("after", STRING, "only keys after this one"),
         _parameter("limit", {**PAGE_LIMIT, "default": DEFAULT_LIMIT}, "maximum number of keys on a page"),
-        _parameter("values", {"type": "string", "pattern": "^(1|0|true|false)?$"}, "`1` to include the values"),
+        _parameter("values", SWITCH, "`1` to include the values"),
     ]
     responses = {200: _response("a page of keys", {JSON: _ref("Page")})}
     return _operation("listKeys", "The keys that have values, sorted by their UTF-8 bytes", parameters, responses, 422)
@@ -295,19 +296,21 @@ def _export_records() -> Spec:
     responses = {200: _response("a page of records, as JSON Lines; empty after the last key", {OCTET_STREAM: BYTES})}
     body = {**BODY, "required": False, "description": "the last key of the previous page; empty for the first page"}
     summary = "Read values with all their attributes, to copy the map"
-    return _operation("exportRecords", summary, [], responses, 411, 413, 415, 422, body=body)
+    prefix = _parameter("prefix", STRING, "only keys that begin with this text")
+    return _operation("exportRecords", summary, [prefix], responses, 411, 413, 415, 422, body=body)
 
 
 def _import_records() -> Spec:
     line = _parameter("line", {**COUNT, "maximum": 10**15 - 1, "default": 1}, "number of the first line, for errors")
+    skip = _parameter("skip_existing", SWITCH, "`1` to leave keys that have a value or a tombstone as they are")
     content, acks = {JSON: _ref("Imported")}, {"Gossip-Confirmed": _header(COUNT, False)}
     responses = {
-        200: _response("how many records were written, and how many had expired", content, acks),
+        200: _response("how many records were written, had expired, and were skipped", content, acks),
         202: _response("the records are written at this node, but too few peers have confirmed it", content, acks),
     }
     body = {**BODY, "required": False, "description": "up to 1,000 records of `/export`, as JSON Lines"}
     summary = "Write exported records, all or none"
-    return _operation("importRecords", summary, [line, *WAIT], responses, 422, *_BODY_ERRORS, body=body)
+    return _operation("importRecords", summary, [line, skip, *WAIT], responses, 422, 504, *_BODY_ERRORS, body=body)
 
 
 def _watch() -> Spec:
@@ -497,7 +500,7 @@ def _schemas() -> Spec:
         "Page": _object(page, optional=("entries",)),
         "Deleted": _object({"deleted": COUNT, "next": _or_null(KEY)}),
         "Written": _object({"created": COUNT, "overwritten": COUNT}),
-        "Imported": _object({"imported": COUNT, "expired": COUNT}),
+        "Imported": _object({"imported": COUNT, "expired": COUNT, "skipped": COUNT}, optional=["skipped"]),
         "Flag": _object(flag, optional=flag),
         "Flags": _object({"flags": _array(_ref("Flag"))}),
         "Peers": _object(peers),
