@@ -7,16 +7,22 @@ const MAX_LISTED = 200;
 const STATES = {
   same: { shape: 'circle', words: 'in sync' },
   other: { shape: 'diamond', words: 'different' },
+  unknown: { shape: 'circle', words: 'not known yet' },
+  starting: { shape: 'diamond', words: 'starting' },
   leaving: { shape: 'square', words: 'stopping' },
   silent: { shape: 'cross', words: 'no answer' },
 };
 
-/** Converts a `/peers` report to one numbered list, sorted by address, of the peers and the addresses that don't answer. */
+/** The key in STATES for each `syncState` of `/peers` that has another name here. */
+const STATE_KEYS = { 'in sync': 'same', different: 'other' };
+
+/** Converts a `/peers` report to one numbered list, sorted by address, of the peers and the addresses without contact. */
 function peersOf(report) {
   const heard = report.peers.map((peer) => ({ ...peer, podName: peer.name, name: peer.address || peer.origin, state: stateOf(peer) }));
-  const silent = report.notHeard.map((address) => ({ name: address, address, state: 'silent' }));
+  const silent = new Set(report.noAnswer);
+  const notHeard = report.notHeard.map((address) => ({ name: address, address, state: silent.has(address) ? 'silent' : 'unknown' }));
   const order = new Intl.Collator('en', { numeric: true });
-  const all = [...heard, ...silent].sort((a, b) => order.compare(a.name, b.name));
+  const all = [...heard, ...notHeard].sort((a, b) => order.compare(a.name, b.name));
   return all.map((peer, index) => ({ ...peer, number: index + 1 }));
 }
 
@@ -39,15 +45,15 @@ function olderPeersWarning(peers) {
     'so a conditional write such as SET NX may have two winners';
 }
 
-function stateOf(peer) {
-  if (peer.leaving) return 'leaving';
-  return peer.agrees ? 'same' : 'other';
-}
+const stateOf = (peer) => STATE_KEYS[peer.syncState] || peer.syncState;
 
 const inState = (peers, state) => peers.filter((peer) => peer.state === state).length;
 
 /** Returns the number of peers that are expected to be in sync: all except the ones that are shutting down. */
 const expected = (peers) => peers.length - inState(peers, 'leaving');
+
+/** Returns whether a peer has a lasting difference or doesn't answer. The other states are normal. */
+const hasProblem = (peers) => peers.some((peer) => peer.state === 'other' || peer.state === 'silent');
 
 /** Returns the cluster's overall sync status for the page header, as [severity, message]. */
 function verdictOf(peers) {
@@ -55,13 +61,14 @@ function verdictOf(peers) {
   if (!peers.length) return ['plain', 'No peers yet'];
   if (!all) return ['warn', 'All peers are stopping'];
   if (same === all) return ['good', all === 1 ? 'The peer is in sync' : `All ${count(all)} peers in sync`];
-  return ['warn', `${count(same)} of ${pluralize(all, 'peer')} in sync${silent ? `, ${count(silent)} without an answer` : ''}`];
+  const share = `${count(same)} of ${pluralize(all, 'peer')} in sync`;
+  if (!hasProblem(peers)) return [same ? 'good' : 'plain', `${share}, none out of sync`];
+  return ['warn', `${share}${silent ? `, ${count(silent)} without an answer` : ''}`];
 }
 
 function syncStatus(peer) {
-  if (peer.state === 'leaving') return 'stopping';
-  if (peer.state === 'silent') return 'no answer';
-  return `${peer.agrees ? 'yes' : 'no'}, for ${formatDuration(peer.agreesSinceSecs)}`;
+  const answer = { same: 'yes', other: 'no' }[peer.state];
+  return answer ? `${answer}, for ${formatDuration(peer.syncSinceSecs)}` : STATES[peer.state].words;
 }
 
 function clockOffset(peer) {

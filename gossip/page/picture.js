@@ -19,7 +19,7 @@ function showPicture(peers) {
   showRings(drawn.length > 0);
   const size = drawn.length <= MAX_NUMBERED ? 12 : Math.max(3.5, Math.min(9, 440 / drawn.length));
   const placed = drawn.map((peer, index) => ({ ...peer, size, ...positionOf(peer, index, drawn.length) }));
-  syncChildren(byId('links'), placed.filter((peer) => peer.state !== 'silent'), (peer) => peer.name, () => svg('line'), updateLink);
+  syncChildren(byId('links'), placed.filter((peer) => peer.origin), (peer) => peer.name, () => svg('line'), updateLink);
   syncChildren(byId('marks'), placed, (peer) => peer.name, makeMark, updateMark);
   showShare(peers);
   showLegend(peers);
@@ -90,7 +90,7 @@ function showShare(peers) {
   const same = inState(peers, 'same'), all = expected(peers);
   setText(byId('share'), all ? count(same) : 'alone');
   setText(byId('share-of'), all ? `of ${count(all)} in sync` : '');
-  set(byId('picture'), { class: all ? (same === all ? 'all-same' : 'not-all') : 'alone' });
+  set(byId('picture'), { class: all ? (hasProblem(peers) ? 'not-all' : 'all-same') : 'alone' });
 }
 
 function showLegend(peers) {

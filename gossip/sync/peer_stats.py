@@ -1,13 +1,19 @@
 """The latest metadata and measurements of each peer, which `/peers`, the status page and the metrics display.
 
+This module decides whether a peer is shown as in sync. Equal root hashes can't tell, because healthy nodes always
+differ by the writes that are on their way. So it goes by the exchanges that this node begins, as the alert
+GossipcarNotAgreeing does: one has *succeeded* if it left out no difference that it found.
+
 Invariant: the stats are for display only. `gossip.sync.membership` decides which peers get traffic.
 """
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from enum import Enum
 from typing import NamedTuple
 
 from gossip.address import Address
+from gossip.clock import MonotonicSeconds
 from gossip.sync.wire.messages import NodeMeta
 
 KEEP_SECONDS = 300.0
@@ -20,6 +26,31 @@ the peer's address is unknown, so no failed request can show that it has left.""
 MAX_INBOUND_ONLY = 1_000
 """Limit on the peers with stats that have sent requests, but never answered one. Any client of the peer port can pose
 as many such peers, so they have their own limit and evict only each other."""
+
+LASTING_SECONDS = 10.0
+"""A difference is lasting if exchanges that were this far apart have not succeeded, nor has any between them. Time
+alone doesn't make it so, because the next exchange with a peer of a large cluster may be minutes away."""
+
+
+class SyncState(Enum):
+    """Whether a peer is in sync with this node. The values appear in `/peers`."""
+
+    IN_SYNC = "in sync"
+    """The latest exchange succeeded."""
+    DIFFERENT = "different"
+    """The difference is lasting. This is the only state that is a problem."""
+    UNKNOWN = "unknown"
+    """There was no exchange yet, or the difference is not lasting yet."""
+    STARTING = "starting"
+    LEAVING = "leaving"
+
+
+class Streak(NamedTuple):
+    """The latest exchanges with a peer that all succeeded, or all didn't."""
+
+    succeeded: bool
+    first: MonotonicSeconds
+    last: MonotonicSeconds
 
 
 class PeerStats(NamedTuple):
@@ -41,14 +72,50 @@ class PeerStats(NamedTuple):
     offset: int | None = None
     """Microseconds by which the peer's clock was ahead of this node's, measured in the last exchange that this node
     began."""
+    streak: Streak | None = None
+    """None before the first exchange that this node began with the peer."""
+
+    @property
+    def sync_state(self) -> SyncState:
+        """Whether the peer is in sync, apart from writes that are on their way."""
+        if self.sender.leaving:
+            return SyncState.LEAVING
+        if self.sender.starting or self.sender.joining:
+            return SyncState.STARTING
+        if self.streak is None:
+            return SyncState.UNKNOWN
+        if self.streak.succeeded:
+            return SyncState.IN_SYNC
+        return SyncState.DIFFERENT if self.streak.last - self.streak.first >= LASTING_SECONDS else SyncState.UNKNOWN
+
+
+class Overview(NamedTuple):
+    """All peers of a node at one moment."""
+
+    peers: list[PeerStats]
+    """The peers that are probably running, the most recently heard peer first."""
+    not_heard: list[Address]
+    """The known addresses of none of the `peers`. A large cluster has some that this node just has not picked."""
+    no_answer: list[Address]
+    """The addresses in `not_heard` to which the latest request failed."""
+
+    @property
+    def in_sync(self) -> int:
+        """Number of peers that are in sync."""
+        return sum(peer.sync_state is SyncState.IN_SYNC for peer in self.peers)
+
+    @property
+    def out_of_sync(self) -> int:
+        """Number of peers with a lasting difference, and of addresses that don't answer."""
+        return sum(peer.sync_state is SyncState.DIFFERENT for peer in self.peers) + len(self.no_answer)
 
 
 class PeerStatsTable:
     """The latest `PeerStats` of each peer. Safe to use from any thread."""
 
     def __init__(self, now: Callable[[], float], last_failure: Callable[[Address], float]) -> None:
-        """`last_failure` returns the monotonic time of the last failed request to an address; infinity if the address
-        is no longer a peer's."""
+        """`last_failure` returns the monotonic time of the last failed request to an address; 0 if none has failed
+        since its last answer, and infinity if the address is no longer a peer's."""
         self._now = now
         self._last_failure = last_failure
         self._lock = threading.Lock()
@@ -69,6 +136,17 @@ class PeerStatsTable:
                     del self._latest[other.node_id]
             self._latest[sender.node_id] = stats._replace(address=address, round_trip=round_trip, offset=offset)
 
+    def exchanged(self, address: Address, succeeded: bool) -> None:
+        """Records whether an exchange that this node began has succeeded. Does nothing if no peer has `answered` at the
+        address."""
+        with self._lock:
+            now = self._now()
+            if stats := next((stats for stats in self._latest.values() if stats.address == address), None):
+                # A peer that is still copying the map is expected to differ, so that time doesn't count.
+                streak = None if stats.sender.starting else stats.streak
+                first = streak.first if streak and streak.succeeded == succeeded else now
+                self._latest[stats.node_id] = stats._replace(streak=Streak(succeeded, first, now))
+
     def called(self, sender: NodeMeta, in_sync: bool) -> None:
         """Records an exchange that a peer began with this node."""
         with self._lock:
@@ -82,6 +160,13 @@ class PeerStatsTable:
         with self._lock:
             all_stats = [*self._latest.values()]
         return sorted(filter(self._is_current, all_stats), key=lambda stats: stats.last_heard, reverse=True)
+
+    def overview(self, known: Sequence[Address]) -> Overview:
+        """Returns the latest stats, and the addresses among `known` that have none."""
+        peers = self.latest()
+        heard = {peer.address for peer in peers}
+        not_heard = [address for address in known if address not in heard]
+        return Overview(peers, not_heard, [address for address in not_heard if self._last_failure(address)])
 
     def _is_current(self, stats: PeerStats) -> bool:
         silence = self._now() - stats.last_heard

@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -24,6 +25,10 @@ _LOOPBACK = "127.0.0.1"
 
 _TIMEOUT_SECONDS = 1.0
 """Timeout, in seconds, of the demo's requests to a node. A node that takes longer is shown as "silent"."""
+
+_PEERS_SECONDS = 1.0
+"""Seconds between two requests for a node's `/peers` report. It changes about that often, and is long in a large
+demo."""
 
 _WITHOUT_CREDENTIALS = [
     f"--{name}="
@@ -54,6 +59,9 @@ class DemoNode:
         """The node's statistics when the demo last polled it, or None if it didn't respond."""
         self.greeting: str | None = None
         """The node's value for the demo key `greeting` at the last poll, escaped and shortened; None if absent."""
+        self.peer_states: set[str] = set()
+        """The values of `syncState` in the node's `/peers` report."""
+        self._peers_due = 0.0
         self._command = [
             *(sys.executable, str(_PROGRAM), f"--cluster-name={cluster}", f"--peers={peers}"),
             *(f"--client-host={_LOOPBACK}", f"--client-port={client_port}"),
@@ -75,7 +83,7 @@ class DemoNode:
             # Run the node in its own session, so that Ctrl-C at the terminal reaches only the demo.
             start_new_session=True,
         )
-        self.state = STARTING
+        self.state, self.peer_states = STARTING, set()
 
     def kill(self) -> None:
         """Kills the process with SIGKILL, like a crash: the node cannot tell its peers that it is leaving."""
@@ -87,7 +95,7 @@ class DemoNode:
         self._process, self.stats, self.state = None, None, KILLED
 
     def refresh(self) -> None:
-        """Polls the node, to update its process state, its statistics, and its value for the demo key `greeting`."""
+        """Polls the node, to update its process state, statistics, peers, and value for the demo key `greeting`."""
         self.stats = self.greeting = None
         if self._process is None:
             return
@@ -99,6 +107,9 @@ class DemoNode:
             if value is not None:
                 # `ascii` escapes control characters; [1:-1] removes the quotes that it adds.
                 self.greeting = ascii(value.decode(errors="replace"))[1:-1][:20]
+            if time.monotonic() >= self._peers_due:
+                self.peer_states = {peer["syncState"] for peer in self.client.peers()["peers"]}
+                self._peers_due = time.monotonic() + _PEERS_SECONDS
             self.stats = self.client.stats()
             self.state = UP
         except GossipcarError:

@@ -12,7 +12,7 @@ import signal
 import sys
 import threading
 import time
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 from queue import Empty, SimpleQueue
@@ -299,18 +299,34 @@ class Demo:
         self._display.hide_help()
         typed = re.fullmatch(r"([a-z]*)\s*(?:node\s*)?([0-9]*)", line.strip().lower())
         word, number = typed.groups() if typed else ("", "")
-        node = next((node for node in self._nodes if str(node.number) == number), None)
         if word in (_QUIT, "quit", "exit"):
             self.is_running = False
         elif word in ("h", "help") or line.strip() == "?":
             self._display.show_help(_help(self._nodes))
-        elif word in ("k", "kill") and node and self._all_started:
-            node.kill()
-            self._display.say(f"node {node.number} was killed")
-        elif word in ("r", "restart", "start") and node and node.state in (KILLED, ENDED):
-            node.start()
+        elif word in ("k", "kill", "r", "restart", "start"):
+            self._kill_or_start(word, number)
         elif line.strip():
             self._display.say(f"unknown command {line.strip()!r}. {HINT}")
+
+    def _kill_or_start(self, word: str, number: str) -> None:
+        """Kills or starts the node with the typed `number`, or says why not."""
+        node = next((node for node in self._nodes if str(node.number) == number.lstrip("0")), None)
+        kills = word in ("k", "kill")
+        if node is None:
+            problem = f"there is no node {number}" if number else "say which node"
+            self._display.say(f"{problem}: type {word} and a number from 1 to {len(self._nodes)}")
+        elif not self._all_started:
+            self._display.say("the nodes are still starting; try again in a moment")
+        elif node.state in (KILLED, ENDED):
+            if kills:
+                self._display.say(f"node {node.number} is not running; start {node.number} starts it")
+            else:
+                node.start()
+        elif kills:
+            node.kill()
+            self._display.say(f"node {node.number} was killed")
+        else:
+            self._display.say(f"node {node.number} is running already; kill {node.number} kills it")
 
     def _refresh(self, node: DemoNode) -> None:
         before = node.state
@@ -366,9 +382,9 @@ class Demo:
                 self._display.say(f"{GREETING}={self._greeting} is at all {len(up)} nodes")
 
     def _is_in_sync(self, node: DemoNode) -> bool:
-        """Returns whether a node's hash of its whole map equals the most common such hash among the nodes."""
-        fingerprints = Counter(other.stats["fingerprint"] for other in self._nodes if other.stats)
-        return node.stats is not None and node.stats["fingerprint"] == fingerprints.most_common(1)[0][0]
+        """Returns whether a node is in sync with a peer, or is the only node that responds."""
+        is_alone = not any(other.stats for other in self._nodes if other is not node)
+        return node.stats is not None and (is_alone or "in sync" in node.peer_states)
 
     def _row(self, node: DemoNode) -> Row:
         row = Row(str(node.number), node.url, str(node.redis_port), node.state)
@@ -377,5 +393,6 @@ class Demo:
         row = row._replace(last_write=self._write.status_at(node) if self._write else "-")
         if not node.stats:
             return row._replace(state="silent")
-        state = "in sync" if self._is_in_sync(node) else "differs"
+        not_in_sync = "differs" if "different" in node.peer_states else "syncing"
+        state = "in sync" if self._is_in_sync(node) else not_in_sync
         return row._replace(state=state, keys=node.stats["entries"], greeting=node.greeting or "-")

@@ -6,10 +6,8 @@ from typing import Any
 from gossip.cli.doctor import Finding, ok, warning, wrong
 from gossip.near_limit import WARN_FROM
 from gossip.store.table import StoreLimits
+from gossip.sync.peer_stats import LASTING_SECONDS, SyncState
 
-_DIFFERS_SECONDS = 10.0
-"""Seconds for which a peer's data may differ from the node's before the doctor warns. Brief differences are normal
-during writes."""
 _NEARLY_FULL = 0.9
 """Fraction of the store's capacity from which the doctor warns that the store is nearly full."""
 _SQUEEZING = 0.25
@@ -135,26 +133,30 @@ def _peer_name(peer: Mapping[str, str]) -> str:
 
 
 def check_agreement(report: dict[str, Any]) -> Finding:
-    """Checks whether a node's peers have the same data as the node, given its `/peers` report.
-
-    Ignores leaving peers.
-    """
+    """Checks whether a node has a lasting difference with a peer, given its `/peers` report. Ignores leaving peers."""
     subject, node = "sync", "the node here"
     peers = [peer for peer in report["peers"] if not peer["leaving"]]
-    differing = [peer for peer in peers if not peer["agrees"] and peer["agreesSinceSecs"] > _DIFFERS_SECONDS]
     if not peers and report["notHeard"]:
         unheard = f"reaches none of the {len(report['notHeard'])} peers that it knows"
         return warning(subject, f"{node} {unheard}: see the lines about them below")
     if not peers:
         return ok(subject, f"{node} has no peers to sync with")
-    if not differing:
-        agreeing = sum(peer["agrees"] for peer in peers)
-        others = "; the others differ for a moment, which is normal during writes" if agreeing < len(peers) else ""
-        return ok(subject, f"{node} is in sync with {agreeing} of {len(peers)} peers{others}")
-    seconds = max(peer["agreesSinceSecs"] for peer in differing)
-    names = ", ".join(_peer_name(peer) for peer in differing[:_NAMED_PEERS])
-    return warning(
-        subject,
-        f"{node} differs from {len(differing)} of {len(peers)} peers, for up to {seconds:,.0f} s ({names}): "
-        "there are writes all the time, or the logs of these nodes say why",
-    )
+    advice = "see docs/runbook.md#gossipcarnotagreeing"
+    if "inSync" not in report:
+        peers = [*map(_with_sync_state, peers)]
+        advice = f"a node before 0.7 also says so if there are writes all the time; otherwise, {advice}"
+    if differing := [peer for peer in peers if peer["syncState"] == SyncState.DIFFERENT.value]:
+        seconds = max(peer["syncSinceSecs"] for peer in differing)
+        names = ", ".join(_peer_name(peer) for peer in differing[:_NAMED_PEERS])
+        share = f"{len(differing)} of {len(peers)} peers"
+        return warning(subject, f"{node} differs from {share}, for up to {seconds:,.0f} s ({names}): {advice}")
+    in_sync = sum(peer["syncState"] == SyncState.IN_SYNC.value for peer in peers)
+    others = "; the others are starting, or the next syncs will tell" if in_sync < len(peers) else ""
+    return ok(subject, f"{node} is in sync with {in_sync} of {len(peers)} peers{others}")
+
+
+def _with_sync_state(peer: dict[str, Any]) -> dict[str, Any]:
+    """Adds `syncState` and `syncSinceSecs` to a peer of a node before 0.7, which only compares root hashes."""
+    seconds = peer["agreesSinceSecs"]
+    unequal = SyncState.DIFFERENT if seconds > LASTING_SECONDS else SyncState.UNKNOWN
+    return {**peer, "syncState": (SyncState.IN_SYNC if peer["agrees"] else unequal).value, "syncSinceSecs": seconds}

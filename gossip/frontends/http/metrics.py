@@ -75,6 +75,7 @@ _HELP = {
     "gossipcar_messages_delivered_total": "Pub/sub messages for clients of this node, counted for each subscription.",
     "gossipcar_message_batches_missed_total": "Batches of messages that did not arrive from another node within 2 s, "
     "so that subscribers missed them.",
+    "gossipcar_keys": "Keys that have a value. A counter is one key, however many nodes have added to it.",
     "gossipcar_store_entries": "Stored keys, including tombstones.",
     "gossipcar_store_tombstones": "Tombstones: deleted and expired keys that the node still remembers.",
     "gossipcar_store_bytes": "Size of all stored keys, values and attributes.",
@@ -113,7 +114,9 @@ _HELP = {
     "own: pushes for a peer that lags behind. passed_on: pushes to forward for peers.",
     "gossipcar_peers_known": "Peer addresses that this node knows, whether a node answers there or not.",
     "gossipcar_peers_heard": "Peers that this node is in contact with, and that are not stopping.",
-    "gossipcar_peers_agreeing": "Peers that were in sync with this node at the last contact.",
+    "gossipcar_peers_agreeing": "Peers that had exactly the same map at the last contact. Few do during writes.",
+    "gossipcar_peers_in_sync": "Peers with which the last sync that this node started exchanged all differences.",
+    "gossipcar_peers_out_of_sync": "Peers with a lasting difference, and peer addresses that don't answer.",
     "gossipcar_bootstrap_incomplete": "1 if this node turned ready without the whole map of the peers that it knew, "
     "until it has copied it from one of them; otherwise 0.",
     "gossipcar_clock_offset_seconds": "Largest difference between this node's clock and that of a peer.",
@@ -137,7 +140,8 @@ def _values(services: ApiServices) -> dict[str, Value]:
     metrics, store, broker, faults = services.metrics, services.store, services.broker, services.faults.counts
     last_exchange, lag = services.gossiper.last_exchange, store.replication_lag
     refused = {refusal_kind(reason): reason for reason in REFUSAL_REASONS}
-    in_contact = [state for state in services.peers.stats.latest() if not state.sender.leaving]
+    overview = services.peers.stats.overview(services.peers.known())
+    in_contact = [state for state in overview.peers if not state.sender.leaving]
     offsets = [abs(state.offset) for state in in_contact if state.offset is not None]
     return {
         "gossipcar_http_requests_total": _requests("method", metrics.requests),
@@ -163,6 +167,7 @@ def _values(services: ApiServices) -> dict[str, Value]:
         "gossipcar_messages_published_total": broker.published,
         "gossipcar_messages_delivered_total": broker.delivered,
         "gossipcar_message_batches_missed_total": broker.missed_batches,
+        "gossipcar_keys": store.key_count,
         "gossipcar_store_entries": store.entries,
         "gossipcar_store_tombstones": store.tombstones.count,
         "gossipcar_store_bytes": store.total_bytes,
@@ -203,6 +208,8 @@ def _values(services: ApiServices) -> dict[str, Value]:
         "gossipcar_peers_known": len(services.peers.known()),
         "gossipcar_peers_heard": len(in_contact),
         "gossipcar_peers_agreeing": sum(state.in_sync for state in in_contact),
+        "gossipcar_peers_in_sync": overview.in_sync,
+        "gossipcar_peers_out_of_sync": overview.out_of_sync,
         "gossipcar_bootstrap_incomplete": int(services.bootstrap.incomplete_reason is not None),
         "gossipcar_clock_offset_seconds": max(offsets, default=0) / MICROS,
         "gossipcar_clock_offset_limit_seconds": store.limits.skew_micros / MICROS,

@@ -22,7 +22,7 @@ from gossip.sync.readiness import STOPPING
 
 HTML = "text/html; charset=UTF-8"
 
-_PEER_BYTES = 400
+_PEER_BYTES = 500
 """Upper bound in bytes for the JSON that describes one peer."""
 
 _build_lock = threading.Lock()
@@ -101,17 +101,21 @@ def stats(services: ApiServices, request: Request) -> Response:
 
 def peers(services: ApiServices, request: Request) -> Response:
     """Returns JSON that describes this node, each peer with recent contact, and the known addresses without contact."""
-    store, states, addresses = services.store, services.peers.stats.latest(), services.peers.known()
+    store, addresses = services.store, services.peers.known()
+    overview = services.peers.stats.overview(addresses)
+    states = overview.peers
     request.acquire_memory(_PEER_BYTES * (len(states) + len(addresses)))
     with _build_lock:
-        addresses_in_contact = {state.address for state in states}
         content = {
             "origin": f"{store.node_id:016x}",
             "fingerprint": f"{store.fingerprint():016x}",
             "latestStamp": store.clock.latest,
             "agreeing": sum(state.in_sync and not state.sender.leaving for state in states),
+            "inSync": overview.in_sync,
+            "outOfSync": overview.out_of_sync,
             "peers": [_peer_to_json(state, services.monotonic()) for state in states],
-            "notHeard": [str(address) for address in addresses if address not in addresses_in_contact],
+            "notHeard": [str(address) for address in overview.not_heard],
+            "noAnswer": [str(address) for address in overview.no_answer],
         }
         return Response(200, [json.dumps(content, indent=1).encode() + b"\n"], JSON)
 
@@ -124,6 +128,8 @@ def _peer_to_json(state: PeerStats, now: float) -> dict[str, Any]:
         "version": sender.version,
         "older": _is_older(sender.version),
         "address": state.address and str(state.address),
+        "syncState": state.sync_state.value,
+        "syncSinceSecs": state.streak and round(now - state.streak.first, 1),
         "agrees": state.in_sync,
         "agreesSinceSecs": round(now - state.since, 1),
         "lastExchangeSecsAgo": round(now - state.last_heard, 1),

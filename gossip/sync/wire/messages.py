@@ -325,12 +325,17 @@ class SyncResult:
         return self.in_sync or (self.complete and not self.refused_by_peer and not self.withheld)
 
     @property
+    def succeeded(self) -> bool:
+        """Whether the exchange left out no difference that it found. Writes made meanwhile may still differ."""
+        return self.in_sync or (self.peer_has_everything and not self.refused)
+
+    @property
     def label(self) -> str:
         """The label in metrics for the outcome of an anti-entropy exchange: `agreed` (equal stores), `complete` (equal
         but for writes made during the exchange) or `partial` (entries were left out or refused)."""
         if self.in_sync:
             return "agreed"
-        return "complete" if self.peer_has_everything and not self.refused else "partial"
+        return "complete" if self.succeeded else "partial"
 
 
 MESSAGE_BUDGET = 512 * 1024

@@ -23,7 +23,8 @@ from tests.unit.api.api import Api
 def peer(number: int, **changes: Any) -> dict[str, Any]:
     """Return a peer as `/peers` does. It is in sync unless changed."""
     status = {
-        "origin": f"{number:016x}", "address": f"10.0.0.{number}:46747", "agrees": True,
+        "origin": f"{number:016x}", "address": f"10.0.0.{number}:46747", "agrees": False,
+        "syncState": "in sync", "syncSinceSecs": 60.0 * number,
         "agreesSinceSecs": 60.0 * number, "lastExchangeSecsAgo": float(number % 40),
         "roundTripMs": 0.8 + (number * 37 % 23), "clockOffsetMs": number - 20.0,
         "fingerprint": "0" * 16, "latestStamp": 1_800_000_000_000_000, "leaving": False,
@@ -41,6 +42,7 @@ class FakeNode:
         self.store = self._api.store
         self.peers: list[dict[str, Any]] = []
         self.silent_addresses: list[str] = []
+        self.unpicked_addresses: list[str] = []
         self.token = ""
         self.stats: dict[str, object] = {
             "upTimeSecs": 93784, "upSince": "2027-01-15T08:00:00Z", "nOutSyncs": 9, "nInSyncs": 9, "nBadHttpReqs": 0,
@@ -57,8 +59,8 @@ class FakeNode:
         self.url = ""
 
     def _get_peers(self, services: Services, request: Request) -> Response:
-        agreeing = sum(peer["agrees"] for peer in self.peers)
-        content = {"origin": "", "agreeing": agreeing, "peers": self.peers, "notHeard": self.silent_addresses}
+        not_heard = self.silent_addresses + self.unpicked_addresses
+        content = {"origin": "", "peers": self.peers, "notHeard": not_heard, "noAnswer": self.silent_addresses}
         return Response(200, (json.dumps(content).encode(),), "application/json")
 
     def _get_stats(self, services: Services, request: Request) -> Response:

@@ -27,12 +27,12 @@ def fill(node: FakeNode, peers: int) -> None:
         node.store.put(b"key/%02d" % key, b"some value")
     node.peers = [peer(number + 1) for number in range(peers)]
     if peers == 3:
-        node.peers[1] |= {"agrees": False, "agreesSinceSecs": 1.3}
+        node.peers[1] |= {"syncState": "different", "syncSinceSecs": 13.0}
     if peers == 50:
-        node.peers[7] |= {"agrees": False, "agreesSinceSecs": 0.8}
+        node.peers[7] |= {"syncState": "different", "syncSinceSecs": 18.0}
         node.peers[9] |= {"older": True, "version": "<0.5", "name": ""}
         node.peers[10] |= {"name": "a-deployment-with-a-long-name-7d9f6c5b8d-x2x9k"}
-        node.peers[30] |= {"leaving": True}
+        node.peers[30] |= {"leaving": True, "syncState": "leaving"}
         node.peers[44] |= {"roundTripMs": None, "address": None, "clockOffsetMs": None}
         node.silent_addresses = ["10.0.0.77:46747", "[fd00:1234:5678:9abc::1]:46747"]
 
@@ -137,11 +137,11 @@ def test_peer_out_of_sync_is_marked_until_it_agrees(browser: Browser, node: Fake
     browser.open(node.url)
     browser.wait_for_text("#verdict", "2 of 3 peers in sync")
     rows = [row.text for row in browser.driver.find_elements("css selector", "#peer-rows tr")]
-    assert " ".join(rows[1].split()) == "2 pod-2 10.0.0.2:46747 1.2.3 no, for 1.3 s 5.8 ms 2 s \N{MINUS SIGN}18 ms"
+    assert " ".join(rows[1].split()) == "2 pod-2 10.0.0.2:46747 1.2.3 no, for 13 s 5.8 ms 2 s \N{MINUS SIGN}18 ms"
     assert browser.texts("#marks .other text") == ["2"]
     assert browser.texts("#legend span") == ["in sync", "different"]
     assert not browser.element("#alone").is_displayed()
-    node.peers[1] |= {"agrees": True, "agreesSinceSecs": 0.1}
+    node.peers[1] |= {"syncState": "in sync", "syncSinceSecs": 0.1}
     browser.wait_for_text("#verdict", "All 3 peers in sync")
 
 
@@ -150,6 +150,16 @@ def test_peer_that_does_not_answer_is_not_in_sync(browser: Browser, node: FakeNo
     browser.open(node.url)
     browser.wait_for_text("#verdict", "1 of 2 peers in sync, 1 without an answer")
     assert (browser.text("#picture #share"), browser.text("#picture #share-of")) == ("1", "of 2 in sync")
+
+
+def test_peers_that_are_starting_or_not_compared_yet_are_no_problem(browser: Browser, node: FakeNode) -> None:
+    node.peers = [peer(1), peer(2, syncState="starting"), peer(3, syncState="unknown", syncSinceSecs=None)]
+    node.unpicked_addresses = ["10.0.0.77:46747"]
+    browser.open(node.url)
+    browser.wait_for_text("#verdict", "1 of 4 peers in sync, none out of sync")
+    assert browser.element("#verdict").get_attribute("class") == "verdict good"
+    assert browser.texts("#peer-rows td:nth-child(2)")[1:] == ["starting", "not known yet", "not known yet"]
+    assert browser.console() == []
 
 
 def test_fifty_peers_fit_into_the_picture(browser: Browser, node: FakeNode) -> None:

@@ -125,7 +125,7 @@ def test_writes_spread_and_a_killed_node_catches_up() -> None:
             client.sendall(b"get own\r\n")
             assert client.recv(100) == b"VALUE own 0 4\r\nword\r\nEND\r\n"
         demo.type("r 9")
-        demo.wait_for("unknown command 'r 9'. .*")
+        demo.wait_for("there is no node 9: .*")
         demo.type("q")
         assert demo.process.wait(10) == 0
         assert demo.process.stderr

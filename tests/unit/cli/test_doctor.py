@@ -44,10 +44,20 @@ def test_reply_is_compared_with_the_settings(answer: Reply, finding: str) -> Non
 
 
 def report(*differing: tuple[str, float], leaving: bool = False) -> dict[str, Any]:
-    """Returns a `/peers` report with one peer that is in sync, and one peer for each (address, seconds out of sync)."""
+    """Returns a `/peers` report of 0.6 with one peer that agrees, and one for each (address, seconds out of sync)."""
     same = {"address": None, "origin": "0f", "agrees": True, "agreesSinceSecs": 100.0, "leaving": False}
     others = [{**same, "origin": id, "agrees": False, "agreesSinceSecs": s, "leaving": leaving} for id, s in differing]
     return {"agreeing": 1, "peers": [same, *others], "notHeard": ["10.0.0.9:46747"]}
+
+
+def busy_report(*states: str) -> dict[str, Any]:
+    """Returns a `/peers` report of a node under writes, with one peer in each state."""
+    unequal = {"address": None, "agrees": False, "agreesSinceSecs": 900.0, "syncSinceSecs": 31.0}
+    peers = [
+        {**unequal, "origin": f"a{number}", "syncState": state, "leaving": state == "leaving"}
+        for number, state in enumerate(states)
+    ]
+    return {"agreeing": 0, "inSync": states.count("in sync"), "peers": peers, "notHeard": []}
 
 
 NO_PEERS: dict[str, Any] = {"agreeing": 0, "peers": [], "notHeard": []}
@@ -56,17 +66,23 @@ NO_PEERS: dict[str, Any] = {"agreeing": 0, "peers": [], "notHeard": []}
 @pytest.mark.parametrize(
     ("peers", "level", "text"),
     [
+        (busy_report("in sync", "in sync", "leaving"), "ok", "is in sync with 2 of 2 peers"),
+        (busy_report("in sync", "unknown", "starting"), "ok",
+         "is in sync with 1 of 3 peers; the others are starting, or the next syncs will tell"),
+        (busy_report("in sync", "different"), "warning",
+         "differs from 1 of 2 peers, for up to 31 s (a1): see docs/runbook.md#gossipcarnotagreeing"),
         (report(("a0", 9.0)), "ok",
-         "is in sync with 1 of 2 peers; the others differ for a moment, which is normal during writes"),
+         "is in sync with 1 of 2 peers; the others are starting, or the next syncs will tell"),
         (report(("a0", 11.0), ("b1", 2.0), ("c2", 70.2)), "warning",
-         "differs from 2 of 4 peers, for up to 70 s (a0, c2): there are writes all the time, or the logs of "
-         "these nodes say why"),
+         "differs from 2 of 4 peers, for up to 70 s (a0, c2): a node before 0.7 also says so if there are writes all "
+         "the time; otherwise, see docs/runbook.md#gossipcarnotagreeing"),
         (report(("a0", 99.0), leaving=True), "ok", "is in sync with 1 of 1 peers"),
         ({**NO_PEERS, "notHeard": ["10.0.0.9:46747", "10.0.0.10:46747"]}, "warning",
          "reaches none of the 2 peers that it knows: see the lines about them below"),
         (NO_PEERS, "ok", "has no peers to sync with"),
     ],
-    ids=["differs briefly", "differs for long", "differing peer is stopping", "no peer heard", "no peers"],
+    ids=["under writes", "not compared yet", "lasting difference", "0.6 differs briefly", "0.6 differs for long",
+         "differing peer is stopping", "no peer heard", "no peers"],
 )  # fmt: skip
 def test_agreement_with_peers(peers: dict[str, Any], level: str, text: str) -> None:
     assert check_agreement(peers) == (level, "sync", f"the node here {text}")

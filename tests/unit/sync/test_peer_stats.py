@@ -5,7 +5,7 @@ import math
 import pytest
 
 from gossip.address import Address
-from gossip.sync.peer_stats import PeerStats, PeerStatsTable
+from gossip.sync.peer_stats import PeerStats, PeerStatsTable, SyncState
 from gossip.sync.wire.messages import NodeMeta
 from tests.support.fakes import FakeMonotonicClock
 
@@ -93,3 +93,55 @@ def test_memory_for_silent_peers_is_freed(now: FakeMonotonicClock) -> None:
         now.now += 1
         reports.answered(sender(number), True, Address("10.0.0.1", number), 0.002, 0)
     assert len(reports._latest) == 301
+
+
+@pytest.mark.parametrize(
+    ("exchanges", "state"),
+    [
+        ({}, "unknown"),
+        ({0: True}, "in sync"),
+        ({0: True, 1: False}, "unknown"),
+        ({0: False, 9: False}, "unknown"),
+        ({0: False, 10: False}, "different"),
+        ({0: False, 9: True, 10: False, 19: False}, "unknown"),
+        ({0: False, 60: False, 61: True}, "in sync"),
+    ],
+)
+def test_only_exchanges_change_the_sync_state_however_rare_they_are(
+    now: FakeMonotonicClock, exchanges: dict[int, bool], state: str
+) -> None:
+    reports = PeerStatsTable(now, lambda _: 0.0)
+    reports.answered(sender(1), False, A, 0.002, 0)
+    for second, succeeded in exchanges.items():
+        now.now = 1000.0 + second
+        reports.exchanged(A, succeeded)
+    now.now += 200.0
+    reports.called(sender(1), in_sync=False)
+    overview = reports.overview([A])
+    assert [peer.sync_state.value for peer in overview.peers] == [state]
+    assert (overview.in_sync, overview.out_of_sync) == (state == "in sync", state == "different")
+
+
+def test_bootstrap_of_a_peer_is_neither_in_sync_nor_a_lasting_difference(now: FakeMonotonicClock) -> None:
+    reports = PeerStatsTable(now, lambda _: 0.0)
+    states = []
+    for starting, succeeded in (True, True), (True, False), (True, False), (False, None), (False, True):
+        now.now += 30.0
+        reports.answered(sender(1)._replace(starting=starting), False, A, 0.002, 0)
+        if succeeded is not None:
+            reports.exchanged(A, succeeded)
+        states.append(reports.latest()[0].sync_state.value)
+    assert states == ["starting", "starting", "starting", "unknown", "in sync"]
+
+
+def test_restarted_peer_has_to_be_compared_again(now: FakeMonotonicClock) -> None:
+    reports = PeerStatsTable(now, lambda _: 0.0)
+    reports.answered(sender(1), True, A, 0.002, 0)
+    reports.exchanged(A, succeeded=True)
+    reports.answered(sender(2), True, A, 0.002, 0)
+    assert [peer.sync_state for peer in reports.latest()] == [SyncState.UNKNOWN]
+
+
+def test_address_without_contact_is_out_of_sync_only_after_a_failed_request(now: FakeMonotonicClock) -> None:
+    overview = PeerStatsTable(now, {A: 0.0, B: 999.0}.__getitem__).overview([A, B])
+    assert (overview.not_heard, overview.no_answer, overview.in_sync, overview.out_of_sync) == ([A, B], [B], 0, 1)
