@@ -469,6 +469,8 @@ def _schemas() -> Spec:
         "version": STRING,
         "older": {"type": "boolean"},
         "address": _or_null(STRING),
+        "syncState": {**STRING, "description": "in sync, different, unknown, starting or leaving"},
+        "syncSinceSecs": _or_null(number),
         "agrees": {"type": "boolean"},
         "agreesSinceSecs": number,
         "lastExchangeSecsAgo": number,
@@ -483,8 +485,11 @@ def _schemas() -> Spec:
         "fingerprint": FINGERPRINT,
         "latestStamp": MICROS,
         "agreeing": COUNT,
+        "inSync": COUNT,
+        "outOfSync": COUNT,
         "peers": _array(_ref("Peer")),
         "notHeard": _array(STRING),
+        "noAnswer": _array(STRING),
     }
     totals = {"keys": COUNT, "bytes": COUNT, "unevictableBytes": COUNT}
     usage = {
