@@ -1,7 +1,6 @@
 """The commands `export` and `import`, which stream a node's map to and from a file (see `export_file.py`)."""
 
 import os
-import sys
 import tempfile
 from argparse import Namespace
 from collections.abc import Callable, Iterator
@@ -9,6 +8,7 @@ from contextlib import contextmanager, suppress
 
 from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, write, write_line
 from gossip.cli.export_file import HEADER, Batch, DamagedFile, end_line, read_batches
+from gossip.cli.progress import count_keys, progress
 from gossip.client import Client, NotReachable, RequestRefused
 
 STANDARD_STREAM = "-"
@@ -36,7 +36,7 @@ def run_export(client: Client, args: Namespace) -> int:
 
 def _export(client: Client, output: Callable[[bytes], object], show_progress: bool) -> None:
     keys = 0
-    with _explaining_old_nodes(), _progress("exported", show_progress) as report:
+    with _explaining_old_nodes(), progress("exported", show_progress) as report:
         pages = client.export_records()
         # Write the export file's header only after the node's first response, so that a refused export writes nothing.
         page = next(pages, b"")
@@ -79,7 +79,7 @@ def run_import(client: Client, args: Namespace) -> int:
     job = _Import(client, args.wait, args.timeout)
     evictions_before = _evictions(client)
     try:
-        with open(0 if is_piped else args.file, "rb", closefd=not is_piped) as file, _progress("imported") as report:
+        with open(0 if is_piped else args.file, "rb", closefd=not is_piped) as file, progress("imported") as report:
             for batch in read_batches(file):
                 job.send(batch)
                 report(job.imported)
@@ -93,12 +93,12 @@ def run_import(client: Client, args: Namespace) -> int:
         if error.status == 401:
             raise
         return fail(f"{name}: {job.locate(error)}{job.so_far}", FAILED)
-    write_line(f"imported {_count(job.imported)}" + (f"; {job.expired:,} had expired" if job.expired else ""))
+    write_line(f"imported {count_keys(job.imported)}" + (f"; {job.expired:,} had expired" if job.expired else ""))
     if not job.is_acked:
         return fail("too few peers acked the keys in time; keep this node running until `peers` agree", NEGATIVE)
     if evicted := _evictions(client) - evictions_before:
         advice = "if they are sessions, raise MAX_STORE_BYTES on all nodes and import again"
-        return fail(f"the map is full, and has evicted {_count(evicted)}; {advice}", NEGATIVE)
+        return fail(f"the map is full, and has evicted {count_keys(evicted)}; {advice}", NEGATIVE)
     return DONE
 
 
@@ -142,7 +142,7 @@ class _Import:
         """The end of an error message, which says how much of the import was written."""
         if not self.imported:
             return " (nothing was imported)"
-        return f" ({_count(self.imported)} imported so far; you can repeat the import)"
+        return f" ({count_keys(self.imported)} imported so far; you can repeat the import)"
 
 
 @contextmanager
@@ -155,35 +155,3 @@ def _explaining_old_nodes() -> Iterator[None]:
         if error.status == 404 and "/map" in str(error):
             raise RequestRefused(404, _TOO_OLD) from None
         raise
-
-
-@contextmanager
-def _progress(verb: str, is_wanted: bool = True) -> Iterator[Callable[[int], None]]:
-    """Yields a function that shows a progress line, with `verb` and a number of keys, on standard error.
-
-    Shows nothing unless `is_wanted` is true and standard error is a terminal. Erases the line at the end.
-    """
-    is_shown = is_wanted and sys.stderr is not None and sys.stderr.isatty()
-    text = ""
-
-    def report(keys: int) -> None:
-        nonlocal text
-        if is_shown:
-            text = f"{_count(keys)} {verb}"
-            _redraw(text)
-
-    try:
-        yield report
-    finally:
-        if text:
-            _redraw(" " * len(text))
-
-
-def _redraw(text: str) -> None:
-    """Writes over the terminal's current line, and leaves the cursor at its start."""
-    sys.stderr.write(f"{text}\r")
-    sys.stderr.flush()
-
-
-def _count(keys: int) -> str:
-    return "1 key" if keys == 1 else f"{keys:,} keys"
