@@ -1,4 +1,5 @@
 """The entry point: runs a node or, if the first argument is a command such as `get`, runs that command.
+`help` and `help COMMAND` stand for `--help` and `COMMAND --help`.
 
 It starts as `gossipcar` after an installation, as `python -m gossip`, or as `python gossipcar.py` without one.
 """
@@ -10,6 +11,9 @@ import sys
 
 def main() -> int:
     """Runs a node or a command, as `sys.argv` asks, and returns the exit status of the process."""
+    if sys.argv[1:2] == ["help"]:
+        command = [word for word in sys.argv[2:3] if word != "help" and not word.startswith("-")]
+        sys.argv[1:] = [*command, "--help"]
     if sys.argv[1:2] and not sys.argv[1].startswith("-"):
         # Restore the default action of SIGINT, so that Ctrl-C ends a command without a traceback.
         signal.signal(signal.SIGINT, signal.SIG_DFL)

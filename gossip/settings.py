@@ -35,7 +35,7 @@ MIN_ROUNDS_PER_TOMBSTONE = 10
 WITHOUT_KEYS = "without-keys"
 """The value of ACCESS_LOG that logs each request without the keys that it names."""
 
-SCRIPTS_NEED_LUPA = "scripts need the package lupa; install Gossipcar with its extra: pip install '.[lua]'"
+SCRIPTS_NEED_LUPA = "scripts need the package lupa; install it where the node runs: pip install lupa"
 
 _MIB, _GIB = 2**20, 2**30
 

@@ -50,6 +50,21 @@ measures the effect."""
 
 _PASSWORD_FLAG = re.compile(r"--(requirepass|([a-z]+[-_])?password)\b")
 
+_OTHER_NAMES = {
+    **dict.fromkeys(("http", "http-port"), "client-port"),
+    **dict.fromkeys(("bind", "listen"), "host"),
+    **dict.fromkeys(("verbose", "debug"), "log-level"),
+    **dict.fromkeys(("maxmemory", "max-memory", "memory"), "max-store-bytes"),
+    "p": "port",
+    "memcache": "memcached",
+    "maxmemory-policy": "eviction-policy",
+    "maxclients": "max-connections",
+    "join": "peers",
+}
+"""For flags that people know from Redis and other servers: the words that our flags have instead."""
+
+_MAX_SUGGESTIONS = 4
+
 log = logging.getLogger("gossipcar.node")
 
 
@@ -117,9 +132,8 @@ class _Parser(argparse.ArgumentParser):
             if match := _PASSWORD_FLAG.match(argument):
                 raise SettingError(f"{match[0]} is not a setting; {USE_TOKEN_FILE}")
         if unknown:
-            typed = unknown[0].partition("=")[0].lower().replace("_", "-")
-            similar = most_similar(typed, [setting.flag for setting in SETTINGS], cutoff=0.8)
-            hint = f"did you mean {similar}?" if similar else "see --help"
+            meant = _flags_meant_by(unknown[0])
+            hint = f"did you mean {' or '.join(meant)}?" if meant else "see --help"
             raise SettingError(f"unrecognized arguments: {' '.join(unknown)}; {hint}")
         return vars(flags)
 
@@ -129,6 +143,20 @@ class _Parser(argparse.ArgumentParser):
 
         usage, _, settings = super().format_help().partition("\n\n")
         return f"{usage}\n\n{describe_commands()}\n\n{settings}"
+
+
+def _flags_meant_by(argument: str) -> list[str]:
+    """Returns the flags that the user may have meant by an unknown argument, the likeliest first."""
+    name = argument.partition("=")[0].lower().replace("_", "-").lstrip("-")
+    name = _OTHER_NAMES.get(name, name)
+    flags = [setting.flag for setting in SETTINGS]
+    if misspelled := most_similar(f"--{name}", flags, cutoff=0.9):
+        return [misspelled]
+    if longer := [flag for flag in flags if name and f"-{name}-" in f"{flag}-"]:
+        # Whoever names only a protocol, as in --redis, most likely wants its port.
+        return [f"--{name}-port"] if f"--{name}-port" in longer else longer[:_MAX_SUGGESTIONS]
+    similar = most_similar(f"--{name}", flags, cutoff=0.8)
+    return [similar] if similar else []
 
 
 def _parser() -> _Parser:

@@ -1,14 +1,14 @@
 'use strict';
 // The lists of statistics from `/stats`: replication, the store, commands and pub/sub.
 
-/** Upper bound, in seconds, of the last finite bucket of the node's histogram of replication latency. */
-const MAX_LATENCY_SECONDS = 300;
+/** Upper bound, in seconds, of the last finite bucket of the node's histogram of replication lag. */
+const MAX_LAG_SECONDS = 300;
 
 /** For the ID of each list, a function from the statistics to its rows, as [label, text, whether it shows a problem]. */
 const FACTS = {
   'replication-facts': (stats) => [
-    ['Latency, p50', formatLatency(stats.get('travelSecsP50'))],
-    ['Latency, p99', formatLatency(stats.get('travelSecsP99'))],
+    ['Lag, p50', formatLag(stats.get('travelSecsP50'))],
+    ['Lag, p99', formatLag(stats.get('travelSecsP99'))],
     ['Last sync', formatLastSync(stats.get('lastExchangeSecsAgo'))],
     problemRow('Writes with too few acks', Number(stats.get('nUnackedWrites'))),
     ...peerFaultRows(Number(stats.get('nPeerFaults')), Number(stats.get('nStrangerReqs'))),
@@ -64,9 +64,9 @@ function formatNearLimits(list) {
   return [...list.matchAll(/(\w+):([\d.]+)/g)].map(([, name, ratio]) => `${name} at ${percent(Number(ratio))}`).join(', ');
 }
 
-/** Formats a percentile of the replication latency: its bucket's upper bound, or `0` before the first entry. */
-function formatLatency(seconds) {
-  if (seconds === 'inf') return `> ${formatDuration(MAX_LATENCY_SECONDS)}`;
+/** Formats a percentile of the replication lag: its bucket's upper bound, or `0` before the first entry. */
+function formatLag(seconds) {
+  if (seconds === 'inf') return `> ${formatDuration(MAX_LAG_SECONDS)}`;
   return seconds === '0' ? '–' : `≤ ${formatDuration(Number(seconds))}`;
 }
 

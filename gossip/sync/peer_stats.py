@@ -40,7 +40,7 @@ class SyncState(Enum):
     DIFFERENT = "different"
     """The difference is lasting. This is the only state that is a problem."""
     UNKNOWN = "unknown"
-    """There was no exchange yet, or the difference is not lasting yet."""
+    """There was no exchange yet, or none since a bulk load, or the difference is not lasting yet."""
     STARTING = "starting"
     LEAVING = "leaving"
 
@@ -73,7 +73,7 @@ class PeerStats(NamedTuple):
     """Microseconds by which the peer's clock was ahead of this node's, measured in the last exchange that this node
     began."""
     streak: Streak | None = None
-    """None before the first exchange that this node began with the peer."""
+    """None before the first exchange that this node began with the peer, and after `forget_successes`."""
 
     @property
     def sync_state(self) -> SyncState:
@@ -146,6 +146,13 @@ class PeerStatsTable:
                 streak = None if stats.sender.starting else stats.streak
                 first = streak.first if streak and streak.succeeded == succeeded else now
                 self._latest[stats.node_id] = stats._replace(streak=Streak(succeeded, first, now))
+
+    def forget_successes(self) -> None:
+        """Makes the state of the peers that are in sync unknown, until the next exchange with each."""
+        with self._lock:
+            for stats in [*self._latest.values()]:
+                if stats.streak and stats.streak.succeeded:
+                    self._latest[stats.node_id] = stats._replace(streak=None)
 
     def called(self, sender: NodeMeta, in_sync: bool) -> None:
         """Records an exchange that a peer began with this node."""

@@ -43,7 +43,7 @@ _FIRST_WRITE_SECONDS = 1.0
 not up yet."""
 _WRITE_SECONDS = 2.0
 _POLL_SECONDS = 0.3
-"""Seconds after a write during which the demo polls the other nodes in a tight loop, to measure replication latency."""
+"""Seconds after a write during which the demo polls the other nodes in a tight loop, to measure replication lag."""
 _WRITE_TIMEOUT = 10.0
 """Seconds after which the demo stops waiting for a write to reach all nodes."""
 
@@ -88,7 +88,7 @@ def _help(nodes: Sequence[DemoNode]) -> list[str]:
         "kill N    kills node N, as a crash would; the other nodes keep the map",
         "start N   starts node N again; it copies the map from its peers",
         "quit      stops all nodes and ends the demo",
-        "last write: replication latency of a key that the demo writes every 2 seconds",
+        "last write: replication lag of a key that the demo writes every 2 seconds",
         f"Write over HTTP: curl -X PUT -d hello {nodes[0].url}/map/{GREETING}",
         f"memcached ports: {', '.join(str(node.memcached_port) for node in nodes)}",
     ]
@@ -199,7 +199,7 @@ class NodeNotStarted(Exception):
 
 
 class Write:
-    """A test key that the demo wrote at one node, and the replication latency with which it reached each other node."""
+    """A test key that the demo wrote at one node, and the replication lag with which it reached each other node."""
 
     def __init__(self, number: int, node: DemoNode, nodes: Sequence[DemoNode]) -> None:
         """Writes the key `demo/<number>` at `node`, and starts timing its replication to `nodes`.
@@ -228,7 +228,7 @@ class Write:
     def poll(self) -> None:
         """Reads the written key at each node that lacks it, and records when the key appears.
 
-        Polls in a loop shortly after the write, to measure replication latency precisely, and later once per call.
+        Polls in a loop shortly after the write, to measure replication lag precisely, and later once per call.
         """
         while True:
             for node in self.missing_at:
@@ -241,7 +241,7 @@ class Write:
             time.sleep(0.001)
 
     def status_at(self, node: DemoNode) -> str:
-        """Returns the "last write" cell for `node` in the demo's table of nodes, such as the replication latency."""
+        """Returns the "last write" cell for `node` in the demo's table of nodes, such as the replication lag."""
         if node is self.node:
             return "wrote it"
         if node.number in self._seconds:
@@ -273,7 +273,7 @@ class Demo:
         self._all_started = False
         self._next_write = 0.0
         self._write: Write | None = None
-        """The most recent test write, whose replication latency the table shows; None before the first."""
+        """The most recent test write, whose replication lag the table shows; None before the first."""
         self._replicating: Write | None = None
         """The latest test write until it has reached all nodes; otherwise None. Meanwhile no new write begins."""
         self._sync_status = ""

@@ -180,7 +180,8 @@ def write_many(services: ApiServices, request: Request) -> Response:
     if keys:
         raise HttpError(
             422,
-            "say what to do with the key: add=5 or renew=30; to write many values, leave out k and send a JSON object",
+            "to write a value, use PUT (curl -X PUT); with POST, say what to do with the key: add=5 or renew=30; "
+            "to write many values, leave out k and send a JSON object",
         )
     store = services.store
     expiry = expiry_after(store, parse_seconds(parameters["ttl"])) if "ttl" in parameters else 0

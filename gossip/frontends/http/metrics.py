@@ -87,11 +87,11 @@ _HELP = {
     "estimated memory.",
     "gossipcar_cache_reads_total": "Keys that clients of memcached and Redis read. hit: the key had a value. miss: it "
     "had none.",
-    "gossipcar_cache_evictions_total": "Cache entries that LRU eviction has removed.",
-    "gossipcar_cache_evicted_idle_seconds": "Time for which the most recently evicted cache entry had been unused; "
+    "gossipcar_cache_evictions_total": "Evictable values that LRU eviction has removed.",
+    "gossipcar_cache_evicted_idle_seconds": "Time for which the most recently evicted value had been unused; "
     "+Inf before the first eviction.",
-    "gossipcar_cache_entries": "Cache entries: values that may be evicted.",
-    "gossipcar_cache_bytes": "Size of all cache entries.",
+    "gossipcar_cache_entries": "Evictable values.",
+    "gossipcar_cache_bytes": "Size of all evictable values.",
     "gossipcar_exchanges_begun_total": "Syncs that this node started, by result. agreed: both nodes had the same map "
     "at the end. complete: all differences were exchanged, but there were new writes during the sync. partial: some "
     "entries were refused or left for the next round. failed: the peer or the network failed.",
@@ -105,12 +105,12 @@ _HELP = {
     "gossipcar_entries_refused_total": "Entries from peers that were refused. future: the timestamp is more than "
     "MAX_CLOCK_SKEW ahead. large: the value exceeds 16 MiB. full: the store is full.",
     "gossipcar_faults_total": "Other problems with peers and the network, by log message.",
-    "gossipcar_entry_travel_seconds": "Replication latency: time from a write to its arrival here, by the clocks of "
+    "gossipcar_entry_travel_seconds": "Replication lag: time from a write to its arrival here, by the clocks of "
     "both nodes.",
     "gossipcar_news_sent_total": "Replication pushes that peers have acked.",
     "gossipcar_replication_links_opened_total": "Connections that the replicator opened to peers. It grows with each "
     "write if writes wait for more than 64 pods.",
-    "gossipcar_news_dropped_total": "Pushes dropped because too many were waiting; gossip rounds deliver them later. "
+    "gossipcar_news_dropped_total": "Pushes dropped because too many were waiting; syncs deliver them later. "
     "own: pushes for a peer that lags behind. passed_on: pushes to forward for peers.",
     "gossipcar_peers_known": "Peer addresses that this node knows, whether a node answers there or not.",
     "gossipcar_peers_heard": "Peers that this node is in contact with, and that are not stopping.",

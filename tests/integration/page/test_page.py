@@ -48,8 +48,8 @@ def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: Fak
     assert browser.element("#picture").get_attribute("aria-label") == "This node, with no peers"
     assert browser.text("#identity") == "cars, version 1.2.3, running for 1 d 2 h"
     assert facts(browser) == {
-        "Latency, p50": "≤ 4 ms",
-        "Latency, p99": "≤ 32 ms",
+        "Lag, p50": "≤ 4 ms",
+        "Lag, p99": "≤ 32 ms",
         "Last sync": "400 ms ago",
         "Writes with too few acks": "0",
         "Problems with peers": "0",
@@ -83,7 +83,7 @@ def test_failed_commands_and_unacked_writes_are_marked(browser: Browser, node: F
     browser.open(node.url)
     browser.wait_for_text("#verdict", "No peers yet")
     assert browser.texts(".problem dd") == ["4", "3 (busy, no_majority)", "9 (lpush, zadd, xadd, …)"]
-    assert (facts(browser)["Hit rate"], facts(browser)["Latency, p99"]) == ("75 %", "> 5 min")
+    assert (facts(browser)["Hit rate"], facts(browser)["Lag, p99"]) == ("75 %", "> 5 min")
     assert (facts(browser)["Problems with peers"], facts(browser)["Strangers refused"]) == ("0", "6")
 
 

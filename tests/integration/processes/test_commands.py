@@ -213,6 +213,11 @@ def test_help_describes_the_command(run: Run, command: list[str], excerpts: list
     assert [excerpt for excerpt in excerpts if excerpt not in " ".join(output.split())] == []
 
 
+@pytest.mark.parametrize(("words", "command"), [([], []), (["help"], []), (["import"], ["import"])])
+def test_help_is_also_a_command(run: Run, words: list[str], command: list[str]) -> None:
+    assert run("help", *words) == (0, run(*command, "--help")[1], "")
+
+
 def test_commands_load_no_modules_of_the_node(node: RunningNode) -> None:
     program = (
         "import runpy, sys; sys.argv[1:] = ['get', 'none']\n"

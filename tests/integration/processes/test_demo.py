@@ -116,6 +116,10 @@ def test_writes_spread_and_a_killed_node_catches_up() -> None:
         demo.wait_for("node 3 was killed")
         assert demo.nodes_up() == [1, 2]
         demo.wait_for(r"write \d+ at node [12] reached all 2 nodes after [\d,]+ ms")
+        demo.type("kill 3")
+        demo.wait_for("node 3 is not running; start 3 starts it")
+        demo.type("start 2")
+        demo.wait_for("node 2 is running already; kill 2 kills it")
         demo.type("start 3")
         demo.wait_for("2 of 3 nodes in sync")
         demo.wait_for("node 3 is up again")
@@ -125,7 +129,9 @@ def test_writes_spread_and_a_killed_node_catches_up() -> None:
             client.sendall(b"get own\r\n")
             assert client.recv(100) == b"VALUE own 0 4\r\nword\r\nEND\r\n"
         demo.type("r 9")
-        demo.wait_for("there is no node 9: .*")
+        demo.wait_for("there is no node 9: type r and a number from 1 to 3")
+        demo.type("pause 1")
+        demo.wait_for("unknown command 'pause 1'. .*")
         demo.type("q")
         assert demo.process.wait(10) == 0
         assert demo.process.stderr

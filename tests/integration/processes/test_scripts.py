@@ -239,6 +239,6 @@ def test_lua_is_loaded_at_the_first_script() -> None:
 
 def test_bare_python_refuses_scripts_by_naming_the_extra() -> None:
     with RunningNode("--redis-port=0", python_flags=["-S"]) as node, connected(node.redis_port) as client:
-        refusal = "-UNSUPPORTED scripts need the package lupa; install Gossipcar with its extra: pip install '.[lua]'"
+        refusal = "-UNSUPPORTED scripts need the package lupa; install it where the node runs: pip install lupa"
         commands = [("EVAL", "return 1", 0), ("EVALSHA", "0" * 40, 0), ("SCRIPT", "LOAD", ""), ("HSET", "h", "f", 1)]
         assert client.pipeline(commands) == [refusal, refusal, refusal, 1]

@@ -297,6 +297,11 @@ def test_keys_are_either_in_the_query_or_in_the_body(api: Api) -> None:
     assert api.post("/map?k=a", {"a": {"value": "x"}}).status == 422
 
 
+def test_value_that_is_posted_to_a_key_is_told_about_put(api: Api) -> None:
+    status, text = outcome(api.post("/map?k=a", b"hello"))
+    assert (status, text.partition(";")[0]) == (422, "to write a value, use PUT (curl -X PUT)")
+
+
 def test_single_value_is_returned_with_its_headers(api: Api) -> None:
     assert api.put("/map/a/b%20c", b"\xff\n", Content_Type="image/x") == Response(201, headers=(("ETag", ETAG),))
     response = api.get("/map/a/b%20c")
