@@ -1,6 +1,6 @@
 """Parsers for integers, durations and sizes in settings: `90`, `1m30s`, `64Mi`.
 
-Each raises ValueError for invalid text.
+Each parser raises ValueError for invalid text.
 """
 
 import re
@@ -30,6 +30,11 @@ def to_bytes(text: str) -> int:
     """Parses a size and returns it in bytes: a plain number of bytes, or a number with Ki, Mi, Gi, k, M or G."""
     number = text.removesuffix("B").rstrip()
     return int(_sum_terms(number, _BYTES)) if number[-1:].isalpha() else to_integer(number)
+
+
+def format_size(size: int) -> str:
+    """Formats a number of bytes for `to_bytes`, with the largest binary unit that divides it, such as `16Mi`."""
+    return next((f"{size // _BYTES[unit]}{unit}" for unit in ("Gi", "Mi", "Ki") if size % _BYTES[unit] == 0), str(size))
 
 
 def _sum_terms(text: str, units: Mapping[str, float]) -> float:

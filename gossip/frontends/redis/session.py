@@ -10,6 +10,7 @@ from gossip.frontends.redis.info import VERSION, find_settings, render_info
 from gossip.frontends.redis.replies import OK, CommandError, MultiReply, OverLimit, Reply, SimpleString, Unsupported
 from gossip.frontends.redis.scripts.engine import ScriptEngine
 from gossip.frontends.redis.subscriber import Subscriber
+from gossip.frontends.redis.unsupported import CLIENT_CACHING, NO_CLIENT_CACHING
 from gossip.frontends.redis.watch import WatchedKeys
 from gossip.net.blocking import require_worker
 from gossip.pubsub.broker import TooManyChannels, TooManySubscriptions
@@ -186,8 +187,8 @@ class Session:
             return self._name or None
         elif action == b"ID":
             return self._id
-        elif action in (b"TRACKING", b"CACHING"):
-            raise Unsupported("Gossipcar has no client-side caching; turn it off, as each read is local anyway")
+        elif action in CLIENT_CACHING:
+            raise Unsupported(NO_CLIENT_CACHING)
         elif action not in (b"SETINFO", b"NO-EVICT", b"NO-TOUCH"):
             raise CommandError(f"ERR unknown subcommand '{action[:50].decode(errors='replace')}' of CLIENT")
         return OK

@@ -37,6 +37,10 @@ _KINDS = {
 UNSUPPORTED = {name.encode(): f"Gossipcar has no {kind}" for kind, names in _KINDS.items() for name in names.split()}
 """The error message for each unsupported command, by the command's name in upper case."""
 
+CLIENT_CACHING = (b"TRACKING", b"CACHING")
+"""The subcommands of CLIENT that are refused with the message `NO_CLIENT_CACHING`."""
+NO_CLIENT_CACHING = "Gossipcar has no client-side caching; turn it off, as each read is local anyway"
+
 PROBES = frozenset(b"ACL CLUSTER LATENCY MEMORY MODULE READONLY READWRITE ROLE SENTINEL SLOWLOG".split())
 """Commands with which clients and monitoring tools probe a server. The tools work without them, so these commands get
 the error for an unknown command, and are not logged or counted as refusals."""

@@ -1,0 +1,65 @@
+"""What the survey of a Redis server has found. The records have a constant size, however many keys the server has."""
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+
+from gossip.cli.redis_import.keys import Key, Obstacle
+from gossip.store.table import StoreLimits
+from gossip.store.value_types import ValueType
+
+LARGEST_VALUE_BYTES = StoreLimits().peer_value_bytes
+"""The most that MAX_VALUE_BYTES can be set to."""
+
+
+@dataclass
+class Group:
+    """Keys that have something in common, with the largest or else the first of them as an example."""
+
+    keys: int = 0
+    total_bytes: int = 0
+    example: Key | None = None
+    example_bytes: int = 0
+
+    def add(self, key: Key, size: int = 0) -> None:
+        """Counts a key of `size` bytes."""
+        if not self.keys or size > self.example_bytes:
+            self.example, self.example_bytes = key, size
+        self.keys += 1
+        self.total_bytes += size
+
+
+@dataclass
+class Facts:
+    """The result of a survey. None stands for what the server did not tell."""
+
+    info: dict[str, str] = field(default_factory=dict)
+    """The fields of INFO that the server has told."""
+    calls: dict[str, int] | None = None
+    """The successful calls of each command that has any, by a name such as `get` or `client|tracking`."""
+    notifications: str | None = None
+    """The server's setting notify-keyspace-events."""
+    has_notified_channels: bool | None = None
+    """Whether a client is subscribed to a channel of keyspace notifications. Redis doesn't list patterns."""
+    database: int | None = None
+    """The only database that was to be read; None for all."""
+    other_databases: list[int] | None = field(default_factory=list)
+    """The databases that have keys, but were not to be read."""
+    unread: str = ""
+    """The error that ended the scan early; empty if the scan is complete."""
+
+    stored: defaultdict[tuple[ValueType, bool], Group] = field(default_factory=lambda: defaultdict(Group))
+    """The keys that a node takes, by (type, whether they have a TTL). Sizes are those of key and value in the map."""
+    near_limit: Group = field(default_factory=Group)
+    """Those of the stored keys whose value is near MAX_VALUE_BYTES or over it. Sizes are those of the values."""
+    over_limit: int = 0
+    """The number of stored keys whose value is over MAX_VALUE_BYTES."""
+    refused_types: defaultdict[str, Group] = field(default_factory=lambda: defaultdict(Group))
+    """The keys of the types that a node lacks, by the name that TYPE returns."""
+    obstacles: defaultdict[Obstacle, Group] = field(default_factory=lambda: defaultdict(Group))
+    """The other keys that no settings let a node take, or that the survey could not read."""
+
+    @property
+    def keys(self) -> int:
+        """The number of all keys that the survey has seen."""
+        groups = *self.stored.values(), *self.refused_types.values(), *self.obstacles.values()
+        return sum(group.keys for group in groups)

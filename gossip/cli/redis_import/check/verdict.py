@@ -1,0 +1,338 @@
+"""Judges the facts about a Redis server against a node's settings.
+
+Invariants:
+
+- Unknown is not fine: what the server did not tell is a finding, if it could change the verdict.
+- The advice works: with the advised settings, each finding that named one of them is no longer wrong.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from gossip.cli import DONE, FAILED, NEGATIVE
+from gossip.cli.doctor import WRONG, Finding, ok, warning, wrong
+from gossip.cli.redis_import.check import commands
+from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, Facts, Group
+from gossip.cli.redis_import.keys import Obstacle
+from gossip.frontends.redis.command_table import RUNS_SCRIPT
+from gossip.keyspace.policy import ALLKEYS_LRU, POLICIES, EvictionPolicy
+from gossip.near_limit import WARN_FROM
+from gossip.settings import SCRIPTS_NEED_LUPA, Settings
+from gossip.store.table import CACHE_OVERHEAD, ENTRY_OVERHEAD, StoreLimits
+from gossip.units import format_size
+
+UNKNOWN = "unknown"
+"""The level of a finding about something that the server did not tell."""
+unknown = partial(Finding, UNKNOWN)
+
+_MIB, _GIB = 2**20, 2**30
+_ADVISED_FILL = 2 / 3
+"""Fraction of an advised limit that today's data takes at most, which leaves room to grow before the first warning."""
+_FEW_KEYS, _FEW_BYTES, _SMALL_SHARE = 100, _MIB, 0.1
+"""Up to these amounts, keys without a TTL look like flags, counters and version numbers rather than like a cache."""
+_SHOWN = 4
+"""The most commands or databases that one finding names."""
+_TYPE_NAMES = {"list": "lists", "zset": "sorted sets", "stream": "streams"}
+_REMEDIES = {
+    Obstacle.DATABASE: "give the application a lower one",
+    Obstacle.BINARY_NAME: "make the client write its keys as text, as Spring's StringRedisSerializer does",
+    Obstacle.FIELD_TTLS: "use one key for each field, or keep them on Redis",
+}
+"""What to do about an obstacle, if renaming the keys doesn't help or isn't enough."""
+
+
+class Verdict(NamedTuple):
+    """The result of a check: its findings, its last line, and its exit status."""
+
+    findings: list[Finding]
+    summary: str
+    status: int
+
+
+class _Advice(NamedTuple):
+    """A finding, and the value of a setting that resolves it, such as `MAX_VALUE_BYTES=2Mi`."""
+
+    finding: Finding
+    setting: str = ""
+
+
+def judge(facts: Facts, settings: Settings) -> Verdict:
+    """Returns whether the surveyed workload fits nodes with these settings, and what to do if it doesn't."""
+    value_bytes = _advised_value_bytes(facts) if facts.over_limit else settings.max_value_bytes
+    eviction = [*_check_eviction(facts, settings)]
+    policy = ALLKEYS_LRU if any(each.setting for each in eviction) else POLICIES[settings.eviction_policy]
+    advice = [
+        *map(_Advice, [_describe_settings(settings), *_check_commands(facts), *_check_notifications(facts)]),
+        *_check_scripts(facts, settings),
+        *map(_Advice, _check_keys(facts)),
+        *_check_values(facts, settings),
+        *_check_size(facts, settings, policy, value_bytes),
+        *eviction,
+    ]
+    return Verdict([each.finding for each in advice], *_conclude(advice))
+
+
+def _conclude(advice: Sequence[_Advice]) -> tuple[str, int]:
+    """Returns the last line of the report, and the exit status."""
+
+    def subjects(level: str) -> str:
+        return ", ".join({each.subject: None for each, setting in advice if each.level == level and not setting})
+
+    needed = " ".join(setting for _, setting in advice if setting)
+    open_points = subjects(UNKNOWN)
+    if obstacles := subjects(WRONG):
+        rest = f"; the rest needs {needed}" if needed else ""
+        return f"does not fit, because of: {obstacles}{rest}", NEGATIVE
+    if needed:
+        outlook = f"it needs {needed}, and unknown are: {open_points}" if open_points else f"it fits with {needed}"
+        return f"does not fit with these settings; {outlook}", NEGATIVE
+    if open_points:
+        return f"unknown whether it fits, because of: {open_points}", FAILED
+    return "fits with these settings", DONE
+
+
+def _describe_settings(settings: Settings) -> Finding:
+    values = {
+        "max_store_bytes": format_size(settings.max_store_bytes),
+        "max_value_bytes": format_size(settings.max_value_bytes),
+        "eviction_policy": settings.eviction_policy,
+    }
+    shown = (
+        f"{name.upper()}={text}{'' if name in settings.explicit else ' (default)'}" for name, text in values.items()
+    )
+    return ok("settings", ", ".join(shown))
+
+
+# Commands
+
+
+def _check_commands(facts: Facts) -> Iterator[Finding]:
+    if facts.calls is None:
+        remedy = "check as a user who may run INFO, or try the application on a node and run doctor"
+        yield unknown("commands", f"the server doesn't tell INFO commandstats: {remedy}")
+        return
+    period = "since Redis started" + _ago(facts.info.get("uptime_in_seconds", "")) + " or CONFIG RESETSTAT"
+    refused: defaultdict[str, list[str]] = defaultdict(list)
+    for name in sorted(facts.calls, key=facts.calls.__getitem__, reverse=True):
+        if reason := commands.refusal(name):
+            refused[reason].append(f"{name.upper().replace('|', ' ')} ({_count(facts.calls[name], 'call')})")
+    # The statistics are those of the whole server, so a refused command may belong to a database that stays on Redis.
+    may_be_of_others = facts.other_databases != [] and not facts.refused_types
+    for reason, names in refused.items():
+        yield (unknown if may_be_of_others else wrong)("commands", f"{_some(names)}: {reason}")
+    if refused and may_be_of_others:
+        remedy = f"make sure that the clients of database {facts.database} don't send these"
+        yield unknown("commands", f"Redis counts the commands of all its databases together: {remedy}")
+    elif refused:
+        if not facts.refused_types:
+            remedy = "if the application no longer sends these, reset the counts and check again later"
+            yield warning("commands", f"the calls are those {period}: {remedy}")
+    elif facts.info.get("role", "master") != "master":
+        yield unknown(
+            "commands", "this is a replica, which doesn't see all of the clients' commands: check the primary"
+        )
+    elif facts.info.get("blocked_clients", "0") != "0" and "wait" not in facts.calls:
+        # From 7.2 on, Redis counts a blocking command only when it ends.
+        yield unknown("commands", "a client is blocked, as a queue's worker is by BLPOP: see CLIENT LIST for which")
+    elif not any(map(commands.writes, facts.calls)) and not _is_only_for_messages(facts):
+        yield unknown("commands", f"no client has written {period}: check again when the application has run")
+    else:
+        yield ok("commands", f"none that Gossipcar lacks {period}; options are not counted")
+
+
+def _is_only_for_messages(facts: Facts) -> bool:
+    """Returns whether clients use pub/sub and no keys, so that an empty server is the whole workload."""
+    calls = facts.calls or {}
+    may_have_sentinel = facts.info.get("connected_slaves", "0") != "0"  # which publishes, too
+    return "publish" in calls and not (facts.keys or may_have_sentinel or any(map(commands.writes, calls)))
+
+
+def _check_notifications(facts: Facts) -> Iterator[Finding]:
+    calls, subject = facts.calls or {}, "notifications"
+    uses_patterns = "psubscribe" in calls or facts.info.get("pubsub_patterns", "0") != "0"
+    may_listen = uses_patterns or (facts.has_notified_channels is None and "subscribe" in calls)
+    # Without K or E, Redis publishes no notification, whichever classes of events are chosen.
+    is_on = None if facts.notifications is None else bool({"K", "E"} & {*facts.notifications})
+    remedy = "Gossipcar sends none, so keep a client that needs them on Redis"
+    if (is_on is not False and facts.has_notified_channels) or (is_on and may_listen):
+        yield wrong(subject, f"keyspace notifications are on, and clients subscribe: {remedy}")
+    elif is_on:
+        yield warning(subject, f"keyspace notifications are on, though no client is subscribed now: {remedy}")
+    elif is_on is None and may_listen:
+        yield unknown(subject, f"clients subscribe, and CONFIG GET doesn't tell if to keyspace notifications: {remedy}")
+
+
+def _check_scripts(facts: Facts, settings: Settings) -> Iterator[_Advice]:
+    if not RUNS_SCRIPT & {*(facts.calls or ())}:
+        return
+    refusal = settings.scripts_refusal
+    if refusal == SCRIPTS_NEED_LUPA:  # this Python need not be the one that will run the nodes
+        yield _Advice(
+            warning("scripts", "clients run Lua scripts: the image has lupa for them, but this Python hasn't")
+        )
+    elif refusal:
+        yield _Advice(wrong("scripts", f"clients run Lua scripts, but {refusal}"), "REDIS_SCRIPTS=on")
+    else:
+        yield _Advice(ok("scripts", "Gossipcar runs Lua scripts, but without the libraries cmsgpack and struct"))
+
+
+# Keys and values
+
+
+def _check_keys(facts: Facts) -> Iterator[Finding]:
+    for type_name, group in sorted(facts.refused_types.items()):
+        kind = _TYPE_NAMES.get(type_name, f"type {type_name}")
+        remedy = "keep this queue on Redis" if type_name in ("list", "stream") else "keep this data on Redis"
+        yield wrong("types", f"Gossipcar has no {kind}, but Redis has {_examples(group)}: {remedy}")
+    for obstacle, group in facts.obstacles.items():
+        if obstacle is Obstacle.FORBIDDEN:
+            yield unknown("keys", f"this user may not read {_examples(group)}: check as one who may read all keys")
+        elif obstacle is Obstacle.TOO_LARGE:
+            limit = f"{_size(LARGEST_VALUE_BYTES)}, the most that MAX_VALUE_BYTES allows"
+            yield wrong("values", f"over {limit}: {_examples(group)}; split such values, or keep them on Redis")
+        elif obstacle is not Obstacle.CHANGED:
+            yield wrong("keys", f"{_examples(group)}: {obstacle.value}; {_REMEDIES.get(obstacle, 'use other names')}")
+    if facts.unread:
+        yield unknown("keys", facts.unread)
+    elif not facts.keys and not _is_only_for_messages(facts):
+        where = "the server" if facts.database is None else f"database {facts.database}"
+        yield unknown("keys", f"{where} is empty: check a Redis that has the application's data")
+    if facts.other_databases:
+        others = _some([*map(str, facts.other_databases)])
+        yield warning("databases", f"only {facts.database} was read; to check {others} too, leave it out of the URL")
+
+
+def _check_values(facts: Facts, settings: Settings) -> Iterator[_Advice]:
+    near = facts.near_limit
+    if not near.keys:
+        return
+    largest = f"the largest is {near.example} with {near.example_bytes:,} bytes"
+    advised = _advised_value_bytes(facts)
+    setting = f"MAX_VALUE_BYTES={format_size(advised)}"
+    remedy = f"split it, or set {setting}" if advised > settings.max_value_bytes else "split it"
+    if facts.over_limit:
+        yield _Advice(wrong("values", f"{facts.over_limit:,} over the limit; {largest}: {remedy}"), setting)
+    else:
+        yield _Advice(warning("values", f"{near.keys:,} near the limit; {largest}: {remedy}"))
+
+
+def _advised_value_bytes(facts: Facts) -> int:
+    """Returns the MAX_VALUE_BYTES for the largest value: a power of two, from the default on."""
+    wanted = max(_MIB, math.ceil(facts.near_limit.example_bytes / _ADVISED_FILL))
+    return min(LARGEST_VALUE_BYTES, 1 << (wanted - 1).bit_length())
+
+
+def _check_size(facts: Facts, settings: Settings, policy: EvictionPolicy, value_bytes: int) -> Iterator[_Advice]:
+    """Judges the total size. `policy` and `value_bytes` are the settings that the nodes will need."""
+    keys, size = sum(group.keys for group in facts.stored.values()), stored_bytes(facts, policy)
+    if not keys:
+        return
+    evictable = sum(group.keys for (_, has_ttl), group in facts.stored.items() if has_ttl or policy.evicts_all)
+    memory = size + ENTRY_OVERHEAD * keys + CACHE_OVERHEAD * evictable
+
+    def fill(store_bytes: int) -> float:
+        """Returns what `Capacity.fill` will be at a node with this MAX_STORE_BYTES."""
+        limits = StoreLimits(store_bytes)
+        return max(size / store_bytes, keys / limits.entries, memory / limits.memory_bytes)
+
+    now = fill(settings.max_store_bytes)
+    by_number = ", by their number" if now > size / settings.max_store_bytes and now >= WARN_FROM else ""
+    usage = f"{_size(size)} in {_count(keys, 'key')}, {now:.0%} of the map{by_number}"
+    # A node doesn't start if MAX_VALUE_BYTES is set to more than MAX_STORE_BYTES.
+    is_too_small = now >= 1 or (facts.over_limit and value_bytes > settings.max_store_bytes)
+    if now < WARN_FROM and not is_too_small:
+        yield _Advice(ok("size", usage))
+        return
+    advised = StoreLimits().store_bytes
+    while fill(advised) > _ADVISED_FILL:
+        advised += 32 * _MIB if advised < _GIB else _GIB
+    setting = f"MAX_STORE_BYTES={format_size(advised)}"
+    remedy = f"set {setting}, and the sidecar's {_pod_memory(advised, value_bytes, size // keys)}"
+    if advised > _GIB:
+        remedy = f"each pod would hold all of it, so keep the bulk on Redis; or {remedy}"
+    if is_too_small:
+        yield _Advice(wrong("size", f"{usage}: {remedy}"), setting)
+    else:
+        yield _Advice(warning("size", f"{usage}: for room to grow, {remedy}"))
+
+
+def stored_bytes(facts: Facts, policy: EvictionPolicy) -> int:
+    """Returns the bytes that the keys will count against MAX_STORE_BYTES: their names, values and attributes."""
+    return sum(
+        group.total_bytes + group.keys * len(policy.make_attributes(int(has_ttl), value_type))
+        for (value_type, has_ttl), group in facts.stored.items()
+    )
+
+
+def _pod_memory(store_bytes: int, value_bytes: int, entry_bytes: int) -> str:
+    """Returns the sidecar's memory request and limit, by the rules of docs/sizing.md."""
+    extra = store_bytes if entry_bytes < 100 else 0
+    limit = 6 * store_bytes + extra + 64 * _MIB + (128 * _MIB if value_bytes > 8 * _MIB else 0)
+    return f"memory request to {format_size(3 * store_bytes + extra)} and limit to {format_size(limit)}"
+
+
+def _check_eviction(facts: Facts, settings: Settings) -> Iterator[_Advice]:
+    groups = facts.stored.values()
+    if not groups:
+        return
+    lasting = [group for (_, has_ttl), group in facts.stored.items() if not has_ttl]
+    keys, size = sum(group.keys for group in lasting), sum(group.total_bytes for group in lasting)
+    if not keys:
+        yield _Advice(ok("TTLs", "all keys have one"))
+        return
+    all_keys, all_bytes = sum(group.keys for group in groups), sum(group.total_bytes for group in groups)
+    theirs = facts.info.get("maxmemory_policy", "")
+    shares = f"{keys / all_keys:.0%} of the keys, {size / all_bytes:.0%} of the bytes"
+    found = f"none on {_count(keys, 'key')} ({shares})" + (f", and Redis has {theirs}" if theirs else "")
+    # A cache shows by two of three signs. Redis' policy alone is not enough, as it may be a provider's default.
+    is_many = keys > _FEW_KEYS or size > _FEW_BYTES
+    is_large_share = max(keys / all_keys, size / all_bytes) > _SMALL_SHARE
+    signs = is_many + is_large_share + theirs.startswith("allkeys-")
+    is_mixed = is_many and keys < all_keys
+    crowding = "; a growing cache then evicts idle sessions too, so leave room" if is_mixed else ""
+    setting = f"EVICTION_POLICY={ALLKEYS_LRU.name}"
+    remedy = f"if they are a cache, set {setting}{crowding}. If they must last, keep them on Redis"
+    if POLICIES[settings.eviction_policy].evicts_all:
+        level = warning if crowding or not theirs.startswith("allkeys-") else ok
+        yield _Advice(level("TTLs", f"{found}: a full map evicts them{crowding}"))
+    elif signs >= 2:
+        yield _Advice(wrong("TTLs", f"{found}; they can fill the map: {remedy}"), setting)
+    elif signs and not theirs:
+        yield _Advice(unknown("TTLs", f"{found}, and the server doesn't tell if it evicts them: {remedy}"))
+    elif signs:
+        yield _Advice(warning("TTLs", f"{found}; they are never evicted: {remedy}"))
+    else:
+        yield _Advice(ok("TTLs", f"{found}; they last until all pods stop"))
+
+
+# Wording
+
+
+def _count(number: int, noun: str) -> str:
+    return f"1 {noun}" if number == 1 else f"{number:,} {noun}s"
+
+
+def _size(size: int) -> str:
+    if size < _MIB:
+        return _count(size, "byte")
+    return f"{size / _MIB:,.1f}".removesuffix(".0") + " MiB"
+
+
+def _some(names: Sequence[str]) -> str:
+    return ", ".join(names[:_SHOWN]) + (f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else "")
+
+
+def _examples(group: Group) -> str:
+    return f"the key {group.example}" if group.keys == 1 else f"{group.keys:,} keys such as {group.example}"
+
+
+def _ago(seconds: str) -> str:
+    """Returns a text such as ` (3 days ago)` for Redis' uptime; empty if the server has not told it."""
+    if not seconds.isdecimal():
+        return ""
+    units = ("day", 86400), ("hour", 3600), ("minute", 60), ("second", 1)
+    name, length = next((unit for unit in units if int(seconds) >= unit[1]), units[-1])
+    return f" ({_count(int(seconds) // length, name)} ago)"
