@@ -24,6 +24,13 @@ def test_changelog_starts_with_the_current_version() -> None:
     assert versions[0] == VERSION == gossip.__version__
 
 
+def test_each_release_in_the_changelog_opens_with_what_it_brings() -> None:
+    changelog = (ROOT / "CHANGELOG.md").read_text()
+    openings = dict(re.findall(r"^## (\S+).*\n\n(.*)", changelog, re.MULTILINE))
+    assert len(openings) == changelog.count("\n## ")
+    assert [version for version, line in openings.items() if line.startswith(("You can upgrade", "*", "-"))] == []
+
+
 def test_notes_are_the_versions_section_of_the_changelog(checkout: Checkout) -> None:
     changelog = "# Changelog\n\n## 1.10.0\n\n- Later.\n\n## 1.1.0 (2026-11-29)\n\n- One.\n- Two.\n"
     (checkout.folder / "CHANGELOG.md").write_text(changelog)
