@@ -1,8 +1,8 @@
 """The command line: runs a node (`run_node`) or a command such as `get KEY`. This module has the commands' shared exit
 statuses and output helpers.
 
-Each command returns an exit status, and writes results to standard output and errors to standard error. Only `run_node`
-and `doctor` import the node's modules, so that the other commands start quickly.
+Each command returns an exit status, and writes results to standard output and errors to standard error. Only
+`run_node`, `doctor` and `redis_import` import the node's modules, so that the other commands start quickly.
 """
 
 import errno

@@ -24,6 +24,7 @@ from gossip.cli import (
     fail,
     transfer,
 )
+from gossip.cli.source_argument import names_server, without_passwords
 from gossip.client import Client
 from gossip.units import to_seconds
 
@@ -36,6 +37,17 @@ _DOCTOR = (
     "Check the settings, DNS, ports, peers and clocks of a node, and say how to fix problems. Run it with the "
     "flags and environment of the node, before the node starts or beside it. It changes nothing."
 )
+_IMPORT = (
+    "Write the keys of an export, or of a running Redis, to the map. From Redis, it copies strings, hashes and sets "
+    "with their TTLs, and reports the keys that it skips. Imported keys replace newer values and bring back deleted "
+    "keys, unless you give --skip-existing; other keys stay."
+)
+_IMPORT_STATUSES = (
+    f"0 done; 1 keys of Redis could not be imported, the map was full and evicted values, or {_TOO_FEW_PEERS}; 2 wrong "
+    "usage; 3 no node answers, or Redis doesn't; 4 the node or Redis refused a request, the export is damaged, or "
+    "standard output cannot be written. With --check: 0 the workload fits; 1 it doesn't fit; 4 Redis won't tell enough"
+)
+_ONE_SOURCE = "name one file, or one URL in quotes, such as 'redis://USER:PASSWORD@HOST:PORT/DATABASE'"
 _MAX_DEMO_NODES = 50
 """Maximum for `demo --nodes`: each node takes about 25 MiB, and the table of nodes should fit on a screen."""
 
@@ -60,7 +72,13 @@ def main() -> int:
 def _run(argv: Sequence[str]) -> int:
     try:
         parser, _ = _parser(with_node_settings=argv[:1] == ["doctor"])
-        args = parser.parse_args(argv)
+        args, unknown = parser.parse_known_args(argv)
+        if unknown and args.command == "import":
+            # Only the options' names are quoted, because the rest may be a password, as in `redis-cli -a PASSWORD`.
+            names = [match[0] if (match := re.match("--[a-z-]+(?==|$)|-[a-z]", word)) else "..." for word in unknown]
+            raise WrongUsage(f"unrecognized arguments: {' '.join(names)}; {_ONE_SOURCE}; see import --help")
+        if unknown:
+            parser.error(f"unrecognized arguments: {' '.join(unknown)}")
         if args.command == "demo":
             from gossip.cli.demo.run import run_demo
 
@@ -69,9 +87,13 @@ def _run(argv: Sequence[str]) -> int:
             from gossip.cli.doctor.run import run_doctor
 
             return run_doctor(vars(args))
+        if args.command == "import" and (args.check or names_server(args.file)):
+            from gossip.cli.redis_import.run import run_redis_import
+
+            return run_redis_import(args)
         return client_commands.execute(args)
     except WrongUsage as error:
-        return fail(str(error), WRONG_USAGE)
+        return fail(without_passwords(str(error), argv), WRONG_USAGE)
 
 
 def describe_commands() -> str:
@@ -108,14 +130,17 @@ def _parser(with_node_settings: bool) -> tuple[_Parser, dict[str, str]]:
         epilog = f"Exit status: {statuses}."
         return commands.add_parser(name, help=text, description=text, epilog=epilog, allow_abbrev=False)
 
-    def add_client(name: str, run: Callable[[Client, Namespace], int], text: str, negative: str = "") -> _Parser:
+    def add_client(
+        name: str, run: Callable[[Client, Namespace], int], text: str, negative: str = "", statuses: str = ""
+    ) -> _Parser:
         """Adds a command that calls a node, with --url and --token-file.
 
         `run` executes the command, and `text` is its help. `negative` is the help for its exit status 1, if it has one.
+        `statuses` replaces the help for all its exit statuses.
         """
         negative_status = f"1 {negative}; " if negative else ""
-        statuses = f"0 done; {negative_status}2 wrong usage; 3 no node answers; 4 the node refused the "
-        command = add(name, text, f"{statuses}request, or standard output cannot be written")
+        usual = f"0 done; {negative_status}2 wrong usage; 3 no node answers; 4 the node refused the "
+        command = add(name, text, statuses or f"{usual}request, or standard output cannot be written")
         command.set_defaults(run=run)
         command.add_argument(
             "--url",
@@ -226,18 +251,34 @@ def _parser(with_node_settings: bool) -> tuple[_Parser, dict[str, str]]:
     export = add_client(
         "export",
         transfer.run_export,
-        "Write the whole map to a file, as JSON Lines. Each value keeps its expiry, flags and content type.",
+        "Write the map to a file, as JSON Lines. Each value keeps its expiry, flags and content type.",
     )
-    _add_file(export, "standard output")
+    _add_file(export, "FILE", "the export, with gzip if the name ends with .gz; standard output by default")
+    export.add_argument(
+        "--prefix",
+        type=_key,
+        default="",
+        help="only keys that begin with this text; those of Redis' databases 1 to 15 begin with db1: to db15:",
+    )
 
-    importing = add_client(
-        "import",
-        transfer.run_import,
-        "Write the keys of an export to the map. They replace values with the same keys; other keys stay. A damaged "
-        "export ends the import with status 4.",
-        f"the map was full and evicted values, or {_TOO_FEW_PEERS}",
+    importing = add_client("import", transfer.run_import, _IMPORT, statuses=_IMPORT_STATUSES)
+    _add_file(
+        importing,
+        "FILE|URL",
+        "an export, standard input by default; or redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], all databases by "
+        "default. The password may be in REDISCLI_AUTH instead. Use rediss:// for TLS, and add ?ssl_ca_certs=FILE for "
+        "a private CA",
     )
-    _add_file(importing, "standard input")
+    importing.add_argument(
+        "--check",
+        action="store_true",
+        help="import nothing, but say whether the Redis server's workload fits, and with which settings; needs no node",
+    )
+    importing.add_argument(
+        "--skip-existing",
+        action="store_true",
+        help="skip each key that has a value, or was deleted and still has its tombstone",
+    )
     importing.add_argument(
         "--wait", metavar="N|majority|all", type=_peer_count, default="all", help="peers to wait for, all by default"
     )
@@ -246,7 +287,7 @@ def _parser(with_node_settings: bool) -> tuple[_Parser, dict[str, str]]:
         metavar="SECONDS",
         type=_seconds,
         default=transfer.ACK_SECONDS,
-        help=f"time limit for the acks of each 1,000 keys, {transfer.ACK_SECONDS:g} by default",
+        help=f"time limit for the acks of each batch of keys, {transfer.ACK_SECONDS:g} by default",
     )
 
     add_client("peers", client_commands.run_peers, "Print the state of the node's peers, as JSON.")
@@ -264,10 +305,8 @@ def _parser(with_node_settings: bool) -> tuple[_Parser, dict[str, str]]:
     return parser, descriptions
 
 
-def _add_file(command: _Parser, stream: str) -> None:
-    command.add_argument(
-        "file", metavar="FILE", nargs="?", default=transfer.STANDARD_STREAM, help=f"the export; {stream} by default"
-    )
+def _add_file(command: _Parser, name: str, text: str) -> None:
+    command.add_argument("file", metavar=name, nargs="?", default=transfer.STANDARD_STREAM, help=text)
 
 
 def _add_ttl(command: _Parser) -> None:

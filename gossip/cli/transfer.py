@@ -1,14 +1,19 @@
-"""The commands `export` and `import`, which stream a node's map to and from a file (see `export_file.py`)."""
+"""The commands `export` and `import`, which stream a node's map to and from a file (see `export_file.py`).
+
+`redis_import/` reads a Redis server instead, and sends its keys with the same `Import`.
+"""
 
 import os
 import tempfile
 from argparse import Namespace
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from typing import BinaryIO
 
 from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, write, write_line
 from gossip.cli.export_file import HEADER, Batch, DamagedFile, end_line, read_batches
 from gossip.cli.progress import count_keys, progress
+from gossip.cli.source_argument import without_passwords
 from gossip.client import Client, NotReachable, RequestRefused
 
 STANDARD_STREAM = "-"
@@ -21,23 +26,24 @@ _TOO_OLD = "this node is older than 0.6, and can neither export nor import; upgr
 
 
 def run_export(client: Client, args: Namespace) -> int:
-    """Runs `gossipcar export`: writes all keys of the map to a file or to standard output."""
+    """Runs `gossipcar export`: writes the map's keys, or those with a prefix, to a file or to standard output."""
     if args.file == STANDARD_STREAM:
         # If the exported lines go to the terminal, a progress line would garble them.
-        _export(client, write, show_progress=not os.isatty(1))
+        _export(client, args.prefix, write, show_progress=not os.isatty(1))
         return DONE
     try:
-        with _replacing(args.file) as write_to_file:
-            _export(client, write_to_file, show_progress=True)
+        with _replacing(args.file) as file, _compressing(file, args.file) as output:
+            _export(client, args.prefix, output, show_progress=True)
     except OSError as error:
-        return fail(f"{args.file}: {error.strerror}; name another file, or none for standard output", FAILED)
+        name = without_passwords(args.file, [args.file])
+        return fail(f"{name}: {error.strerror}; name another file, or none for standard output", FAILED)
     return DONE
 
 
-def _export(client: Client, output: Callable[[bytes], object], show_progress: bool) -> None:
+def _export(client: Client, prefix: str, output: Callable[[bytes], object], show_progress: bool) -> None:
     keys = 0
     with _explaining_old_nodes(), progress("exported", show_progress) as report:
-        pages = client.export_records()
+        pages = client.export_records(prefix=prefix)
         # Write the export file's header only after the node's first response, so that a refused export writes nothing.
         page = next(pages, b"")
         output(HEADER)
@@ -50,20 +56,33 @@ def _export(client: Client, output: Callable[[bytes], object], show_progress: bo
 
 
 @contextmanager
-def _replacing(path: str) -> Iterator[Callable[[bytes], object]]:
-    """Yields a function that writes to a new file, which replaces `path` only if the `with` block succeeds.
+def _compressing(file: BinaryIO, path: str) -> Iterator[Callable[[bytes], object]]:
+    """Yields a function that writes to a file, with gzip if its `path` ends with `.gz`."""
+    if not path.lower().endswith(".gz"):
+        yield file.write
+        return
+    import gzip
+
+    # The empty name keeps the temporary file's name out of gzip's header.
+    with gzip.GzipFile("", "wb", compresslevel=6, fileobj=file) as compressed:
+        yield compressed.write
+
+
+@contextmanager
+def _replacing(path: str) -> Iterator[BinaryIO]:
+    """Yields a new file, which replaces `path` only if the `with` block succeeds.
 
     Only its owner can read the file, because a map may hold sessions. A device or a pipe is written to directly.
     """
     if os.path.exists(path) and not os.path.isfile(path):
         with open(path, "wb") as device:
-            yield device.write
+            yield device
         return
     folder, name = os.path.split(os.path.realpath(path))
     descriptor, partial = tempfile.mkstemp(prefix=f"{name}.", suffix=".partial", dir=folder)
     try:
         with open(descriptor, "wb") as file:
-            yield file.write
+            yield file
         os.replace(partial, os.path.join(folder, name))
     finally:
         with suppress(FileNotFoundError):
@@ -76,13 +95,13 @@ def run_import(client: Client, args: Namespace) -> int:
     if is_piped and os.isatty(0):
         raise WrongUsage("name the file to import, or send it to standard input")
     name = "standard input" if is_piped else args.file
-    job = _Import(client, args.wait, args.timeout)
-    evictions_before = _evictions(client)
+    job = Import(client, args)
     try:
-        with open(0 if is_piped else args.file, "rb", closefd=not is_piped) as file, progress("imported") as report:
+        verb = "read" if args.skip_existing else "imported"
+        with open(0 if is_piped else args.file, "rb", closefd=not is_piped) as file, progress(verb) as report:
             for batch in read_batches(file):
                 job.send(batch)
-                report(job.imported)
+                report(job.sent)
     except OSError as error:
         raise WrongUsage(f"{name}: {error.strerror}") from None
     except DamagedFile as error:
@@ -93,29 +112,22 @@ def run_import(client: Client, args: Namespace) -> int:
         if error.status == 401:
             raise
         return fail(f"{name}: {job.locate(error)}{job.so_far}", FAILED)
-    write_line(f"imported {count_keys(job.imported)}" + (f"; {job.expired:,} had expired" if job.expired else ""))
-    if not job.is_acked:
-        return fail("too few peers acked the keys in time; keep this node running until `peers` agree", NEGATIVE)
-    if evicted := _evictions(client) - evictions_before:
-        advice = "if they are sessions, raise MAX_STORE_BYTES on all nodes and import again"
-        return fail(f"the map is full, and has evicted {count_keys(evicted)}; {advice}", NEGATIVE)
-    return DONE
+    write_line(job.summary)
+    return job.check_outcome()
 
 
-def _evictions(client: Client) -> int:
-    """Returns how many values the node has evicted since it started."""
-    return int(client.stats().get("nEvictions", 0))
+class Import:
+    """Sends batches of records to a node, from a file or from Redis, and counts what becomes of them."""
 
-
-class _Import:
-    """Sends the lines of an export file to a node in batches, and counts the imported and the expired keys."""
-
-    def __init__(self, client: Client, wait: str, ack_seconds: float) -> None:
-        self._client, self._wait, self._ack_seconds = client, wait, ack_seconds
+    def __init__(self, client: Client, args: Namespace) -> None:
+        """`args` are the arguments of `import`. Calls the node, and raises the client's errors."""
+        self._client, self._wait, self._ack_seconds = client, args.wait, args.timeout
+        self._skips_existing = args.skip_existing
         self._first_line = 0
-        self.imported = self.expired = 0
-        self.is_acked = True
+        self._imported = self._expired = self._existing = 0
+        self._is_acked = True
         """Whether enough peers have acked each batch of imported keys so far."""
+        self._evictions_before = self._evictions()
 
     def send(self, batch: Batch) -> None:
         """Writes a batch of keys to the node, and waits for the node's peers to ack it.
@@ -123,26 +135,58 @@ class _Import:
         Once a batch has got too few acks, later batches don't wait for acks, so a hung peer costs only one timeout.
         """
         self._first_line = batch.first_line
-        wait = self._wait if self.is_acked else None
         with _explaining_old_nodes():
             result = self._client.import_records(
-                batch.lines, first_line=batch.first_line, wait=wait, wait_timeout=self._ack_seconds
+                batch.lines,
+                first_line=batch.first_line,
+                skip_existing=self._skips_existing,
+                wait=self._wait if self._is_acked else None,
+                wait_timeout=self._ack_seconds,
             )
-        self.imported += result.imported
-        self.expired += result.expired
-        self.is_acked &= result.is_acked
+        self._imported += result.imported
+        self._expired += result.expired
+        self._existing += result.skipped
+        self._is_acked &= result.is_acked
 
     def locate(self, error: RequestRefused) -> str:
         """Returns the node's error for a refused import, with the line number of the failed batch if it has none."""
-        is_located = error.status == 404 or str(error).startswith("line ")
+        is_located = error.status in (404, 501) or str(error).startswith("line ")
         return str(error) if is_located else f"line {self._first_line}: {error}"
+
+    @property
+    def sent(self) -> int:
+        """Number of records that the node has answered for."""
+        return self._imported + self._expired + self._existing
 
     @property
     def so_far(self) -> str:
         """The end of an error message, which says how much of the import was written."""
-        if not self.imported:
+        if not self._imported:
             return " (nothing was imported)"
-        return f" ({count_keys(self.imported)} imported so far; you can repeat the import)"
+        caveat = "" if self._skips_existing else ", with --skip-existing if it must not undo newer writes and deletes"
+        return f" ({count_keys(self._imported)} imported so far; you can repeat the import{caveat})"
+
+    @property
+    def summary(self) -> str:
+        """The line that reports a complete import."""
+        existing = f"; {self._existing:,} existed or had been deleted" if self._existing else ""
+        expired = f"; {self._expired:,} had expired" if self._expired else ""
+        return f"imported {count_keys(self._imported)}{existing}{expired}"
+
+    def check_outcome(self) -> int:
+        """Returns the exit status of a complete import. Prints an error if keys lack acks, or were evicted."""
+        status = DONE
+        if not self._is_acked:
+            advice = "keep this node running until `peers` shows them as in sync (inSync)"
+            status = fail(f"too few peers acked the keys in time; {advice}", NEGATIVE)
+        if evicted := self._evictions() - self._evictions_before:
+            advice = "if they are sessions, raise MAX_STORE_BYTES on all nodes and import again"
+            status = fail(f"the map is full, and has evicted {count_keys(evicted)}; {advice}", NEGATIVE)
+        return status
+
+    def _evictions(self) -> int:
+        """Returns how many values the node has evicted since it started."""
+        return int(self._client.stats().get("nEvictions", 0))
 
 
 @contextmanager

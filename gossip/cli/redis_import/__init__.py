@@ -1,7 +1,8 @@
 """`gossipcar import redis://…`: reads a running Redis or Valkey server, which is called the *source*.
 
 From the bottom up: `url.py` parses the source's URL, `connection.py` speaks RESP, `server.py` lists the databases and
-keys, `keys.py` decides which keys the map can take, and `values.py` reads their values.
+keys, `keys.py` decides which keys the map can take, `values.py` reads their values, `records.py` turns them
+into records, and `run.py` is the command.
 
 Invariants:
 

@@ -18,8 +18,9 @@ MEMORY_SAMPLES = 500
 _REDIS_BYTES_PER_FIELD, _REDIS_SLACK = 256, 2
 """Upper bounds for Redis' memory: the bytes that a field takes besides its data, and the factor for unused space."""
 
-_EMPTY_COLLECTION_BYTES = encoded_bytes([])
-_SHOWN_NAME_BYTES = 60
+EMPTY_COLLECTION_BYTES = encoded_bytes([])
+_SHOWN_NAME_BYTES = 40
+"""Messages cut a name off, because it may end with a session ID."""
 
 
 class Key(NamedTuple):
@@ -48,7 +49,7 @@ class Key(NamedTuple):
             return self.length
         memory = self.memory_bytes if self.memory_bytes and self.length <= MEMORY_SAMPLES else 0
         data = max(0, memory // _REDIS_SLACK - _REDIS_BYTES_PER_FIELD * (self.length + len(self.name)))
-        return _EMPTY_COLLECTION_BYTES + 2 * self.length + data
+        return EMPTY_COLLECTION_BYTES + 2 * self.length + data
 
     def __str__(self) -> str:
         """Returns the start of the name in quotes, safe for a terminal, and the database unless it is 0."""

@@ -5,10 +5,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from gossip.cli.redis_import.connection import TOO_LONG, Reply
-from gossip.cli.redis_import.keys import TYPES, Key, Obstacle, find_obstacle
+from gossip.cli.redis_import.keys import EMPTY_COLLECTION_BYTES, TYPES, Key, Obstacle, find_obstacle
 from gossip.cli.redis_import.server import Server, is_forbidden_key, is_wrong_type
-from gossip.clock import UnixMicros, wall_micros
-from gossip.store.collection import Fields
+from gossip.clock import MICROS, UnixMicros, wall_micros
+from gossip.store.collection import DamagedCollection, Fields
+from gossip.store.entry import MAX_TTL_SECONDS
 from gossip.store.value_types import HASH, SET, STRING
 
 GROUP_BYTES = 256 * 1024
@@ -32,7 +33,7 @@ class Value(NamedTuple):
 
     data: bytes
     expires_at: UnixMicros
-    """By this machine's clock, whatever the source's clock says; 0 without a TTL."""
+    """By this machine's clock, whatever the source's clock says; 0 without a TTL. Capped as on the Redis port."""
 
 
 class ValueReader:
@@ -83,23 +84,26 @@ class ValueReader:
 
     def _read_in_pages(self, key: Key) -> Iterator[tuple[Key, Value | Obstacle]]:
         """Reads a hash or set with many fields, but only until it is over the limit."""
-        command, cursor, fields = _PAGE_COMMANDS[key.type], b"0", Fields()
+        command, cursor = _PAGE_COMMANDS[key.type], b"0"
+        pages: list[Fields] = []
+        size = EMPTY_COLLECTION_BYTES
         count = max(1, min(PAGE_FIELDS, GROUP_BYTES * key.length // (key.memory_bytes or 1)))
         while True:
             reply = self._server.call(command, key.name, cursor, "COUNT", count, max_bytes=self._max_bytes + 100)
             if obstacle := _obstacle_in(reply):
                 break
             cursor, strings = self._server.expect_page(reply, command)
-            fields = fields.updated(_as_fields(key, strings))
+            pages.append(Fields.of(_as_fields(key, strings)))
+            size += len(pages[-1].encoded) - EMPTY_COLLECTION_BYTES
             if self._with_field_ttls([(key, strings)]):
                 obstacle = Obstacle.FIELD_TTLS
-            elif len(fields.encoded) > self._max_bytes:
+            elif size > self._max_bytes:
                 obstacle = Obstacle.TOO_LARGE
             if obstacle or cursor == b"0":
                 break
         if obstacle:
             yield key, obstacle
-        elif fields:
+        elif fields := _join(pages):
             asked_at = wall_micros()
             yield from self._with_ttl(key, fields.encoded, self._server.call("PTTL", key.name), asked_at)
 
@@ -110,7 +114,7 @@ class ValueReader:
         if len(data) > self._max_bytes:
             yield key, Obstacle.TOO_LARGE
         elif (millis := self._server.expect(int, ttl, "PTTL")) != -2:
-            yield key, Value(data, 0 if millis < 0 else asked_at + 1000 * millis)
+            yield key, Value(data, 0 if millis < 0 else asked_at + min(1000 * millis, MAX_TTL_SECONDS * MICROS))
 
     def _with_field_ttls(self, collections: Sequence[tuple[Key, list[bytes]]]) -> set[Key]:
         """Returns the hashes in which one of the given fields has a TTL. Each field is followed by its value."""
@@ -133,6 +137,18 @@ def _obstacle_in(reply: Reply) -> Obstacle | None:
     if is_forbidden_key(reply):
         return Obstacle.FORBIDDEN
     return Obstacle.CHANGED if is_wrong_type(reply) else None
+
+
+def _join(pages: Sequence[Fields]) -> Fields:
+    """Returns the fields of all pages, each once. Unlike a dict, this needs no object for each field."""
+    fields = Fields.concatenate(pages)
+    try:
+        fields.check()
+    except DamagedCollection:  # the source has repeated a field, which is rare, so this way may be slow
+        fields = Fields()
+        for page in pages:
+            fields = fields.updated(dict(page.items()))
+    return fields
 
 
 def _as_fields(key: Key, strings: Sequence[bytes]) -> dict[bytes, bytes]:

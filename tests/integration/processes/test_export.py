@@ -201,7 +201,10 @@ def test_full_map_is_reported_whether_it_refuses_or_evicts(import_file):
         status, _, errors = import_file(export_of(*numbered(900, "x" * 1000)), target=small)
         assert status == 4
         assert errors.startswith("gossipcar: map: line 510: the map is full: ")
-        assert errors.endswith("MAX_STORE_BYTES at all nodes (508 keys imported so far; you can repeat the import)\n")
+        assert errors.endswith(
+            "MAX_STORE_BYTES at all nodes (508 keys imported so far; you can repeat the import, with --skip-existing "
+            "if it must not undo newer writes and deletes)\n"
+        )
 
 
 def test_both_commands_need_the_token(import_file, tmp_path):

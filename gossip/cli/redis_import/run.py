@@ -1,0 +1,61 @@
+"""Runs `gossipcar import URL`: the copy, or with `--check` the check."""
+
+from argparse import Namespace
+from functools import partial
+
+from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, client_commands, fail, write_line
+from gossip.cli.progress import count_keys, progress
+from gossip.cli.redis_import import SourceError, SourceNotReachable
+from gossip.cli.redis_import.check.run import run_check
+from gossip.cli.redis_import.records import Skipped, read_batches
+from gossip.cli.redis_import.server import Server
+from gossip.cli.redis_import.url import parse_url
+from gossip.cli.source_argument import names_server
+from gossip.cli.transfer import Import
+from gossip.client import Client, NotReachable, RequestRefused
+
+_TOO_OLD = "this node is older than 0.7, and can't import from Redis; upgrade the nodes first"
+
+
+def run_redis_import(args: Namespace) -> int:
+    """Returns the exit status. Raises WrongUsage."""
+    if not names_server(args.file):
+        raise WrongUsage("--check needs the URL of a Redis server, such as redis://:PASSWORD@HOST:6379")
+    try:
+        with Server(parse_url(args.file)) as server:
+            if args.check:
+                return run_check(server)
+            return client_commands.execute(Namespace(**vars(args) | {"run": partial(_copy, server)}))
+    except SourceError as error:
+        return fail(str(error), _status_of(error))
+
+
+def _copy(server: Server, client: Client, args: Namespace) -> int:
+    """Copies the source's keys to the map, and reports them. The status is NEGATIVE if the map could not take some."""
+    max_value_bytes = client.stats().get("maxValueBytes")
+    if max_value_bytes is None:
+        return fail(_TOO_OLD, FAILED)
+    job, skipped = Import(client, args), Skipped()
+    try:
+        with progress("read") as report:
+            for batch in read_batches(server, int(max_value_bytes), skipped):
+                if batch.lines:
+                    job.send(batch)
+                report(job.sent + len(skipped))
+    except SourceError as error:
+        return fail(f"{error}{job.so_far}", _status_of(error))
+    except NotReachable as error:
+        return fail(f"{error}{job.so_far}", NOT_REACHABLE)
+    except RequestRefused as error:
+        return fail(f"{error}{job.so_far}", FAILED)
+    write_line(job.summary)
+    for line in skipped.lines():
+        write_line(line)
+    status = job.check_outcome()
+    if status == DONE and skipped:
+        return fail(f"{count_keys(len(skipped))} could not be imported", NEGATIVE)
+    return status
+
+
+def _status_of(error: SourceError) -> int:
+    return NOT_REACHABLE if isinstance(error, SourceNotReachable) else FAILED
