@@ -4,14 +4,17 @@ A test is a column of the table, and its parameters are the rows. The nodes run 
 for seconds, so a fixture injects it once, makes the writes of all rows, and repairs it.
 """
 
+import os
 import re
 import signal
 from collections.abc import Iterator
 from typing import NamedTuple
 
 import pytest
+import requests
 
 from tests.packaging.docs.markdown import DOCS
+from tests.support.cluster import cluster
 from tests.support.netns.network import HostNode, Network, wait_for_entries
 from tests.support.nodes import wait_until
 from tests.support.resp import connected
@@ -19,15 +22,15 @@ from tests.support.resp import connected
 ROWS = ["`0`", "a number", "`all`", "`majority`"]
 
 PATIENT = 20
-"""A timeout in seconds for writes that must be confirmed, also on a busy machine."""
+"""A timeout in seconds for writes that must be acked, also on a busy machine."""
 BRIEF = 0.1
-"""A timeout in seconds for writes that can't be confirmed."""
+"""A timeout in seconds for writes that can't be acked."""
 
 
 class Write(NamedTuple):
     """The outcome of an HTTP write."""
 
-    is_confirmed: bool
+    is_acked: bool
     acks: int
 
 
@@ -67,14 +70,14 @@ def test_normally(nodes: list[HostNode], wait: str, copies: int) -> None:
     wait_for_cluster(nodes)
     key = f"normal-{wait}"
     outcome = write(nodes[0], key, wait)
-    assert outcome.is_confirmed
+    assert outcome.is_acked
     assert outcome.acks >= copies - 1
     assert sum(node.get(key) is not None for node in nodes) >= copies
     wait_for_entries(nodes, {key: b"value"}, PATIENT)
 
 
-def test_number_above_the_number_of_peers_is_never_confirmed(nodes: list[HostNode]) -> None:
-    assert not write(nodes[0], "too-many", "3", BRIEF).is_confirmed
+def test_number_above_the_number_of_peers_is_never_acked(nodes: list[HostNode]) -> None:
+    assert not write(nodes[0], "too-many", "3", BRIEF).is_acked
 
 
 @pytest.fixture(scope="module")
@@ -92,7 +95,7 @@ def writes_beside_a_hung_pod(nodes: list[HostNode]) -> dict[str, Write]:
 
 
 @pytest.mark.parametrize(
-    ("case", "is_confirmed", "acks"),
+    ("case", "is_acked", "acks"),
     [
         ("0", True, {0, 1}),
         ("1", True, {1}),
@@ -102,10 +105,22 @@ def writes_beside_a_hung_pod(nodes: list[HostNode]) -> dict[str, Write]:
         ("majority", True, {1}),
     ],
 )
-def test_beside_a_hung_pod(nodes, writes_beside_a_hung_pod, case: str, is_confirmed: bool, acks: set[int]) -> None:
-    assert writes_beside_a_hung_pod[case].is_confirmed is is_confirmed
+def test_beside_a_hung_pod(nodes, writes_beside_a_hung_pod, case: str, is_acked: bool, acks: set[int]) -> None:
+    assert writes_beside_a_hung_pod[case].is_acked is is_acked
     assert writes_beside_a_hung_pod[case].acks in acks
     wait_for_entries(nodes, {f"hung-{case}": b"value"}, PATIENT)
+
+
+@pytest.mark.parametrize("fault", [signal.SIGSTOP, signal.SIGKILL], ids=["hung", "killed"])
+def test_with_two_pods_writes_stay_unacked_after_the_peer_is_given_up(fault: signal.Signals) -> None:
+    with cluster([[], []]) as (survivor, peer):
+        peer.process.send_signal(fault)
+        os.waitid(os.P_PID, peer.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        # The first write is patient: it ends when the node gives up on its peer.
+        for wait, timeout in (("all", PATIENT), ("all", PATIENT), ("majority", BRIEF)):
+            response = requests.put(f"{survivor.url}/map/key?wait={wait}&timeout={timeout}", b"value", timeout=60)
+            assert (response.status_code, response.headers["Gossip-Confirmed"]) == (202, "0")
+        assert survivor.get("key") == b"key=value\n"
 
 
 @pytest.fixture(scope="module")
@@ -131,12 +146,12 @@ def writes_in_a_partition(network: Network, nodes: list[HostNode]) -> dict[str, 
 
 
 @pytest.mark.parametrize(
-    ("wait", "lone_pod_confirms"), [("0", True), ("1", False), ("all", False), ("majority", False)]
+    ("wait", "is_acked_in_lone_pod"), [("0", True), ("1", False), ("all", False), ("majority", False)]
 )
-def test_in_a_partition(nodes, writes_in_a_partition, wait: str, lone_pod_confirms: bool) -> None:
+def test_in_a_partition(nodes, writes_in_a_partition, wait: str, is_acked_in_lone_pod: bool) -> None:
     larger, lone = writes_in_a_partition[wait]
-    assert larger.is_confirmed
+    assert larger.is_acked
     assert wait == "0" or larger.acks == 1
-    assert lone == (lone_pod_confirms, 0)
-    # The later write wins, even if it was unconfirmed and the earlier one was confirmed.
+    assert lone == (is_acked_in_lone_pod, 0)
+    # The later write wins, even if it was unacked and the earlier one was acked.
     wait_for_entries(nodes, {f"partition-{wait}": b"lone"}, 60)
