@@ -3,6 +3,7 @@
 Each application is source code with a `{settings}` placeholder, which a test fills from `docs/frameworks.md`.
 """
 
+import re
 import subprocess
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -12,6 +13,7 @@ from functools import partial
 import requests
 
 from gossip.client.ports import free_ports
+from tests.packaging.docs.markdown import DOCS
 from tests.support.cluster import peers_flag
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.programs import is_listening
@@ -60,7 +62,7 @@ from django.urls import path
 middleware = ["django.contrib.sessions.middleware.SessionMiddleware"]
 settings.configure(
     ALLOWED_HOSTS=["*"], SECRET_KEY="secret", ROOT_URLCONF=__name__, MIDDLEWARE=middleware, CACHES=CACHES,
-    SESSION_ENGINE=SESSION_ENGINE,
+    SESSION_ENGINE=SESSION_ENGINE, SESSION_CACHE_ALIAS=globals().get("SESSION_CACHE_ALIAS", "default"),
 )
 
 def login(request, name):
@@ -73,6 +75,14 @@ def user(request):
 urlpatterns = [path("login/<name>", login), path("user", user)]
 app = get_wsgi_application()
 """
+
+
+def documented_settings(framework: str, language: str, address: str, port: int) -> list[str]:
+    """Returns the code blocks under a framework's heading that use `address`, pointed at a node's port instead."""
+    sections = (DOCS / "frameworks.md").read_text().split("\n## ")
+    (section,) = [section for section in sections if section.startswith(f"{framework}\n")]
+    blocks = re.findall(rf"^```{language}\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
+    return [block.replace(address, f"127.0.0.1:{port}") for block in blocks if address in block]
 
 
 class Pods:

@@ -1,17 +1,13 @@
 """Runs small web applications with the memcached settings of `docs/frameworks.md`, each beside a node."""
 
-import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from gossip.client.ports import free_ports
-from tests.compat.applications import DJANGO, FLASK, SERVE, running
-from tests.packaging.docs.markdown import DOCS
+from tests.compat.applications import DJANGO, FLASK, SERVE, documented_settings, running
 from tests.support.nodes import RunningNode
-
-PAGE = (DOCS / "frameworks.md").read_text().partition("\n## memcached\n")[2]
 
 FLASK_WITH_RATE_LIMIT = f"""
 from flask_limiter import Limiter
@@ -43,10 +39,7 @@ PROGRAMS = {"Django": ("python", DJANGO), "Flask": ("python", FLASK_WITH_RATE_LI
 
 def settings(framework: str, language: str, node: RunningNode) -> str:
     """Returns a framework's settings code from the documentation, pointed at this node's memcached port."""
-    (section,) = re.findall(rf"^### {framework}\n(.*?)^### ", PAGE, re.DOTALL | re.MULTILINE)
-    code = "\n".join(re.findall(rf"^```{language}\n(.*?)^```", section, re.DOTALL | re.MULTILINE))
-    assert "localhost:11211" in code
-    return code.replace("localhost:11211", f"127.0.0.1:{node.memcached_port}")
+    return documented_settings(framework, language, "localhost:11211", node.memcached_port)[0]
 
 
 @contextmanager

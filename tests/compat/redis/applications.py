@@ -1,18 +1,14 @@
 """Runs small web applications with the Redis settings of `docs/frameworks.md`, each beside a node."""
 
-import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from gossip.client.ports import free_ports
-from tests.compat.applications import DJANGO, FLASK, SERVE, running
-from tests.packaging.docs.markdown import DOCS
+from tests.compat.applications import DJANGO, FLASK, SERVE, documented_settings, running
 from tests.support.nodes import RunningNode
 from tests.support.programs import program
-
-PAGE = (DOCS / "frameworks.md").read_text().partition("\n## Redis\n")[2]
 
 EXPRESS = """
 import express from "express";
@@ -58,10 +54,7 @@ PROGRAMS = {
 
 def settings(framework: str, language: str, node: RunningNode) -> str:
     """Returns a framework's settings code from the documentation, pointed at this node's Redis port."""
-    (section,) = re.findall(rf"^### {re.escape(framework)}\n(.*?)^##", PAGE, re.DOTALL | re.MULTILINE)[:1]
-    code = "\n".join(re.findall(rf"^```{language}\n(.*?)^```", section, re.DOTALL | re.MULTILINE))
-    assert "localhost:6379" in code
-    return code.replace("localhost:6379", f"127.0.0.1:{node.redis_port}")
+    return documented_settings(framework, language, "localhost:6379", node.redis_port)[0]
 
 
 @contextmanager

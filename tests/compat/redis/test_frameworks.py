@@ -3,6 +3,7 @@
 import asyncio
 import select
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -10,7 +11,17 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.compat.applications import Pods, assert_crash_goes_unnoticed, log_in, user
+from gossip.client.ports import free_ports
+from tests.compat.applications import (
+    DJANGO,
+    SERVE,
+    Pods,
+    assert_crash_goes_unnoticed,
+    documented_settings,
+    log_in,
+    running,
+    user,
+)
 from tests.compat.memcached.test_django import run_django_tests
 from tests.compat.redis.applications import application, settings
 from tests.packaging.docs.test_recipes import Application
@@ -44,6 +55,31 @@ def test_requests_wait_for_a_killed_sidecar(pods: Pods, packages: Path, framewor
     with ExitStack() as stack:
         urls = [stack.enter_context(application(framework, node, packages)) for node in pods.nodes]
         assert_crash_goes_unnoticed(pods, urls)
+
+
+CACHE_PAGES = """
+from django.core.cache import cache
+urlpatterns.append(path("cached/<text>", lambda request, text: HttpResponse(cache.get_or_set("text", text))))
+urlpatterns.append(path("clear", lambda request: HttpResponse(cache.clear())))
+"""
+
+
+def test_django_clears_sessions_with_the_cache_unless_the_cache_has_its_own_database(pods: Pods) -> None:
+    basic, remedy = documented_settings("Django", "python", "localhost:6379", pods.nodes[0].redis_port)
+    with ExitStack() as stack:
+        urls = []
+        for code, port in zip((basic, basic + remedy), free_ports(2), strict=True):
+            command = [sys.executable, "-c", DJANGO.format(settings=code) + CACHE_PAGES + SERVE, str(port)]
+            urls.append(stack.enter_context(running(command, port, "Django")))
+        shared, separate = urls
+        cookies = log_in(shared, "ann")
+
+        pages = [requests.get(f"{separate}/{page}", timeout=10).text for page in ("cached/a", "clear", "cached/b")]
+        assert pages == ["a", "True", "b"]
+        assert user(separate, cookies) == "ann"
+
+        assert requests.get(f"{shared}/clear", timeout=10).text == "True"
+        assert user(shared, cookies) == "anonymous"
 
 
 def test_php_lacks_the_session_only_while_the_sidecar_is_down(pods: Pods, packages: Path) -> None:
@@ -109,7 +145,7 @@ def layer():
 def test_channels_reach_consumers_of_all_pods(pods: Pods) -> None:
     here, there = ({}, {})
     for node, names in zip(pods.nodes, (here, there), strict=True):
-        exec(CHANNELS.format(settings=settings("Django", "python", node)), names)
+        exec(CHANNELS.format(settings=settings("Django Channels", "python", node)), names)
 
     async def talk() -> object:
         sender, receiver = here["layer"](), there["layer"]()
@@ -124,7 +160,7 @@ def test_channels_reach_consumers_of_all_pods(pods: Pods) -> None:
 def test_channels_send_and_receive_after_a_killed_sidecar(pods: Pods) -> None:
     here, there = ({}, {})
     for node, names in zip(pods.nodes, (here, there), strict=True):
-        exec(CHANNELS.format(settings=settings("Django", "python", node)), names)
+        exec(CHANNELS.format(settings=settings("Django Channels", "python", node)), names)
 
     async def talk() -> None:
         loop = asyncio.get_running_loop()
@@ -157,9 +193,9 @@ app.listen(0, "127.0.0.1", function () { console.log(JSON.stringify(this.address
     with ExitStack() as stack:
         urls = []
         for node in pods.nodes:
-            running = Application("js", node, "Rate limits in Express", ask, packages)
-            stack.enter_context(running)
-            urls.append(f"http://127.0.0.1:{running.read()}")
+            limited = Application("js", node, "Rate limits in Express", ask, packages)
+            stack.enter_context(limited)
+            urls.append(f"http://127.0.0.1:{limited.read()}")
         statuses = [requests.get(url, timeout=10).status_code for url in urls * 10]
         assert statuses[:5] == [200] * 5
         assert statuses[5:].count(200) <= 2, "some, while a busy pod doesn't know yet; five without a shared limit"
