@@ -87,7 +87,7 @@ def test_client_results_and_errors() -> None:
 
 
 def test_redis_commands_and_which_are_atomic() -> None:
-    table, _ = tables(DOCS / "redis.md", "Redis commands")
+    (table,) = tables(DOCS / "redis.md", "Redis commands")
     listed = [(name, words) for _, commands, words in table for name in names(commands)]
     assert sorted(name for name, _ in listed) == sorted(name.decode() for name in REDIS_COMMANDS)
     meanings = {"no": (NONE, OVERWRITE, READ, IN_PLACE), "if writes wait": (CHECKED, CONDITIONAL), "yes": (ATOMIC,)}
