@@ -287,7 +287,7 @@ def _delete_prefix() -> Spec:
     content, acks = {JSON: _ref("Deleted")}, {"Gossip-Confirmed": _header(COUNT, False)}
     responses = {
         200: _response("how many keys had a value, and where to go on", content, acks),
-        202: _response("the keys are deleted at this node, but too few peers have confirmed it", content, acks),
+        202: _response("the keys are deleted at this node, but too few peers have acked it", content, acks),
     }
     return _operation("deletePrefix", "Delete the keys that begin with a text", [*parameters, *WAIT], responses, 422)
 
@@ -306,7 +306,7 @@ def _import_records() -> Spec:
     content, acks = {JSON: _ref("Imported")}, {"Gossip-Confirmed": _header(COUNT, False)}
     responses = {
         200: _response("how many records were written, had expired, and were skipped", content, acks),
-        202: _response("the records are written at this node, but too few peers have confirmed it", content, acks),
+        202: _response("the records are written at this node, but too few peers have acked it", content, acks),
     }
     body = {**BODY, "required": False, "description": "up to 1,000 records of `/export`, as JSON Lines"}
     summary = "Write exported records, all or none"
@@ -401,11 +401,11 @@ def _write(
     """
 
     def response(meaning: str, has_waited: bool) -> Spec:
-        count = {**COUNT, "description": "number of peers that confirmed the write; sent if you used `wait`"}
+        count = {**COUNT, "description": "number of peers that acked the write; sent if you used `wait`"}
         return _response(meaning, content or {}, {**(headers or {}), "Gossip-Confirmed": _header(count, has_waited)})
 
     responses = {status: response(meaning, has_waited=False) for status, meaning in done.items()}
-    responses[202] = response("done, but too few peers confirmed it in time", has_waited=True)
+    responses[202] = response("done, but too few peers acked it in time", has_waited=True)
     return _operation(id, summary, [*parameters, *WAIT, *CONDITIONS], responses, 412, 422, 504, *errors)
 
 
