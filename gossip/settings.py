@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from gossip.address import ALL_INTERFACES, Address, is_ip, is_reachable, parse_address
 from gossip.pod import pod_ip
-from gossip.units import to_bytes, to_integer, to_seconds
+from gossip.units import format_size, to_bytes, to_integer, to_seconds
 
 DEFAULT_PEER_PORT = 46747
 DEFAULT_HEALTH_PORT = 46748
@@ -111,14 +111,8 @@ def _duration_type(minimum: float, maximum: float) -> ValueType:
 def _size_type(minimum: int, maximum: int) -> ValueType:
     units = "Ki, Mi, Gi (powers of 1024), k, M or G (powers of 1000)"
     allowed = f"a whole number of bytes from {minimum} to {maximum}, or a size with {units}"
-    short_form = f"{_format_size(minimum)} to {_format_size(maximum)} bytes"
+    short_form = f"{format_size(minimum)} to {format_size(maximum)} bytes"
     return ValueType("bytes", allowed, _in_range(minimum, maximum, to_bytes), short_form=short_form)
-
-
-def _format_size(size: int) -> str:
-    """Formats a number of bytes with the largest binary unit that divides it, such as `16Mi`."""
-    units = (("Gi", _GIB), ("Mi", _MIB), ("Ki", 1024), ("", 1))
-    return next(f"{size // unit_bytes}{unit}" for unit, unit_bytes in units if size % unit_bytes == 0)
 
 
 def _text_type(unit: str, allowed: str, max_bytes: int | None = None) -> ValueType:
@@ -330,7 +324,8 @@ class Settings:
     bootstrap_policy: str = _setting("best-effort", _BOOTSTRAP_POLICY,
         "Whether a new node that can't copy the map starts empty (best-effort) or stays unready (strict)")
     cluster_name: str = _setting("", _VERBATIM_NAME, "Name of the cluster; nodes replicate only within their cluster")
-    gossip_interval: float = _setting("1.0", _duration_type(0.01, 3600), "Time between anti-entropy (gossip) rounds")
+    gossip_interval: float = _setting("1.0", _duration_type(0.01, 3600),
+        "Time between a node's syncs with a random peer")
     gossip_fanout: int = _setting("8", _count_type("peers", 0, 64),
         "Number of peers to which a node pushes each write; each relays it to as many others")
     max_value_bytes: int = _setting(str(_MIB), _size_type(1, 16 * _MIB),

@@ -17,6 +17,7 @@ from typing import NoReturn
 from gossip import __version__, logs
 from gossip.address import ALL_INTERFACES, Address
 from gossip.allocator import configure_allocator
+from gossip.cli.source_argument import without_passwords
 from gossip.frontends.limits import files_needed
 from gossip.net.limits import raise_open_files_limit
 from gossip.net.listen import PortUnavailable
@@ -77,7 +78,7 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
     atexit.register(errors.close)
     environ = os.environ if environ is None else environ
     try:
-        settings = load_settings(_parser().parse(argv), environ)
+        settings = load_settings(_parser().parse(sys.argv[1:] if argv is None else argv), environ)
         handler = logs.configure(settings.log_level, settings.log_format, errors)
         if settings.access_log == WITHOUT_KEYS:
             logging.getLogger("gossipcar.access").addFilter(logs.remove_keys)
@@ -121,12 +122,15 @@ class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         raise SettingError(f"{message}; see --help")
 
-    def parse(self, argv: Sequence[str] | None) -> dict[str, str | None]:
+    def parse(self, argv: Sequence[str]) -> dict[str, str | None]:
         """Returns each flag's value (None if not given) by field name of `Settings`.
 
         Raises SettingError for an unknown flag.
         """
-        flags, unknown = self.parse_known_args(argv)
+        try:
+            flags, unknown = self.parse_known_args(argv)
+        except SettingError as error:
+            raise SettingError(without_passwords(str(error), argv)) from None
         for argument in unknown:
             # Report a password flag without its value: the error for unknown arguments would log the password.
             if match := _PASSWORD_FLAG.match(argument):
@@ -134,7 +138,7 @@ class _Parser(argparse.ArgumentParser):
         if unknown:
             meant = _flags_meant_by(unknown[0])
             hint = f"did you mean {' or '.join(meant)}?" if meant else "see --help"
-            raise SettingError(f"unrecognized arguments: {' '.join(unknown)}; {hint}")
+            raise SettingError(without_passwords(f"unrecognized arguments: {' '.join(unknown)}; {hint}", argv))
         return vars(flags)
 
     def format_help(self) -> str:

@@ -67,8 +67,8 @@ function verdictOf(peers) {
 }
 
 function syncStatus(peer) {
-  const answer = { same: 'yes', other: 'no' }[peer.state];
-  return answer ? `${answer}, for ${formatDuration(peer.syncSinceSecs)}` : STATES[peer.state].words;
+  if (peer.state === 'same') return 'yes';
+  return peer.state === 'other' ? `no, for ${formatDuration(peer.syncSinceSecs)}` : STATES[peer.state].words;
 }
 
 function clockOffset(peer) {

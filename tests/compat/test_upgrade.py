@@ -16,6 +16,7 @@ from pymemcache.client.base import Client
 
 from gossip.client.ports import free_ports
 from tests.support.cluster import are_in_sync, authentication_failures, peers_flag
+from tests.support.commands import doctor
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.releases import check_out, releases_to_test
 from tests.support.resp import connected
@@ -92,6 +93,15 @@ def test_rolling_upgrade_loses_no_write(any_release: Path) -> None:
         wait_until(lambda: len({node.stats()["fingerprint"] for node in nodes}) == 1, what="equal fingerprints")
         assert {node.get("hits", "brief", "gone") for node in nodes} == {b"hits=5\n"}
         assert not [node.log for node in nodes if "Traceback" in node.log]
+
+
+def test_peer_of_an_earlier_release_is_in_sync_and_the_doctor_works_beside_it(any_release: Path) -> None:
+    ports = free_ports(2)
+    with start(ports[0], ports, any_release) as old, start(ports[1], ports, ROOT) as new:
+        write_newer_features(new)
+        wait_until(lambda: requests.get(f"{new.url}/peers", timeout=5).json()["inSync"] == 1)
+        flags = f"--client-port={old.client_port}", f"--peer-port={old.peer_port}"
+        wait_until(lambda: doctor(*flags).about("sync") == ["ok sync: the node here is in sync with 1 of 1 peers"])
 
 
 def test_rolling_downgrade_keeps_the_map(any_release: Path) -> None:

@@ -382,9 +382,14 @@ class Demo:
                 self._display.say(f"{GREETING}={self._greeting} is at all {len(up)} nodes")
 
     def _is_in_sync(self, node: DemoNode) -> bool:
-        """Returns whether a node is in sync with a peer, or is the only node that responds."""
-        is_alone = not any(other.stats for other in self._nodes if other is not node)
-        return node.stats is not None and (is_alone or "in sync" in node.peer_states)
+        """Returns whether a node says that it is in sync with a peer, or is the only node that responds.
+
+        An equal root hash counts, too, because it shows at once what the node learns only at its next sync.
+        """
+        if node.stats is None:
+            return False
+        others = {other.stats["fingerprint"] for other in self._nodes if other.stats and other is not node}
+        return "in sync" in node.peer_states or not others or node.stats["fingerprint"] in others
 
     def _row(self, node: DemoNode) -> Row:
         row = Row(str(node.number), node.url, str(node.redis_port), node.state)

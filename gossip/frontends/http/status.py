@@ -69,6 +69,7 @@ def stats(services: ApiServices, request: Request) -> Response:
         "nCacheMisses": metrics.cache_misses.total,
         "nEvictions": store.cache.evictions,
         "evictionPolicy": store.eviction_policy,
+        "maxValueBytes": store.limits.value_bytes,
         "fill": f"{store.capacity.fill():.4f}",
         "cacheEntries": store.cache.count,
         "cacheBytes": store.cache.size,

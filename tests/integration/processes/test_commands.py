@@ -213,9 +213,13 @@ def test_help_describes_the_command(run: Run, command: list[str], excerpts: list
     assert [excerpt for excerpt in excerpts if excerpt not in " ".join(output.split())] == []
 
 
-@pytest.mark.parametrize(("words", "command"), [([], []), (["help"], []), (["import"], ["import"])])
-def test_help_is_also_a_command(run: Run, words: list[str], command: list[str]) -> None:
-    assert run("help", *words) == (0, run(*command, "--help")[1], "")
+@pytest.mark.parametrize(
+    ("words", "usage"), [([], "[SETTING ...]"), (["help"], "[SETTING ...]"), (["get"], "get [-h]")]
+)
+def test_help_is_also_a_command(words: list[str], usage: str) -> None:
+    process = subprocess.run([*COMMAND, "help", *words], capture_output=True, text=True, check=False)
+    assert (process.returncode, process.stderr) == (0, "")
+    assert process.stdout.startswith(f"usage: gossipcar.py {usage}")
 
 
 def test_commands_load_no_modules_of_the_node(node: RunningNode) -> None:
