@@ -10,8 +10,12 @@ Invariants:
 
 import io
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
+
+from gossip.cli.file_lines import MAX_LINE_CHARACTERS, read_lines
+from gossip.cli.file_lines import DamagedFile as DamagedFile
+from gossip.cli.other_files import describe
 
 FORMAT, VERSION = "gossipcar-export", 1
 HEADER = json.dumps({"format": FORMAT, "version": VERSION}).encode() + b"\n"
@@ -19,17 +23,11 @@ HEADER = json.dumps({"format": FORMAT, "version": VERSION}).encode() + b"\n"
 BATCH_LINES, BATCH_BYTES = 1_000, 256 * 1024
 """The most lines and bytes of an export file that `import` sends in one request. A longer line is sent alone."""
 
-_MAX_LINE_CHARACTERS = 33 * 2**20
-"""Characters at which a line of an export file counts as damaged. The line of the largest value, 16 MiB, is shorter."""
 _MAX_FRAME_CHARACTERS = 1_000
 """Maximum characters in an export file's first line (the header) or last line (which has the number of keys)."""
 
-_UTF16_FIRST_BYTES = (b"\xff", b"\xfe")
-"""The first byte of UTF-16's byte order mark, in either byte order. Neither byte occurs in UTF-8."""
-
-
-class DamagedFile(Exception):
-    """The input is not a complete export that this release can read. The message says why, and names the line."""
+_KUBECTL_NOTES = (b"Defaulted container ", b"Defaulting container ", b"Use 'kubectl describe ", b"Unable to use a TTY")
+"""The starts of the lines that `kubectl exec` writes before a command's output. `2>&1` puts them into the file."""
 
 
 class Batch(NamedTuple):
@@ -46,13 +44,15 @@ def end_line(keys: int) -> bytes:
 
 def read_batches(file: io.BufferedReader) -> Iterator[Batch]:
     """Yields an export file's lines, one per key, in batches. Raises OSError or DamagedFile, possibly midway."""
-    lines = _read_lines(file)
+    lines = read_lines(file)
     number = _read_header(lines)
     batch: list[bytes] = []
     first_line, size, records = number + 1, 0, 0
     end = None
     for number, line in lines:
-        if end := _parse_end_line(line):
+        if len(line) >= MAX_LINE_CHARACTERS:
+            raise DamagedFile(f"line {number}: the line is too long for a record; export again")
+        if end := _parse_end_line(number, line):
             break
         if batch and (len(batch) == BATCH_LINES or size + len(line) > BATCH_BYTES):
             yield Batch(first_line, b"".join(batch))
@@ -74,33 +74,15 @@ def read_batches(file: io.BufferedReader) -> Iterator[Batch]:
             raise DamagedFile(f"line {number}: there is text after the end of the export; import one export at a time")
 
 
-def _read_lines(file: io.BufferedReader) -> Iterator[tuple[int, bytes]]:
-    """Yields (line number, line in UTF-8) for a file in UTF-8, or in UTF-16 with a byte order mark.
-
-    Invalid characters stay invalid, so that the node refuses their line.
-    """
-    is_utf16 = file.peek(1).startswith(_UTF16_FIRST_BYTES)
-    encoding, errors = ("utf-16", "surrogatepass") if is_utf16 else ("utf-8-sig", "surrogateescape")
-    number = 1
-    with io.TextIOWrapper(file, encoding, errors, newline="\n") as text:
-        try:
-            while line := text.readline(_MAX_LINE_CHARACTERS):
-                if len(line) == _MAX_LINE_CHARACTERS:
-                    raise DamagedFile(f"line {number}: the line is too long for a record; export again")
-                yield number, line.encode(errors=errors)
-                number += 1
-        except UnicodeError:
-            raise DamagedFile(f"line {number}: the text is cut off, or is not UTF-8 or UTF-16; export again") from None
-
-
 def _read_header(lines: Iterator[tuple[int, bytes]]) -> int:
     """Consumes an export file's lines up to its header, and returns the header's line number. Raises DamagedFile."""
     for number, line in lines:
-        if not line.strip():
+        if not line.strip() or line.startswith(_KUBECTL_NOTES):
             continue
-        header = _parse_frame(line)
+        header = _parse_frame(number, line, "format", "version")
         if header.get("format") != FORMAT:
-            raise DamagedFile(f"line {number}: this is not an export, which begins with {HEADER.decode().strip()}")
+            start = line[:_MAX_FRAME_CHARACTERS] + next(lines, (0, b""))[1][:_MAX_FRAME_CHARACTERS]
+            raise DamagedFile(f"line {number}: this is not an export, but {describe(start)}")
         if header.get("version") != VERSION:
             raise DamagedFile(
                 f"line {number}: the export has version {json.dumps(header.get('version'))}, but this release reads "
@@ -110,17 +92,25 @@ def _read_header(lines: Iterator[tuple[int, bytes]]) -> int:
     raise DamagedFile("it is empty; name a file that `export` wrote, or give `kubectl exec` the option -i")
 
 
-def _parse_end_line(line: bytes) -> dict[str, Any] | None:
+def _parse_end_line(number: int, line: bytes) -> Mapping[str, Any] | None:
     """Returns the JSON fields of an export file's closing line, which has the number of keys; None for other lines."""
     # Only the export's closing line is wanted, so lines without `"end"` are not parsed as JSON.
-    fields = _parse_frame(line) if b'"end"' in line else {}
+    fields = _parse_frame(number, line, "end", "keys") if b'"end"' in line[:_MAX_FRAME_CHARACTERS].lower() else {}
     return fields if fields.get("end") is True else None
 
 
-def _parse_frame(line: bytes) -> dict[str, Any]:
-    """Returns the fields of an export file's header or closing line; none if the line is not a short JSON object."""
+def _parse_frame(number: int, line: bytes, *names: str) -> Mapping[str, Any]:
+    """Returns the fields of an export file's header or closing line; none if the line is not a short JSON object.
+
+    `names` are the fields that such a line has. Raises DamagedFile.
+    """
+    # Imported here, because the other commands load no module of the node.
+    from gossip.frontends.http.json_fields import AmbiguousField, FieldNames
+
     try:
         fields = json.loads(line) if len(line) <= _MAX_FRAME_CHARACTERS else None
+        return FieldNames(*names, exact_wins=True).respell(fields) if isinstance(fields, dict) else {}
+    except AmbiguousField as error:
+        raise DamagedFile(f"line {number}: {error}") from None
     except (RecursionError, ValueError):
         return {}
-    return fields if isinstance(fields, dict) else {}

@@ -9,13 +9,14 @@ import json
 import logging
 import math
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from itertools import accumulate
 from typing import Any, TypeGuard
 
 from gossip.frontends.http.collections_json import refuse_marker
 from gossip.frontends.http.encoding import validate_content_type
+from gossip.frontends.http.json_fields import AmbiguousField, FieldNames
 from gossip.frontends.http.parameters import validate_key
 from gossip.frontends.http.text import ONE_OBJECT, explain_json_error
 from gossip.keyspace.attributes import (
@@ -45,20 +46,8 @@ _WHITESPACE = bytes(byte for byte in range(128) if chr(byte).isspace())
 _ITEM = '{"value": "text"} or {"base64": "dGV4dA=="}'
 _FORM = 'a JSON object is needed, such as {"key": {"value": "text"}}'
 
-_KNOWN_FIELDS = {
-    "value",
-    "base64",
-    "ttl",
-    "expiry",
-    "contentType",
-    "type",
-    "stamp",
-    "origin",
-    "etag",
-    "key",
-    "event",
-    "id",
-}
+_ENTRY_FIELDS = FieldNames("value", "base64", "ttl", "expiry", "contentType", exact_wins=True)
+_KNOWN_FIELDS = _ENTRY_FIELDS.names | {"type", "stamp", "origin", "etag", "key", "event", "id"}
 """The JSON fields of an entry that cause no warning: those of a write, and those that the node itself outputs."""
 
 MIN_EXPIRY, MAX_EXPIRY = 10**15, 10**17
@@ -96,6 +85,7 @@ def parse_items(
     except ValueError as error:
         raise HttpError(422, f"this is not valid JSON in UTF-8: {explain_json_error(body, error)}") from None
     _check_form(items)
+    items = {key: _respell(key, item) for key, item in items.items()}
     parsed = {
         validate_key(key.encode(errors="surrogatepass")): parse_item(
             key, item, max_value_bytes, expiry_after, default_expiry
@@ -108,6 +98,19 @@ def parse_items(
     if unknown := {name for item in items.values() for name in item} - _KNOWN_FIELDS:
         log.warning("unknown JSON fields ignored", extra={"fields": ",".join(sorted(unknown))[:100]})
     return parsed
+
+
+def _respell(key: str, item: object) -> Mapping[str, Any]:
+    """Returns an entry's fields under their documented names; none if it is no JSON object. Raises HttpError 422."""
+    if not isinstance(item, dict):
+        return {}
+    # `value` and `base64` are one field in two forms, so either one wins over other spellings of the other.
+    if (item.get("value") is None) != (item.get("base64") is None):
+        item = {"value": None, "base64": None, **item}
+    try:
+        return _ENTRY_FIELDS.respell(item)
+    except AmbiguousField as error:
+        raise HttpError(422, f"in the entry of {key[:100]!r}, {error}") from None
 
 
 def parse_json(text: bytes) -> Any:
@@ -183,12 +186,16 @@ def _check_form(items: object) -> None:
         raise HttpError(422, _FORM)
     if isinstance(items.get("keys"), list) and "next" in items:
         raise HttpError(422, 'this is a page of /keys; use only its "entries", which it has with values=1')
-    if isinstance(items.get("key"), str):
+    if any(isinstance(content, str) and name.lower() == "key" for name, content in items.items()):
         raise HttpError(422, f"this is a single entry or event; {ONE_OBJECT}")
 
 
 def parse_item(
-    key: str, item: object, max_value_bytes: int, expiry_after: Callable[[float | None], int], default_expiry: int
+    key: str,
+    item: Mapping[str, Any],
+    max_value_bytes: int,
+    expiry_after: Callable[[float | None], int],
+    default_expiry: int,
 ) -> Item:
     """Returns the value and attributes in `item`, the JSON object of one key. Raises HttpError.
 
@@ -196,7 +203,7 @@ def parse_item(
     `default_expiry` is the expiry time that the request sets for all its keys without a `ttl`, or 0 for none. It
     overrides the object's `expiry` field, which may be left over from an earlier read of the key.
     """
-    if not isinstance(item, dict) or (item.get("value") is None) == (item.get("base64") is None):
+    if (item.get("value") is None) == (item.get("base64") is None):
         raise HttpError(422, f"the value of {key[:100]!r} must be an object such as {_ITEM}")
     value = _parse_base64(key, item["base64"]) if item.get("value") is None else _parse_text(key, item["value"])
     if len(value) > max_value_bytes:

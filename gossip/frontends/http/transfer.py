@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 from gossip.atomic.messages import MAX_KEYS_BYTES, fit_one_reservation
 from gossip.frontends.http.encoding import json_response, max_json_bytes, write_value
+from gossip.frontends.http.json_fields import AmbiguousField, FieldNames
 from gossip.frontends.http.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock
 from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.parameters import parse_query, parse_switch, validate_key
@@ -45,7 +46,7 @@ _RECORD_OVERHEAD_BYTES = 512 * 1024
 
 _SWITCHES = ("evictable", "flushable", "counter")
 _MAX_NUMBERS = {"flags": 2**32 - 1, "leaseFlags": 255}
-_FIELDS = {"key", "value", "base64", "ttl", "expiry", "contentType", *_SWITCHES, *_MAX_NUMBERS}
+_FIELDS = FieldNames("key", "value", "base64", "ttl", "expiry", "contentType", *_SWITCHES, *_MAX_NUMBERS)
 _LINE_NUMBER = re.compile("[0-9]{1,15}")
 
 
@@ -191,10 +192,13 @@ def _parse_records(services: ApiServices, body: bytes, first_line: int) -> list[
 def _parse_record(services: ApiServices, line: bytes) -> _Record:
     try:
         check_structure(line, max_items=1)
-        fields = parse_json(line)
+        content = parse_json(line)
+        fields = _FIELDS.respell(content) if isinstance(content, dict) else {}
+    except AmbiguousField as error:
+        raise HttpError(422, str(error)) from None
     except (HttpError, ValueError):
         raise HttpError(422, "this is not a complete record in JSON; repair the line, or export again") from None
-    if not isinstance(fields, dict) or not isinstance(fields.get("key"), str):
+    if not isinstance(fields.get("key"), str):
         raise HttpError(422, 'a record is needed, such as {"key": "colour", "value": "blue"}')
     _check_fields(fields)
     key, store = validate_key(fields["key"].encode(errors="surrogatepass")), services.store
@@ -219,8 +223,8 @@ def _parse_record(services: ApiServices, line: bytes) -> _Record:
 def _check_fields(fields: Mapping[str, Any]) -> None:
     """Raises HttpError 422 if an imported JSON line has an unknown field, or an invalid boolean or memcached flags."""
     for name, value in fields.items():
-        if name not in _FIELDS:
-            raise HttpError(422, f"the field {name[:100]!a} is unknown; use {', '.join(sorted(_FIELDS))}")
+        if name not in _FIELDS.names:
+            raise HttpError(422, f"the field {name[:100]!a} is unknown; use {', '.join(sorted(_FIELDS.names))}")
         if name in _SWITCHES and not isinstance(value, bool):
             raise HttpError(422, f"{name} must be true or false")
         if name in _MAX_NUMBERS and not (type(value) is int and 0 <= value <= _MAX_NUMBERS[name]):

@@ -62,6 +62,13 @@ def test_async_client_skips_and_exports_a_prefix(pods):
     assert pages == [b'{"key": "async/a", "value": "new"}\n{"key": "async/b", "value": "old"}\n']
 
 
+def test_keys_that_are_too_long_to_reserve_together_are_refused(pods):
+    with Client(pods[0].url, 30) as client:
+        with pytest.raises(RequestRefused, match="the keys may have 262144 bytes together; send fewer lines"):
+            client.import_records(records(*(f"long/{digit * 60_000}" for digit in "12345")), skip_existing=True)
+        assert [*client.keys("long/")] == []
+
+
 def test_node_of_0_6_gets_no_records_that_it_would_not_skip(old_node):
     with Client(old_node.url, 30) as client:
         client.put("kept", "new")

@@ -1,0 +1,43 @@
+"""Recognizes the files that users give to `import` by mistake, and says what to do with each."""
+
+import re
+
+_EXCERPT_CHARACTERS = 60
+
+_FROM_REDIS = "start a Redis server with this file, and run `import redis://HOST:PORT`"
+
+_KINDS = (
+    (rb"(REDIS|VALKEY)[0-9]{3}", f"an RDB dump of Redis; {_FROM_REDIS}"),
+    (rb"\*[0-9]+\r?\n\$[0-9]|#TS:[0-9]", f"an append-only file of Redis; {_FROM_REDIS}"),
+    (rb"file .+ seq [0-9]+ type [bhi]", f"the manifest of Redis' append-only files; {_FROM_REDIS}"),
+    (rb"\x1f\x8b", "gzip data within another file; unpack it, or remove the text before it"),
+    (rb"BZh[1-9]", "a bzip2 file; pipe it through `bzip2 -dc`"),
+    (rb"\xfd7zXZ", "an xz file; pipe it through `xz -dc`"),
+    (rb"\x28\xb5\x2f\xfd", "a zstd file; pipe it through `zstd -dc`"),
+    (rb"\x04\x22\x4d\x18", "an LZ4 file; pipe it through `lz4 -dc`"),
+    (rb"PK\x03\x04", "a zip archive; pipe it through `funzip`, or unpack it"),
+    (rb"7z\xbc\xaf", "a 7z archive; unpack it"),
+    (rb"(?s).{257}ustar", "a tar archive; unpack it, or pipe the output of `tar -xOf FILE`"),
+    (rb"\s*\[\s*\{", "a JSON array, as `jq -s` writes it; pipe it through `jq -c '.[]'`"),
+    (rb'\s*\{\s*"[^"]*"\s*:\s*\{', "a JSON object of entries; send it to POST /map, or use it as SEED_FILE"),
+    (rb"\s*\{\s*\n", "JSON with several lines for each object, as `jq .` writes it; pipe it through `jq -c .`"),
+    (
+        rb'(?i)\s*\{.*"key"\s*:\s*"',
+        'records without a header; add the first line {"format": "gossipcar-export", "version": 1} and the last line '
+        '{"end": true, "keys": N} for N records, or select the keys with `export --prefix`',
+    ),
+)
+"""Pairs of (pattern for the start of a file, what the file is and how to import it). The first match counts."""
+
+
+def describe(start: bytes) -> str:
+    """Returns what a file that begins with `start` is, and what to do. Quotes at most a few printable characters."""
+    for pattern, description in _KINDS:
+        if re.match(pattern, start):
+            return description
+    advice = "name a file that `export` wrote"
+    line = " ".join(start.partition(b"\n")[0].decode(errors="surrogateescape").split())
+    excerpt = line[:_EXCERPT_CHARACTERS]
+    if not excerpt.isprintable():
+        return f"binary data; {advice}"
+    return f"text that begins with `{excerpt}{'...' if excerpt != line else ''}`; {advice}"

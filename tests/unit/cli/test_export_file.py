@@ -1,0 +1,228 @@
+"""The files that `import` reads: those of earlier releases, compressed and re-encoded ones, and other files."""
+
+import bz2
+import gzip
+import io
+import json
+import random
+import tarfile
+import tracemalloc
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from gossip.cli.export_file import DamagedFile, read_batches
+from tests.support.fakes import text_of
+from tests.unit.api.api import Api
+from tests.unit.redis.serving import serving
+
+EXPORT_OF_0_6 = (Path(__file__).parent / "exports" / "0.6.jsonl").read_bytes()
+"""Written by `export` of release 0.6. Every later release must import it whole, so never change the file."""
+
+HEADER = '{"format": "gossipcar-export", "version": 1}\n'
+RECORD = '{"key": "a", "value": "é"}\n'
+EXPORT = HEADER + RECORD + '{"end": true, "keys": 1}\n'
+OBJECTS = [json.loads(line) for line in EXPORT.splitlines()]
+
+
+class Pipe(io.RawIOBase):
+    """A pipe that delivers one byte at a time."""
+
+    def __init__(self, content):
+        self._content = io.BytesIO(content)
+
+    def readable(self):
+        return True
+
+    def readinto(self, buffer):
+        return self._content.readinto(memoryview(buffer)[:1])
+
+
+def batches_of(content, source=io.BytesIO):
+    return read_batches(io.BufferedReader(source(content.encode() if isinstance(content, str) else content)))
+
+
+def records_in(content, source=io.BytesIO):
+    return b"".join(batch.lines for batch in batches_of(content, source)).decode()
+
+
+def error_for(content, source=io.BytesIO):
+    with pytest.raises(DamagedFile) as raised:
+        records_in(content, source)
+    return str(raised.value)
+
+
+@pytest.mark.parametrize("policy", ["volatile-lru", "allkeys-lru"])
+@pytest.mark.parametrize("options", ["", "&skip_existing=1"])
+def test_export_of_0_6_imports_whole(policy, options):
+    api = Api(eviction_policy=policy)  # its clock stands still, so the values never expire
+    (batch,) = batches_of(EXPORT_OF_0_6)
+    counts = json.loads(text_of(api.post(f"/import?line=2{options}", batch.lines)))
+    assert (counts["imported"], counts["expired"]) == (30, 0)
+
+    strings = {
+        "db15:in-db-15": b"v",
+        "db1:in-db-1": b"v",
+        "flags/dark-mode": b"on",
+        "http/binary": b"\xff\0\n\xf5\xf6\xf7",
+        "http/counter": b"-7",
+        "http/counter-ttl": b"5",
+        "http/empty": b"",
+        "http/plain": b"hello",
+        "http/renewed": b"x",
+        "http/ttl": b"line 1\nline 2",
+        "http/typed": b'{"a": 1}',
+        'http/é "\\\n🙂': "é\u2028🙂".encode(),
+        "mc:counter": b"15",
+        "mc:flags": b"\x80\x04",
+        "mc:plain": b"v",
+        "mc:stale": b"old",
+        "mc:stale-won": b"old",
+        "redis:binary": b"\x80\x05\0",
+        "redis:counter": b"42",
+        "redis:counter-ttl": b"3",
+        "redis:float": b"1.5",
+        "redis:persisted": b"v",
+        "redis:plain": b"v",
+        "redis:ttl": b"v",
+    }
+    entries = {key.decode(): api.store.get(key) for key in api.keyspace.all_keys()}
+    assert {key: entries[key].value for key in strings} == strings
+    assert {key: entry.expires_at for key, entry in entries.items() if entry.expires_at} == {
+        "db15:in-db-15": 2586661727933239,
+        "http/counter-ttl": 2586661726524162,
+        "http/renewed": 2586661726585675,
+        "http/ttl": 2586661726340324,
+        "mc:flags": 2113621726000000,
+        "redis:counter-ttl": 2586661726883514,
+        "redis:hash-ttl": 2586661727325985,
+        "redis:set-ttl": 2586661727518018,
+        "redis:ttl": 2586661726801142,
+    }
+    assert [entries[key].content_type for key in ("http/ttl", "http/typed")] == [b"text/plain", b"application/json"]
+    memcached = [entries[f"mc:{name}"] for name in ("counter", "flags", "plain", "stale", "stale-won")]
+    assert [entry.client_flags for entry in memcached] == [3, 4294967295, 0, 1, 0]
+    assert [entry.lease_flags for entry in memcached] == [0, 0, 0, 2, 3]
+    evictable = [entries[key].is_evictable for key in ("http/ttl", "mc:plain", "redis:ttl", "redis:plain", "redis:set")]
+    assert evictable == [False, True, True, policy == "allkeys-lru", policy == "allkeys-lru"]
+
+    with serving(api=api) as node, node.client() as client:
+        assert client.ask("HGETALL", "redis:hash") == [b"tea", b"2", b"milk", b"1"]
+        assert client.ask("HGETALL", "redis:hash-binary") == [b"\xf5\xf6", b"\xf7\xff", b"", b""]
+        assert client.ask("HGETALL", "redis:hash-ttl") == [b"a", b"1"]
+        assert sorted(client.ask("SMEMBERS", "redis:set")) == [b"ann", b"bob"]
+        assert sorted(client.ask("SMEMBERS", "redis:set-ttl")) == [b"1", b"\xff"]
+        assert client.ask("INCR", "redis:counter") == 43
+        assert client.pipeline([("SELECT", 1), ("HGETALL", "hash-in-db-1")])[1] == [b"a", b"1"]
+        client.ask("FLUSHALL")
+    assert sorted(key.decode() for key in api.keyspace.all_keys()) == [
+        key for key in strings if key.startswith(("flags/", "http/"))
+    ]
+
+
+@pytest.mark.parametrize("source", [io.BytesIO, Pipe])
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_compression_and_encoding_are_found_by_the_content(source, pack, encoding):
+    assert records_in(pack(EXPORT.encode(encoding)), source) == RECORD
+
+
+@pytest.mark.parametrize(
+    "note",
+    [
+        'Defaulted container "gossipcar" out of: gossipcar, app\n',
+        "Defaulting container name to app.\nUse 'kubectl describe pod/web -n shop' to see all of the containers.\n",
+        "Unable to use a TTY - input is not a terminal or the right kind of file\r\n",
+    ],
+)
+def test_notes_of_kubectl_before_the_header_are_skipped(note):
+    assert [*batches_of(note + EXPORT)] == [(note.count("\n") + 2, RECORD.encode())]
+
+
+def test_header_and_end_line_count_in_any_letter_case():
+    assert records_in('{"Format": "gossipcar-export", "VERSION": 1}\n' + RECORD + '{"End": true, "Keys": 1}') == RECORD
+    assert records_in(EXPORT.replace('"version": 1', '"Version": 2, "version": 1')) == RECORD
+    assert error_for(EXPORT.replace('"keys": 1', '"Keys": 1, "KEYS": 2')) == (
+        "line 3: the fields 'Keys' and 'KEYS' have different values; keep only 'keys'"
+    )
+
+
+def archive(kind):
+    file = io.BytesIO()
+    if kind == "zip":
+        with zipfile.ZipFile(file, "w") as zipped:
+            zipped.writestr("map.jsonl", EXPORT)
+    else:
+        with tarfile.open(fileobj=file, mode="w:gz") as tar:
+            tar.addfile(tarfile.TarInfo("map.jsonl"))
+    return file.getvalue()
+
+
+@pytest.mark.parametrize(
+    ("content", "found"),
+    [
+        (b"REDIS0010\xfa\tredis-ver", "an RDB dump of Redis; start a Redis server with this file, and run `import"),
+        (gzip.compress(b"VALKEY080\xfa"), "an RDB dump of Redis"),
+        (b"*2\r\n$6\r\nSELECT\r\n", "an append-only file of Redis"),
+        (b"file appendonly.aof.1.base.rdb seq 1 type b\n", "the manifest of Redis' append-only files"),
+        ("\n".join(json.dumps(line, indent=2) for line in OBJECTS), "JSON with several lines for each object"),
+        (json.dumps(OBJECTS, indent=2), "a JSON array, as `jq -s` writes it; pipe it through `jq -c '.[]'`"),
+        (json.dumps(OBJECTS * 100), "a JSON array"),
+        (json.dumps({"key": {"value": "1"}}, indent=2), "a JSON object of entries; send it to POST /map"),
+        (RECORD, f"records without a header; add the first line {HEADER.strip()} and the last line"),
+        (bz2.compress(EXPORT.encode()), "a bzip2 file; pipe it through `bzip2 -dc`"),
+        (b"\xfd7zXZ\0\0", "an xz file"),
+        (b"\x28\xb5\x2f\xfd\x04", "a zstd file"),
+        (archive("zip"), "a zip archive"),
+        (archive("tar"), "a tar archive"),
+        (gzip.compress(gzip.compress(EXPORT.encode())), "gzip data within another file"),
+        (b"\x89PNG\r\n", "binary data; name a file that `export` wrote"),
+        ("\x1b[2Jtext", "binary data"),
+        ("error: pod not found\r\nmore", "text that begins with `error: pod not found`; name a file"),
+        ("x" * 5000, f"text that begins with `{'x' * 60}...`; name a file"),
+    ],
+    ids=lambda value: "",
+)
+def test_other_file_is_named(content, found):
+    assert error_for(content).startswith(f"line 1: this is not an export, but {found}")
+
+
+def test_damaged_gzip_file_yields_no_record_and_a_pipe_warns():
+    packed = gzip.compress((HEADER + RECORD * 2000 + '{"end": true, "keys": 2000}').encode(), compresslevel=0)
+    damaged = packed.replace(b'"a"', b'"b"', 1)
+    with pytest.raises(DamagedFile, match=r"^the gzip data is damaged; copy the file again"):
+        next(batches_of(damaged))
+    assert error_for(damaged, Pipe).startswith("the gzip data is damaged, so the values imported from it may be wrong")
+
+
+@pytest.mark.parametrize("source", [io.BytesIO, Pipe])
+def test_gzip_data_that_is_cut_off_anywhere_is_refused(source):
+    packed = gzip.compress(EXPORT.encode())
+    errors = {error_for(packed[:size], source) for size in range(2, len(packed))}
+    assert errors == {"the gzip data is cut off; copy the file again, or export again"}
+
+
+def test_random_damage_gives_the_records_or_a_short_printable_error():
+    rng, packed = random.Random(1), gzip.compress(EXPORT.encode(), mtime=0)
+    errors = set()
+    for _ in range(500):
+        position = rng.randrange(len(packed))
+        damaged = packed[:position] + rng.randbytes(rng.randrange(3)) + packed[position + rng.randrange(3) :]
+        for content in (damaged, rng.randbytes(rng.randrange(100))):
+            try:
+                assert records_in(content) == RECORD
+            except DamagedFile as error:
+                errors.add(str(error))
+    assert [error for error in errors if not error.isprintable() or len(error) > 200] == []
+
+
+def test_memory_does_not_grow_with_the_unpacked_size():
+    megabyte = gzip.compress(f'{{"key": "a", "value": "{"x" * 2**16}"}}\n'.encode() * 16)
+    packed = gzip.compress(HEADER.encode()) + megabyte * 50 + gzip.compress(b'{"end": true, "keys": 800}')
+    tracemalloc.start()
+    try:
+        assert sum(batch.lines.count(b"\n") for batch in batches_of(packed)) == 800
+        assert tracemalloc.get_traced_memory()[1] < 20 * 2**20
+    finally:
+        tracemalloc.stop()
