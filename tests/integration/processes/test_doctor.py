@@ -31,7 +31,7 @@ def pair() -> Iterator[list[RunningNode]]:
             for client, peer in zip(ports[:2], ports[2:], strict=True)
         ]
         nodes[0].put("a", b"1")
-        wait_until(lambda: all(requests.get(f"{n.url}/peers", timeout=5).json()["agreeing"] == 1 for n in nodes))
+        wait_until(lambda: all(requests.get(f"{n.url}/peers", timeout=5).json()["inSync"] == 1 for n in nodes))
         yield nodes
 
 
