@@ -205,6 +205,11 @@ def test_value_near_the_limit_fits_with_a_warning():
     assert outcome(facts) == FITS
 
 
+def test_largest_limit_for_values_needs_more_memory():
+    (line,) = about("values", server(near_limit=Group(1, 0, Key(0, b"tags", "set"), 9_000_000), over_limit=1))
+    assert line.endswith("set MAX_VALUE_BYTES=16Mi, which needs 128Mi more as the sidecar's memory limit")
+
+
 def test_calls_that_redis_rejected_or_failed_do_not_count():
     assert parse_calls({}) is None
     assert parse_calls(

@@ -213,6 +213,8 @@ def _check_values(facts: Facts, settings: Settings) -> Iterator[_Advice]:
     advised = _advised_value_bytes(facts)
     setting = f"MAX_VALUE_BYTES={format_size(advised)}"
     remedy = f"split it, or set {setting}" if advised > settings.max_value_bytes else "split it"
+    if (extra := _memory_for_values(advised) - _memory_for_values(settings.max_value_bytes)) > 0:
+        remedy += f", which needs {format_size(extra)} more as the sidecar's memory limit"
     if facts.over_limit:
         yield _Advice(wrong("values", f"{facts.over_limit:,} over the limit; {largest}: {remedy}"), setting)
     else:
@@ -270,8 +272,13 @@ def stored_bytes(facts: Facts, policy: EvictionPolicy) -> int:
 def _pod_memory(store_bytes: int, value_bytes: int, entry_bytes: int) -> str:
     """Returns the sidecar's memory request and limit, by the rules of docs/sizing.md."""
     extra = store_bytes if entry_bytes < 100 else 0
-    limit = 6 * store_bytes + extra + 64 * _MIB + (128 * _MIB if value_bytes > 8 * _MIB else 0)
+    limit = 6 * store_bytes + extra + 64 * _MIB + _memory_for_values(value_bytes)
     return f"memory request to {format_size(3 * store_bytes + extra)} and limit to {format_size(limit)}"
+
+
+def _memory_for_values(value_bytes: int) -> int:
+    """Returns the bytes that docs/sizing.md adds to the sidecar's memory limit for this MAX_VALUE_BYTES."""
+    return 128 * _MIB if value_bytes > 8 * _MIB else 0
 
 
 def _check_eviction(facts: Facts, settings: Settings) -> Iterator[_Advice]:
