@@ -111,6 +111,7 @@ def test_keys_that_were_not_seen_are_unknown():
     hidden = server(obstacles={Obstacle.FORBIDDEN: Group(1)})
     for facts in (server(sessions=0), hidden, server(unread="the server refuses SCAN")):
         assert outcome(facts) == (4, "unknown whether it fits, because of: keys")
+        assert about("size", facts) == about("TTLs", facts) == []
 
 
 def test_empty_server_that_only_passes_messages_fits():

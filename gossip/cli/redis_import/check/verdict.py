@@ -13,7 +13,7 @@ from functools import partial
 from typing import NamedTuple
 
 from gossip.cli import DONE, FAILED, NEGATIVE
-from gossip.cli.doctor import WRONG, Finding, ok, warning, wrong
+from gossip.cli.doctor import OK, WRONG, Finding, ok, warning, wrong
 from gossip.cli.redis_import.check import commands
 from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, Facts, Group
 from gossip.cli.redis_import.keys import Obstacle
@@ -64,13 +64,16 @@ def judge(facts: Facts, settings: Settings) -> Verdict:
     value_bytes = _advised_value_bytes(facts) if facts.over_limit else settings.max_value_bytes
     eviction = [*_check_eviction(facts, settings)]
     policy = ALLKEYS_LRU if any(each.setting for each in eviction) else POLICIES[settings.eviction_policy]
+    totals = [*_check_size(facts, settings, policy, value_bytes), *eviction]
+    if facts.unread or Obstacle.FORBIDDEN in facts.obstacles:
+        # A part of the keys can show a problem, but not that there is none.
+        totals = [each for each in totals if each.finding.level != OK]
     advice = [
         *map(_Advice, [_describe_settings(settings), *_check_commands(facts), *_check_notifications(facts)]),
         *_check_scripts(facts, settings),
         *map(_Advice, _check_keys(facts)),
         *_check_values(facts, settings),
-        *_check_size(facts, settings, policy, value_bytes),
-        *eviction,
+        *totals,
     ]
     return Verdict([each.finding for each in advice], *_conclude(advice))
 
