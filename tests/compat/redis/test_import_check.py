@@ -6,6 +6,7 @@ import re
 import pytest
 import redis
 
+from tests.support.cluster import cluster
 from tests.support.commands import run
 from tests.support.nodes import RunningNode
 from tests.support.programs import redis_server
@@ -51,6 +52,8 @@ def log_in_users(client, count=300):
         for number in range(count):
             key = f":1:django.contrib.sessions.cache{number:032x}"
             pipeline.exists(key).set(key, b"\x80\x05" + bytes(228), ex=1_209_600, nx=True).get(key)
+            if number % 1000 == 999:
+                pipeline.execute()
         pipeline.execute()
 
 
@@ -136,9 +139,26 @@ def test_size_is_what_a_node_holds_after_the_import(source, policy):
     with RunningNode("--redis-port=0", f"--eviction-policy={policy}") as node:
         imported = run(["import", f"redis://127.0.0.1:{source.port}"], {"GOSSIPCAR_URL": node.url})
         assert imported == (0, b"imported 600 keys\n", "")
-        with redis.Redis("127.0.0.1", node.redis_port) as client:
-            held = client.info("memory")["used_memory"]
+        # Not `used_memory`: under allkeys-lru, that also has an internal entry, which a node writes at some time.
+        held = 0
+        for database in (0, 12):
+            with redis.Redis("127.0.0.1", node.redis_port, database) as client:
+                held += sum(map(client.memory_usage, client.keys()))
     assert f"size: {held:,} bytes in 600 keys" in source.report
+
+
+def test_sessions_that_overflow_the_map_stay_on_three_nodes_with_the_advised_size(source, is_full_run):
+    sessions, store_bytes, advised = (250_000, "64Mi", "128Mi") if is_full_run else (1000, "256Ki", "64Mi")
+    log_in_users(source[0], sessions)
+    advice = f"does not fit with these settings; it fits with MAX_STORE_BYTES={advised}"
+    assert source.check(MAX_STORE_BYTES=store_bytes) == (1, advice)
+    assert source.check(MAX_STORE_BYTES=advised) == FITS
+    with cluster([["--redis-port=0", f"--max-store-bytes={advised}"]] * 3) as nodes:
+        arguments = ["import", "--timeout=30", f"redis://127.0.0.1:{source.port}"]
+        assert run(arguments, {"GOSSIPCAR_URL": nodes[0].url}) == (0, f"imported {sessions:,} keys\n".encode(), "")
+        for node in nodes:
+            with redis.Redis("127.0.0.1", node.redis_port) as client:
+                assert client.dbsize() == sessions
 
 
 def test_keys_that_the_map_refuses_are_named(source):
