@@ -47,6 +47,8 @@ def _copy(server: Server, client: Client, args: Namespace) -> int:
     except NotReachable as error:
         return fail(f"{error}{job.so_far}", NOT_REACHABLE)
     except RequestRefused as error:
+        if error.status == 401:
+            raise
         return fail(f"{error}{job.so_far}", FAILED)
     write_line(job.summary)
     for line in skipped.lines():

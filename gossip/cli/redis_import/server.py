@@ -1,5 +1,6 @@
 """The source as a whole: its kind, its statistics, its databases and their keys."""
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import TypeVar
 
@@ -123,7 +124,8 @@ class Server:
         if self.url.database is not None:
             return [self.url.database]
         if (keyspace := self.info("keyspace")) is not None:
-            return sorted(int(name[2:]) for name in keyspace if name.startswith("db") and name[2:].isdecimal())
+            # Database 0 is always read, because a proxy's INFO may list none.
+            return sorted({0, *(int(name[2:]) for name in keyspace if re.fullmatch("db[0-9]{1,9}", name))})
         for number in range(1, _MAX_PROBED_DATABASES):
             reply = self.call("SELECT", number)
             if isinstance(reply, ErrorReply):
