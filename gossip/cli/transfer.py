@@ -3,6 +3,7 @@
 `redis_import/` reads a Redis server instead, and sends its keys with the same `Import`.
 """
 
+import gzip
 import os
 import tempfile
 from argparse import Namespace
@@ -61,8 +62,6 @@ def _compressing(file: BinaryIO, path: str) -> Iterator[Callable[[bytes], object
     if not path.lower().endswith(".gz"):
         yield file.write
         return
-    import gzip
-
     # The empty name keeps the temporary file's name out of gzip's header.
     with gzip.GzipFile("", "wb", compresslevel=6, fileobj=file) as compressed:
         yield compressed.write

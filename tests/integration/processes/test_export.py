@@ -163,7 +163,7 @@ def test_expired_record_leaves_the_present_value(node, import_file):
     [
         ("", "it is empty; name a file that `export` wrote, or give `kubectl exec` the option -i"),
         (f"\n{RECORD}\n", "line 2: this is not an export"),
-        (b"\x1f\x8b\x08\0", "line 1: this is not an export"),
+        (b"\x1f\x8b\x08\0", "the gzip data is cut off; copy the file again, or export again (nothing was imported)"),
         (export_of().replace("1", "2"), "line 1: the export has version 2, but this release reads version 1"),
         (f"{HEADER}\n{RECORD}\n", "line 2: the export is cut off after this line; export again (1 key imported so"),
         (f"{HEADER}\n\n{RECORD[:-3]}", "line 3: this is not a complete record in JSON"),
