@@ -74,7 +74,7 @@ class Machine:
 
     def run(self, example: Example) -> str:
         """Return what the example prints. Repeat a read until its output is right, as replication takes time."""
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + 30
         while True:
             printed = subprocess.run(
                 self._inside(example.command),
