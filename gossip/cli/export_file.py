@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from gossip.cli.file_lines import MAX_LINE_CHARACTERS, read_lines
 from gossip.cli.file_lines import DamagedFile as DamagedFile
 from gossip.cli.other_files import describe
+from gossip.json_fields import AmbiguousField, FieldNames
 
 FORMAT, VERSION = "gossipcar-export", 1
 HEADER = json.dumps({"format": FORMAT, "version": VERSION}).encode() + b"\n"
@@ -104,9 +105,6 @@ def _parse_frame(number: int, line: bytes, *names: str) -> Mapping[str, Any]:
 
     `names` are the fields that such a line has. Raises DamagedFile.
     """
-    # Imported here, because the other commands load no module of the node.
-    from gossip.frontends.http.json_fields import AmbiguousField, FieldNames
-
     try:
         fields = json.loads(line) if len(line) <= _MAX_FRAME_CHARACTERS else None
         return FieldNames(*names, exact_wins=True).respell(fields) if isinstance(fields, dict) else {}

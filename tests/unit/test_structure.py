@@ -11,7 +11,7 @@ ROOT = Path(__file__).parent.parent.parent
 SOURCES = [*sorted((ROOT / "gossip").rglob("*.py")), ROOT / "gossipcar.py"]
 
 LAYERS = [
-    ["allocator", "bounded", "clock", "output", "units"],
+    ["allocator", "bounded", "clock", "json_fields", "output", "units"],
     ["address", "logs", "metrics", "near_limit", "client"],
     ["pod"],
     ["settings", "store"],
@@ -136,7 +136,7 @@ def test_only_doctor_and_the_import_from_redis_load_modules_of_the_node() -> Non
     trees = [ast.parse(path.read_text()) for path in paths]
     names = {node.module or "" for tree in trees for node in tree.body if isinstance(node, ast.ImportFrom)}
     ours = {".".join(name.split(".")[:2]) for name in names if name.split(".")[0] == "gossip"}
-    assert ours == {"gossip.client", "gossip.cli", "gossip.units"}
+    assert ours == {"gossip.client", "gossip.cli", "gossip.json_fields", "gossip.units"}
     assert [name for name in names if name.startswith("gossip.cli.redis_import")] == []
 
 

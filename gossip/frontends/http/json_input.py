@@ -16,9 +16,9 @@ from typing import Any, TypeGuard
 
 from gossip.frontends.http.collections_json import refuse_marker
 from gossip.frontends.http.encoding import validate_content_type
-from gossip.frontends.http.json_fields import AmbiguousField, FieldNames
 from gossip.frontends.http.parameters import validate_key
 from gossip.frontends.http.text import ONE_OBJECT, explain_json_error
+from gossip.json_fields import AmbiguousField, FieldNames
 from gossip.keyspace.attributes import (
     Item,
     make_attributes,

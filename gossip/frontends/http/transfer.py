@@ -20,12 +20,12 @@ from typing import Any, NamedTuple
 
 from gossip.atomic.messages import MAX_KEYS_BYTES, fit_one_reservation
 from gossip.frontends.http.encoding import json_response, max_json_bytes, write_value
-from gossip.frontends.http.json_fields import AmbiguousField, FieldNames
 from gossip.frontends.http.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock
 from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.parameters import parse_query, parse_switch, validate_key
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write, expiry_after
+from gossip.json_fields import AmbiguousField, FieldNames
 from gossip.keyspace.attributes import (
     Item,
     make_attributes,
