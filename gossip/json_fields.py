@@ -15,8 +15,9 @@ class FieldNames:
     """The fields of one kind of JSON object, in their documented spelling."""
 
     def __init__(self, *names: str, exact_wins: bool = False) -> None:
-        """With `exact_wins`, the documented spelling wins over others. This is for objects whose unknown fields are
-        ignored: an object with both spellings is valid input for releases up to 0.6, and must keep its meaning."""
+        """With `exact_wins`, another spelling doesn't count beside the documented one, or if its value is 0, which
+        serializers write for an unset number. This is for objects whose unknown fields are ignored: both are valid
+        input for releases up to 0.6, and must keep their meaning."""
         self.names = frozenset(names)
         self._by_lower_case = {name.lower(): name for name in names}
         self._exact_wins = exact_wins
@@ -32,7 +33,7 @@ class FieldNames:
         spellings: dict[str, str] = {}
         for typed, value in fields.items():
             name = self._by_lower_case.get(typed.lower(), typed)
-            if self._exact_wins and name in fields:
+            if self._exact_wins and (name in fields or value == 0):
                 name = typed
             earlier = spellings.setdefault(name, typed)
             if earlier != typed and fields[earlier] != value:

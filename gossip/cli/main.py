@@ -31,7 +31,7 @@ from gossip.units import to_seconds
 _TOO_FEW_PEERS = "too few peers acked the write in time"
 _DEMO = (
     "Start a cluster on this machine, write to it every few seconds, and show how the writes replicate. Each node has "
-    "a Redis port, a memcached port, and an HTTP port with a status page. Type help and Enter for the demo's commands."
+    "a Redis port, a memcached port, and a client port with a status page. Type help and Enter for the demo's commands."
 )
 _DOCTOR = (
     "Check the settings, DNS, ports, peers and clocks of a node, and say how to fix problems. Run it with the "

@@ -62,6 +62,12 @@ def test_documented_spelling_wins_in_an_entry_with_a_warning(fields, expiry, cap
     assert caplog.messages == ["unknown JSON fields ignored"]
 
 
+def test_zero_in_another_spelling_of_ttl_means_no_ttl():
+    api = Api()
+    assert write(api, "/map", {"value": "v", "TTL": 0}).status == 200
+    assert (api.store.get(b"k").value, api.store.get(b"k").expires_at) == (b"v", 0)
+
+
 def test_no_spelling_wins_in_a_record():
     message = "line 1: the fields 'value' and 'Value' have different values; keep only 'value'"
     assert outcome(write(Api(), "/import", {"value": "v", "Value": "other"})) == (422, message)
