@@ -2,7 +2,7 @@
 
 From the bottom up: `url.py` parses the source's URL, `connection.py` speaks RESP, `server.py` lists the databases and
 keys, `keys.py` decides which keys the map can take, `values.py` reads their values, `records.py` turns them
-into records, and `run.py` is the command.
+into records, `check/` judges the workload, and `run.py` is the command.
 
 Invariants:
 

@@ -16,7 +16,7 @@ MEMORY_SAMPLES = 500
 """Number of fields that MEMORY USAGE examines. Its result is exact for a collection that has no more."""
 
 _REDIS_BYTES_PER_FIELD, _REDIS_SLACK = 256, 2
-"""Upper bounds for Redis' memory: the bytes that a field takes besides its data, and the factor for unused space."""
+"""Upper bounds for Redis' memory: the overhead of a key or field in bytes, and the factor for unused space."""
 
 EMPTY_COLLECTION_BYTES = encoded_bytes([])
 _SHOWN_NAME_BYTES = 40
@@ -48,7 +48,7 @@ class Key(NamedTuple):
         if self.type == STRING.name:
             return self.length
         memory = self.memory_bytes if self.memory_bytes and self.length <= MEMORY_SAMPLES else 0
-        data = max(0, memory // _REDIS_SLACK - _REDIS_BYTES_PER_FIELD * (self.length + len(self.name)))
+        data = max(0, memory // _REDIS_SLACK - _REDIS_BYTES_PER_FIELD * (self.length + 1) - len(self.name))
         return EMPTY_COLLECTION_BYTES + 2 * self.length + data
 
     def __str__(self) -> str:

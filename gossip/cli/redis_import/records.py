@@ -57,9 +57,9 @@ def read_batches(server: Server, max_value_bytes: int, skipped: Skipped) -> Iter
     A batch may be empty, so that the caller can show progress while all keys are skipped.
     """
     reader = ValueReader(server, max_value_bytes)
-    lines: list[bytes] = []
-    size = 0
     for page in server.scan():
+        lines: list[bytes] = []
+        size = 0
         for key, value in reader.read(page):
             if isinstance(value, Obstacle):
                 skipped.add(key, value)
@@ -72,7 +72,6 @@ def read_batches(server: Server, max_value_bytes: int, skipped: Skipped) -> Iter
             size += len(line)
         # A page's records are not held back for a full batch: they would get stale while other keys are skipped.
         yield Batch(1, b"".join(lines))
-        lines, size = [], 0
 
 
 def _record(key: Key, value: Value) -> bytes:
