@@ -253,7 +253,7 @@ def _parser(with_node_settings: bool) -> tuple[_Parser, dict[str, str]]:
         transfer.run_export,
         "Write the map to a file, as JSON Lines. Each value keeps its expiry, flags and content type.",
     )
-    _add_file(export, "FILE", "the export, with gzip if the name ends with .gz; standard output by default")
+    _add_file(export, "FILE", "the export; standard output by default")
     export.add_argument(
         "--prefix",
         type=_key,

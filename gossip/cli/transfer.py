@@ -33,8 +33,8 @@ def run_export(client: Client, args: Namespace) -> int:
         _export(client, args.prefix, write, show_progress=not os.isatty(1))
         return DONE
     try:
-        with _replacing(args.file) as file, _compressing(file, args.file) as output:
-            _export(client, args.prefix, output, show_progress=True)
+        with _replacing(args.file) as file:
+            _export(client, args.prefix, file.write, show_progress=True)
     except OSError as error:
         name = without_passwords(args.file, [args.file])
         return fail(f"{name}: {error.strerror}; name another file, or none for standard output", FAILED)
@@ -54,17 +54,6 @@ def _export(client: Client, prefix: str, output: Callable[[bytes], object], show
             report(keys)
             page = next(pages, b"")
     output(end_line(keys))
-
-
-@contextmanager
-def _compressing(file: BinaryIO, path: str) -> Iterator[Callable[[bytes], object]]:
-    """Yields a function that writes to a file, with gzip if its `path` ends with `.gz`."""
-    if not path.lower().endswith(".gz"):
-        yield file.write
-        return
-    # The empty name keeps the temporary file's name out of gzip's header.
-    with gzip.GzipFile("", "wb", compresslevel=6, fileobj=file) as compressed:
-        yield compressed.write
 
 
 @contextmanager
