@@ -3,7 +3,6 @@
 `redis_import/` reads a Redis server instead, and sends its keys with the same `Import`.
 """
 
-import gzip
 import os
 import tempfile
 from argparse import Namespace

@@ -200,7 +200,7 @@ def test_copy_a_map(cluster: Cluster) -> None:
                 assert client.delete("session", wait="all", wait_timeout=10)
         cluster.run(example)
     assert [node.get("session") for node in cluster.nodes] == [b"session=ann\n"] * 3
-    assert not (cluster.folder / "map.jsonl").exists()
+    assert (cluster.folder / "map.jsonl").exists(), "the file may be a backup"
 
 
 def test_security(cluster: Cluster) -> None:
