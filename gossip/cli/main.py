@@ -73,12 +73,8 @@ def _run(argv: Sequence[str]) -> int:
     try:
         parser, _ = _parser(with_node_settings=argv[:1] == ["doctor"])
         args, unknown = parser.parse_known_args(argv)
-        if unknown and args.command == "import":
-            # Only the options' names are quoted, because the rest may be a password, as in `redis-cli -a PASSWORD`.
-            names = [match[0] if (match := re.match("--[a-z-]+(?==|$)|-[a-z]", word)) else "..." for word in unknown]
-            raise WrongUsage(f"unrecognized arguments: {' '.join(names)}; {_ONE_SOURCE}; see import --help")
         if unknown:
-            parser.error(f"unrecognized arguments: {' '.join(unknown)}")
+            raise WrongUsage(f"{_explain_unknown(args, unknown)}; see {parser.prog} {args.command} --help")
         if args.command == "demo":
             from gossip.cli.demo.run import run_demo
 
@@ -94,6 +90,18 @@ def _run(argv: Sequence[str]) -> int:
         return client_commands.execute(args)
     except WrongUsage as error:
         return fail(without_passwords(str(error), argv), WRONG_USAGE)
+
+
+def _explain_unknown(args: Namespace, unknown: Sequence[str]) -> str:
+    """Returns the error for arguments that the command doesn't have."""
+    hint = ""
+    if args.command == "import":
+        # Only the options' names are quoted, because the rest may be a password, as in `redis-cli -a PASSWORD`.
+        unknown = [match[0] if (match := re.match("--[a-z-]+(?==|$)|-[a-z]", word)) else "..." for word in unknown]
+        hint = f"; {_ONE_SOURCE}"
+    if "url" in args and unknown[0].partition("=")[0] in ("--client-port", "--port"):
+        hint = "; to choose the node, write --url http://localhost:PORT"
+    return f"unrecognized arguments: {' '.join(unknown)}{hint}"
 
 
 def describe_commands() -> str:
@@ -253,7 +261,7 @@ def _parser(with_node_settings: bool) -> tuple[_Parser, dict[str, str]]:
         transfer.run_export,
         "Write the map to a file, as JSON Lines. Each value keeps its expiry, flags and content type.",
     )
-    _add_file(export, "FILE", "the export; standard output by default")
+    _add_file(export, "FILE", "the export; standard output by default, which you can pipe to gzip")
     export.add_argument(
         "--prefix",
         type=_key,
@@ -265,9 +273,9 @@ def _parser(with_node_settings: bool) -> tuple[_Parser, dict[str, str]]:
     _add_file(
         importing,
         "FILE|URL",
-        "an export, standard input by default; or redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], all databases by "
-        "default. The password may be in REDISCLI_AUTH instead. Use rediss:// for TLS, and add ?ssl_ca_certs=FILE for "
-        "a private CA",
+        "an export, also with gzip, standard input by default; or redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], "
+        "all databases by default. The password may be in REDISCLI_AUTH instead. Use rediss:// for TLS, and add "
+        "?ssl_ca_certs=FILE for a private CA",
     )
     importing.add_argument(
         "--check",

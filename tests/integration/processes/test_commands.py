@@ -257,7 +257,12 @@ def test_ctrl_c_kills_a_waiting_command_without_a_traceback() -> None:
          "argument --wait: 'most' must be a number of peers, majority or all; see gossipcar.py put --help"),
         (["put", "a", "1", "--if-absent", "--if-match", "*"],
          "argument --if-match: not allowed with argument --if-absent; see gossipcar.py put --help"),
-        (["keys", "--pre", "a"], "unrecognized arguments: --pre a; see gossipcar.py --help"),
+        (["keys", "--pre", "a"], "unrecognized arguments: --pre a; see gossipcar.py keys --help"),
+        (
+            ["get", "a", "--client-port=8081"],
+            "unrecognized arguments: --client-port=8081; to choose the node, write --url http://localhost:PORT; "
+            "see gossipcar.py get --help",
+        ),
         (["get", "a", "--url", "https://a"],
          "'https://a' is not the URL of a node, such as http://localhost:8080"),
         (["get", "a", "--token-file", "/dev/null"], "no token in /dev/null: the file is empty"),

@@ -275,7 +275,7 @@ def test_invalid_setting_is_the_only_finding() -> None:
 def test_wrong_usage_is_status_2() -> None:
     report = doctor("--colour=red")
     assert (report.status, report.lines) == (2, [])
-    assert report.errors == "gossipcar: unrecognized arguments: --colour=red; see gossipcar.py --help\n"
+    assert report.errors == "gossipcar: unrecognized arguments: --colour=red; see gossipcar.py doctor --help\n"
 
 
 def test_peer_that_is_down() -> None:
