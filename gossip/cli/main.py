@@ -43,9 +43,10 @@ _IMPORT = (
     "keys, unless you give --skip-existing; other keys stay."
 )
 _IMPORT_STATUSES = (
-    f"0 done; 1 keys of Redis could not be imported, the map was full and evicted values, or {_TOO_FEW_PEERS}; 2 wrong "
-    "usage; 3 no node answers, or Redis doesn't; 4 the node or Redis refused a request, the export is damaged, or "
-    "standard output cannot be written. With --check: 0 the workload fits; 1 it doesn't fit; 4 Redis won't tell enough"
+    "0 done; 1 Redis has no keys, some of them could not be imported, the map was full and evicted values, or "
+    f"{_TOO_FEW_PEERS}; 2 wrong usage; 3 no node answers, or Redis doesn't; 4 the node or Redis refused a request, the "
+    "export is damaged, or standard output cannot be written. With --check: 0 the workload fits; 1 it doesn't fit; 4 "
+    "Redis won't tell enough"
 )
 _ONE_SOURCE = "name one file, or one URL in quotes, such as 'redis://USER:PASSWORD@HOST:PORT/DATABASE'"
 _MAX_DEMO_NODES = 50
@@ -71,6 +72,8 @@ def main() -> int:
 
 def _run(argv: Sequence[str]) -> int:
     try:
+        if argv[:1] == ["check"]:
+            raise WrongUsage("to check a Redis server, run `import --check URL`; to check a node, run `doctor`")
         parser, _ = _parser(with_node_settings=argv[:1] == ["doctor"])
         args, unknown = parser.parse_known_args(argv)
         if unknown:
@@ -94,14 +97,26 @@ def _run(argv: Sequence[str]) -> int:
 
 def _explain_unknown(args: Namespace, unknown: Sequence[str]) -> str:
     """Returns the error for arguments that the command doesn't have."""
-    hint = ""
     if args.command == "import":
         # Only the options' names are quoted, because the rest may be a password, as in `redis-cli -a PASSWORD`.
-        unknown = [match[0] if (match := re.match("--[a-z-]+(?==|$)|-[a-z]", word)) else "..." for word in unknown]
-        hint = f"; {_ONE_SOURCE}"
-    if "url" in args and unknown[0].partition("=")[0] in ("--client-port", "--port"):
-        hint = "; to choose the node, write --url http://localhost:PORT"
-    return f"unrecognized arguments: {' '.join(unknown)}{hint}"
+        unknown = [match[0] if (match := re.match("--[a-z_-]+(?==|$)|-[a-z]", word)) else "..." for word in unknown]
+    advice = _advise(args, unknown[0].partition("=")[0]) if "usage" in args else ""
+    return f"unrecognized arguments: {' '.join(unknown)}" + (f"; {advice}" if advice else "")
+
+
+def _advise(args: Namespace, typed: str) -> str:
+    """Returns what to write instead of an unknown argument of a command that calls a node; empty without an idea."""
+    import difflib
+
+    if typed in ("--client-port", "--port"):
+        return "to choose the node, write --url http://localhost:PORT"
+    if meant := difflib.get_close_matches(typed.lower(), re.findall("--[a-z-]+", args.usage()), n=1, cutoff=0.8):
+        return f"the closest option is {meant[0]}"
+    if args.command != "import":
+        return ""
+    if args.check and typed.startswith(("--max-", "--eviction-")):
+        return f"the check reads settings from the environment, so set {typed[2:].upper().replace('-', '_')}"
+    return _ONE_SOURCE
 
 
 def describe_commands() -> str:
@@ -149,7 +164,7 @@ def _parser(with_node_settings: bool) -> tuple[_Parser, dict[str, str]]:
         negative_status = f"1 {negative}; " if negative else ""
         usual = f"0 done; {negative_status}2 wrong usage; 3 no node answers; 4 the node refused the "
         command = add(name, text, statuses or f"{usual}request, or standard output cannot be written")
-        command.set_defaults(run=run)
+        command.set_defaults(run=run, usage=command.format_usage)
         command.add_argument(
             "--url",
             help="URL of the node; by default CLIENT_PORT, or else port 80 or 8080, of localhost [GOSSIPCAR_URL]",

@@ -136,7 +136,7 @@ class _Parser(argparse.ArgumentParser):
             if match := _PASSWORD_FLAG.match(argument):
                 raise SettingError(f"{match[0]} is not a setting; {USE_TOKEN_FILE}")
         if unknown:
-            meant = _flags_meant_by(unknown[0])
+            meant = ["import --check"] if unknown[0] == "--check" else _flags_meant_by(unknown[0])
             hint = f"did you mean {' or '.join(meant)}?" if meant else "see --help"
             raise SettingError(without_passwords(f"unrecognized arguments: {' '.join(unknown)}; {hint}", argv))
         return vars(flags)

@@ -27,6 +27,8 @@ _TOO_OLD = "this node is older than 0.6, and can neither export nor import; upgr
 
 def run_export(client: Client, args: Namespace) -> int:
     """Runs `gossipcar export`: writes the map's keys, or those with a prefix, to a file or to standard output."""
+    if "://" in args.file:
+        raise WrongUsage("export writes only files; to copy keys to Redis, see docs/moving-from-redis.md#going-back")
     if args.file == STANDARD_STREAM:
         # If the exported lines go to the terminal, a progress line would garble them.
         _export(client, args.prefix, write, show_progress=not os.isatty(1))

@@ -38,7 +38,7 @@ def keep_signal_handlers() -> Iterator[None]:
         ([], {"LOG_LEVEL": "loud"}, "LOG_LEVEL=loud is not allowed: give debug, info, warning, error or critical"),
         (["--colour=red"], {}, "unrecognized arguments: --colour=red; see --help"),
         (["--client=1"], {}, "unrecognized arguments: --client=1; did you mean --client-port?"),
-        (["--check", "redis://:pw@host"], {}, "unrecognized arguments: --check <URL>; see --help"),
+        (["--check", "redis://:pw@host"], {}, "unrecognized arguments: --check <URL>; did you mean import --check?"),
         (["--redis"], {}, "unrecognized arguments: --redis; did you mean --redis-port?"),
         (["--Memcached=1"], {}, "unrecognized arguments: --Memcached=1; did you mean --memcached-port?"),
         (["-redis-port", "1"], {}, "unrecognized arguments: -redis-port 1; did you mean --redis-port?"),

@@ -31,7 +31,7 @@ def run_redis_import(args: Namespace) -> int:
 
 
 def _copy(server: Server, client: Client, args: Namespace) -> int:
-    """Copies the source's keys to the map, and reports them. The status is NEGATIVE if the map could not take some."""
+    """Copies the source's keys to the map, and reports them. The status is NEGATIVE if any or all are missing."""
     max_value_bytes = client.stats().get("maxValueBytes")
     if max_value_bytes is None:
         return fail(_TOO_OLD, FAILED)
@@ -56,6 +56,9 @@ def _copy(server: Server, client: Client, args: Namespace) -> int:
     status = job.check_outcome()
     if status == DONE and skipped:
         return fail(f"{count_keys(len(skipped))} could not be imported", NEGATIVE)
+    if status == DONE and not job.sent:  # whoever switched now would log all users out
+        where = "the server" if server.url.database is None else f"database {server.url.database}"
+        return fail(f"{where} has no keys; check the URL", NEGATIVE)
     return status
 
 

@@ -177,8 +177,9 @@ def test_tls_is_verified_unless_the_url_says_otherwise(node, tmp_path):
         url = f"rediss://:pw@127.0.0.1:{port}?ssl_certfile={certificate}&ssl_keyfile={key}"
         assert "for a private CA, add ?ssl_ca_certs=FILE" in run_import(node, url)[2]
         assert "IP address mismatch" in run_import(node, f"{url}&ssl_ca_certs={ca}")[2]
-        assert run_import(node, f"{url}&ssl_ca_certs={ca}&ssl_check_hostname=false") == (0, "imported 0 keys\n", "")
-        assert run_import(node, f"{url}&ssl_cert_reqs=none") == (0, "imported 0 keys\n", "")
+        empty = (1, "imported 0 keys\n", "gossipcar: the server has no keys; check the URL\n")
+        assert run_import(node, f"{url}&ssl_ca_certs={ca}&ssl_check_hostname=false") == empty
+        assert run_import(node, f"{url}&ssl_cert_reqs=none") == empty
         assert "needs a password" in run_import(node, f"{url.replace(':pw@', '')}&ssl_cert_reqs=none")[2]
         assert "if it needs TLS, use rediss://" in run_import(node, f"redis://127.0.0.1:{port}")[2]
 

@@ -230,7 +230,8 @@ def test_commands_load_no_modules_of_the_node(node: RunningNode) -> None:
     )
     command, environ = [sys.executable, "-c", program], {"GOSSIPCAR_URL": node.url}
     process = subprocess.run(command, env=environ, cwd=ROOT, capture_output=True, text=True, check=True)
-    assert {name.split(".")[1] for name in process.stdout.split()[1:]} == {"__main__", "cli", "client", "units"}
+    loaded = {name.split(".")[1] for name in process.stdout.split()[1:]}
+    assert loaded == {"__main__", "cli", "client", "json_fields", "units"}
 
 
 def test_ctrl_c_kills_a_waiting_command_without_a_traceback() -> None:

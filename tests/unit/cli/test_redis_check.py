@@ -181,8 +181,8 @@ def test_keys_without_a_ttl_need_eviction_if_they_look_like_a_cache(sessions, la
 
 def test_sessions_beside_a_cache_get_a_warning_under_allkeys_lru():
     assert about("TTLs", server(lasting=3000, policy="allkeys-lru"), EVICTION_POLICY="allkeys-lru") == [
-        "warning none on 3,000 keys (75% of the keys, 75% of the bytes), and Redis has allkeys-lru: a full map evicts "
-        "them; a growing cache then evicts idle sessions too, so leave room"
+        "warning none on 3,000 keys (75% of the keys, 75% of the bytes), and Redis has allkeys-lru; Gossipcar's "
+        "full map evicts them; a growing cache then evicts idle sessions too, so leave room"
     ]
 
 

@@ -127,7 +127,7 @@ def _check_commands(facts: Facts) -> Iterator[Finding]:
     for reason, names in refused.items():
         yield (unknown if may_be_of_others else wrong)("commands", f"{_some(names)}: {reason}")
     if refused and may_be_of_others:
-        remedy = f"make sure that the clients of database {facts.database} don't send these"
+        remedy = f"if they are those of a queue in another database than {facts.database}, ignore them"
         yield unknown("commands", f"Redis counts the commands of all its databases together: {remedy}")
     elif refused:
         if not facts.refused_types:
@@ -307,7 +307,7 @@ def _check_eviction(facts: Facts, settings: Settings) -> Iterator[_Advice]:
     remedy = f"if they are a cache, set {setting}{crowding}. If they must last, keep them on Redis"
     if POLICIES[settings.eviction_policy].evicts_all:
         level = warning if crowding or not theirs.startswith("allkeys-") else ok
-        yield _Advice(level("TTLs", f"{found}: a full map evicts them{crowding}"))
+        yield _Advice(level("TTLs", f"{found}; Gossipcar's full map evicts them{crowding}"))
     elif signs >= 2:
         yield _Advice(wrong("TTLs", f"{found}; they can fill the map: {remedy}"), setting)
     elif signs and not theirs:
