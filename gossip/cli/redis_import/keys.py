@@ -24,7 +24,7 @@ _SHOWN_NAME_BYTES = 40
 
 
 class Key(NamedTuple):
-    """What the source says about a key, without its value."""
+    """A key of the Redis server, with its type, TTL and size, but not its value."""
 
     database: int
     name: bytes

@@ -1,4 +1,4 @@
-"""What the survey of a Redis server has found. The records have a constant size, however many keys the server has."""
+"""Statistics about a Redis server's keys and commands, for `import --check`. Their size doesn't grow with the keys."""
 
 from collections import defaultdict
 from dataclasses import dataclass, field
@@ -50,7 +50,7 @@ class Facts:
     stored: defaultdict[tuple[ValueType, bool], Group] = field(default_factory=lambda: defaultdict(Group))
     """The keys that a node takes, by (type, whether they have a TTL). Sizes are those of key and value in the map."""
     near_limit: Group = field(default_factory=Group)
-    """Those of the stored keys whose value is near MAX_VALUE_BYTES or over it. Sizes are those of the values."""
+    """Importable keys whose value is near or over MAX_VALUE_BYTES. The sizes count only the values, not the keys."""
     over_limit: int = 0
     """The number of stored keys whose value is over MAX_VALUE_BYTES."""
     refused_types: defaultdict[str, Group] = field(default_factory=lambda: defaultdict(Group))

@@ -41,7 +41,7 @@ _REMEDIES = {
     Obstacle.BINARY_NAME: "make the client write its keys as text, as Spring's StringRedisSerializer does",
     Obstacle.FIELD_TTLS: "use one key for each field, or keep them on Redis",
 }
-"""What to do about an obstacle, if renaming the keys doesn't help or isn't enough."""
+"""The advice for keys that can't be imported, by the reason. For other reasons, the advice is to rename the keys."""
 
 
 class Verdict(NamedTuple):
