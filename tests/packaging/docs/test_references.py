@@ -14,6 +14,7 @@ from gossip.frontends.redis.command_table import COMMANDS as REDIS_COMMANDS
 from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, NONE, OVERWRITE, READ
 from tests.packaging.docs.markdown import API, DOCS
 from tests.support.cluster import cluster
+from tests.unit.cli.test_redis_check import about, server
 
 CLIENT = DOCS / "client.md"
 
@@ -99,3 +100,11 @@ def test_redis_commands_and_which_are_atomic() -> None:
 def test_memcached_commands() -> None:
     (table,) = tables(DOCS / "memcached.md", "memcached commands")
     assert sorted(first_column(table)) == sorted(name.decode() for name in MEMCACHED_COMMANDS)
+
+
+def test_check_of_a_redis_advises_the_memory_of_the_sizing_page() -> None:
+    (_, _, *requests_by_size), (_, _, *limits_by_size) = tables(DOCS / "sizing.md", "Requests and limits")[0]
+    columns = zip((64, 128, 256), requests_by_size, limits_by_size, strict=True)
+    for mebibytes, request, limit in columns:
+        (finding,) = about("size", server(sessions=2000 * mebibytes), MAX_STORE_BYTES="1Mi")
+        assert finding.endswith(f"={mebibytes}Mi, and the sidecar's memory request to {request} and limit to {limit}")
