@@ -8,6 +8,7 @@ from pathlib import Path
 import requests
 
 from gossip.client.ports import free_ports
+from tests.support.gate import Gate
 from tests.support.nodes import ROOT, RunningNode, wait_until
 
 
@@ -18,20 +19,26 @@ def peers_flag(ports: Sequence[int]) -> str:
 
 @contextmanager
 def cluster(
-    flags_by_node: Sequence[Sequence[str]], in_sync: bool = True, fast_gossip: bool = True, root: Path = ROOT
+    flags_by_node: Sequence[Sequence[str]],
+    in_sync: bool = True,
+    fast_gossip: bool = True,
+    root: Path = ROOT,
+    gate: Gate | None = None,
 ) -> Iterator[list[RunningNode]]:
     """Runs a cluster for a `with` block: one node for each list of flags, and each node lists all others as peers.
 
     With `in_sync`, waits until each node is in sync with all its peers. Nodes that a test adds to the yielded list are
     also killed at the end. Without `fast_gossip`, the nodes keep the default gossip interval. `root` is the folder with
-    the nodes' source code.
+    the nodes' source code. With `gate`, the nodes reach each other only through it.
     """
     interval = ["--gossip-interval=0.1"] if fast_gossip else []
     ports = free_ports(len(flags_by_node))
+    routes = {port: gate.proxy(port) if gate else port for port in ports}
     nodes: list[RunningNode] = []
     try:
         for port, flags in zip(ports, flags_by_node, strict=True):
-            nodes.append(RunningNode(peers_flag(ports), *interval, *flags, peer_port=port, root=root))
+            peers = peers_flag([peer if peer == port else routes[peer] for peer in ports])
+            nodes.append(RunningNode(peers, *interval, *flags, peer_port=port, root=root))
         if in_sync:
             wait_until(lambda: are_in_sync(nodes), what="a cluster in sync")
         yield nodes

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster import cluster
+from tests.support.gate import Gate
 from tests.support.nodes import ROOT, RunningNode
 from tests.support.programs import redis_server
 from tests.support.resp import Servers
@@ -53,12 +54,21 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
 
 
 @pytest.fixture(scope="module")
-def plain_servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
-    """The Redis ports of three nodes whose writes wait for both peers, but reserve their keys only if they must."""
+def gate() -> Iterator[Gate]:
+    """The gate between the nodes of `plain_servers`."""
+    with Gate() as gate:
+        yield gate
+
+
+@pytest.fixture(scope="module")
+def plain_servers(request: pytest.FixtureRequest, gate: Gate) -> Iterator[Servers]:
+    """The Redis ports of three nodes whose writes don't wait for peers, and so reply while the gate is closed."""
     if TARGET == "redis":
         yield request.getfixturevalue("servers")
         return
-    with cluster([["--redis-port=0", "--redis-wait=2"]] * 3, fast_gossip=False, root=Path(TARGET)) as running:
+    with cluster(
+        [["--redis-port=0", "--redis-wait=0"]] * 3, fast_gossip=False, root=Path(TARGET), gate=gate
+    ) as running:
         yield Servers(tuple(node.redis_port for node in running), is_redis=False)
 
 

@@ -1,15 +1,16 @@
 """Makes commands race at two nodes, and asks Redis what each order of them gives.
 
-Many races run at once, each on its own key: both pods queue their commands in a transaction, and then get `EXEC` at the
-same moment.
+Many races run at once, each on its own key: both pods run their commands in a transaction, while a gate holds back the
+traffic between the nodes.
 """
 
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
-from itertools import count
+from itertools import count, cycle
 from typing import NamedTuple
 
+from tests.support.gate import Gate
 from tests.support.resp import Client, Servers, connected
 
 CONVERGENCE_SECONDS = 20.0
@@ -46,33 +47,40 @@ class Round:
         """Returns the state of each key after Redis has run these sides: 0 for the first commands, 1 for the second."""
         with connected(reference.ports[0]) as client:
             client.ask("FLUSHALL")
-            self._prepare([client])
+            for command in self._setup:
+                client.pipeline(self._for_each_key(command))
             for side in sides:
                 client.pipeline(self._commands(side))
             return self._states(client)
 
-    def concurrently(self, servers: Servers, pods: Sequence[int]) -> tuple[list[list[State]], bool]:
-        """Runs the races at the first two of these pods.
+    def concurrently(self, servers: Servers, gate: Gate, pods: Sequence[int], *sides: int) -> list[list[State]]:
+        """Runs the races at the first two of these pods, neither of which sees the other's writes meanwhile.
 
-        Returns the states in each pod, once they are equal or the time is up. Also returns whether the commands were
-        concurrent: each of the two pods had finished before it saw a write of the other.
+        The order of `sides` is that of the writes' timestamps. Returns the states in each pod, once they are equal or
+        the time is up.
         """
         with ExitStack() as stack:
             clients = [stack.enter_context(connected(servers.ports[pod])) for pod in pods]
-            self._prepare(clients)
+            for command, client in zip(self._setup, cycle(clients)):
+                client.pipeline(self._for_each_key(command))
+                _wait_for_peers(servers, client)
             self._converge(clients)
-            for side in (0, 1):
-                begin = [("SELECT", 15), ("SET", f"{self._name}:{side}", 1, "EX", 60), ("SELECT", 0)]
-                end = [("SELECT", 15), ("EXISTS", f"{self._name}:{1 - side}"), ("SELECT", 0)]
-                clients[side].pipeline([("MULTI",), *begin, *self._commands(side), *end])
-            for side in (0, 1):
-                clients[side].send([("EXEC",)])
-            saw_other = [clients[side].read()[-2] for side in (0, 1)]
-            return self._converge(clients), saw_other == [0, 0]
+            with gate.closed():
+                arrivals = [self._run(clients[side], side) for side in sides]
+            assert servers.is_redis or arrivals == [1, 1], "a write passed the closed gate"
+            for side in sides:
+                _wait_for_peers(servers, clients[side])
+            return self._converge(clients)
 
-    def _prepare(self, clients: Sequence[Client]) -> None:
-        for number, command in enumerate(self._setup):
-            clients[number % len(clients)].pipeline([self._args(command, key, 0) for key in self._keys])
+    def _run(self, client: Client, side: int) -> int:
+        """Runs a side's transaction, and returns how many sides' writes its pod then has."""
+        markers = [f"{self._name}:{number}" for number in (0, 1)]
+        count_sides = [("SELECT", 15), ("SET", markers[side], 1, "EX", 60), ("EXISTS", *markers), ("SELECT", 0)]
+        *_, replies = client.pipeline([("MULTI",), *self._commands(side), *count_sides, ("EXEC",)])
+        return replies[-2]
+
+    def _for_each_key(self, command: str) -> list[tuple[str, ...]]:
+        return [self._args(command, key, 0) for key in self._keys]
 
     def _commands(self, side: int) -> list[tuple[str, ...]]:
         commands = (self._args(race[side], key, side + 1) for race, key in zip(self._races, self._keys, strict=True))
@@ -93,3 +101,8 @@ class Round:
             if all(found == states[0] for found in states) or time.monotonic() > deadline:
                 return states
             time.sleep(0.02)
+
+
+def _wait_for_peers(servers: Servers, client: Client) -> None:
+    if not servers.is_redis:
+        assert client.ask("WAIT", 2, int(CONVERGENCE_SECONDS * 1000)) == 2

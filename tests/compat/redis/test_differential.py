@@ -25,6 +25,7 @@ from tests.compat.redis import forms
 from tests.compat.redis.comparison import describe, find_difference, shrink
 from tests.compat.redis.races import Race, Round
 from tests.compat.redis.sequences import KINDS, PODS, Command, Generator, Key, Step
+from tests.support.gate import Gate
 from tests.support.resp import Servers
 
 FIRST_SEED = int(os.environ.get("DIFFERENTIAL_SEED", "0"))
@@ -63,8 +64,6 @@ CONDITIONAL_TTL_CHANGES = [
     "EXPIRE {key} 7{pod}000 GT",
     "EXPIRE {key} {pod}5000 LT",
 ]
-MAX_ATTEMPTS = 10
-"""The most times that a round of races is repeated to make its commands truly concurrent."""
 MAX_SHOWN = 30
 
 
@@ -117,16 +116,19 @@ def _compare(seed: int, steps: Sequence[Step], servers: Servers, reference: Serv
 
 
 @pytest.mark.parametrize("setup", SETUPS)
-def test_race_ends_as_one_order_does_in_redis(plain_servers: Servers, reference: Servers, setup: str) -> None:
-    servers = plain_servers
+def test_race_ends_as_one_order_does_in_redis(
+    plain_servers: Servers, gate: Gate, reference: Servers, setup: str
+) -> None:
     for seed in seeds(1):
         chance = random.Random(seed)
-        results = [_race(SETUPS[setup], races, chance.sample(PODS, 3), servers, reference) for races in _rounds()]
-        if failures := [line for lines, _ in results for line in lines]:
+        failures = [
+            line
+            for races in _rounds()
+            for line in _race(SETUPS[setup], races, chance.sample(PODS, 3), plain_servers, gate, reference)
+        ]
+        if failures:
             head = [f"DIFFERENTIAL_SEED={seed} DIFFERENTIAL_SCALE=0", f"{len(failures)} races after {SETUPS[setup]}:"]
             pytest.fail("\n".join(head + failures[:MAX_SHOWN]), pytrace=False)
-        concurrent = sum(was_concurrent for _, was_concurrent in results)
-        assert servers.is_redis or concurrent > len(results) / 2, "most commands must really race"
 
 
 def _rounds() -> Iterator[list[Race]]:
@@ -142,9 +144,9 @@ def _rounds() -> Iterator[list[Race]]:
 
 
 def _race(
-    setup: Sequence[str], races: Sequence[Race], pods: Sequence[int], servers: Servers, reference: Servers
-) -> tuple[list[str], bool]:
-    """Returns a line for each race that ends wrong in some attempt, and whether the last attempt was concurrent."""
+    setup: Sequence[str], races: Sequence[Race], pods: Sequence[int], servers: Servers, gate: Gate, reference: Servers
+) -> Iterator[str]:
+    """Runs the races twice, so that each pod writes first once. Yields a line for each race that ends wrong."""
     model = Round(setup, races)
     orders = zip(model.in_order(reference, 0, 1), model.in_order(reference, 1, 0), strict=True)
     alone = zip(model.in_order(reference, 0), model.in_order(reference, 1), strict=True)
@@ -152,19 +154,16 @@ def _race(
         {*ordered, *(single if _is_conditional_ttl_race(race) else ())}
         for race, ordered, single in zip(races, orders, alone, strict=True)
     ]
-    for _ in range(MAX_ATTEMPTS):
-        states, was_concurrent = Round(setup, races).concurrently(servers, pods)
-        failures = [
+    for sides in (0, 1), (1, 0):
+        states = Round(setup, races).concurrently(servers, gate, pods, *sides)
+        yield from (
             f"pod {pods[0]}: {race.first.format(key='k', pod=1, at='T')} | "
             f"pod {pods[1]}: {race.second.format(key='k', pod=2, at='T')} "
-            f"gives {' and '.join(str(tuple(state)) for state in {*found})}, "
+            f"(pod {pods[sides[0]]} first) gives {' and '.join(str(tuple(state)) for state in {*found})}, "
             f"not {' or '.join(str(tuple(state)) for state in expected_reply)}"
             for race, expected_reply, *found in zip(races, allowed, *states, strict=True)
             if len({*found}) > 1 or found[0] not in expected_reply
-        ]
-        if failures or was_concurrent or servers.is_redis:
-            break
-    return failures, was_concurrent
+        )
 
 
 def _is_conditional_ttl_race(race: Race) -> bool:

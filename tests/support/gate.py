@@ -1,0 +1,65 @@
+"""A gate that holds back the traffic between nodes on loopback, so that writes are concurrent on any machine."""
+
+import socket
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+
+
+class Gate:
+    """TCP proxies that forward nothing while the gate is closed. They lose no byte. A context manager."""
+
+    def __init__(self) -> None:
+        self._is_open = threading.Event()
+        self._is_open.set()
+        self._listeners: list[socket.socket] = []
+
+    def __enter__(self) -> "Gate":
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        for listener in self._listeners:
+            listener.shutdown(socket.SHUT_RDWR)  # ends `accept`
+            listener.close()
+
+    def proxy(self, port: int) -> int:
+        """Returns a new loopback port that leads through the gate to this one."""
+        listener = socket.create_server(("127.0.0.1", 0))
+        self._listeners.append(listener)
+        _start(self._accept, listener, port)
+        return listener.getsockname()[1]
+
+    @contextmanager
+    def closed(self) -> Iterator[None]:
+        """Delays everything that is sent during the `with` block, in either direction, until the end of the block."""
+        self._is_open.clear()
+        try:
+            yield
+        finally:
+            self._is_open.set()
+
+    def _accept(self, listener: socket.socket, port: int) -> None:
+        with suppress(OSError):
+            while True:
+                _start(self._connect, listener.accept()[0], port)
+
+    def _connect(self, caller: socket.socket, port: int) -> None:
+        with caller, suppress(OSError), socket.create_connection(("127.0.0.1", port)) as node:
+            responses = _start(self._forward, node, caller)
+            self._forward(caller, node)
+            responses.join()
+
+    def _forward(self, source: socket.socket, target: socket.socket) -> None:
+        with suppress(OSError):
+            target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
+            while data := source.recv(2**16):
+                self._is_open.wait()
+                target.sendall(data)
+        with suppress(OSError):
+            target.shutdown(socket.SHUT_WR)
+
+
+def _start(function: Callable[..., None], *args: object) -> threading.Thread:
+    thread = threading.Thread(target=function, args=args, daemon=True)
+    thread.start()
+    return thread
