@@ -60,8 +60,7 @@ class Cluster:
 
 @pytest.fixture
 def cluster() -> Cluster:
-    """Returns three nodes that stored `deleted` and `seeded_keys`. Node 2 was then partitioned, and `deleted` was
-    deleted."""
+    """Returns three nodes that stored `deleted` and `kept`. Then node 2 was cut off, and `deleted` was deleted."""
     cluster = Cluster(3)
     cluster.stores[0].put(b"deleted", b"old")
     cluster.stores[0].put(b"kept", b"old")

@@ -39,7 +39,7 @@ TIMEOUT_SECONDS = 120.0
 busy."""
 
 SERVED = b"served"
-"""The value of the key `seeded_keys`, which a well-behaved client keeps reading during an attack."""
+"""The value of the key `kept`, which a well-behaved client keeps reading during an attack."""
 
 
 class Attack:
