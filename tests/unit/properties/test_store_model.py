@@ -58,9 +58,8 @@ class StoreMachine(RuleBasedStateMachine):
             return self.put_refused(key, value, StoreDraining)
         time = max(self.wall, self.latest + 1)
         entry = Entry(time, ORIGIN, value)
-        after = self.bytes_with(key, entry)
-        without_tombstones = after - sum(entry_size(k, e) for k, e in self.model.items() if e.value is None)
-        if after > self.bytes_held and without_tombstones > LIMITS.store_bytes:
+        live_bytes = sum(entry_size(k, e) for k, e in {**self.model, key: entry}.items() if e.value is not None)
+        if self.bytes_with(key, entry) > self.bytes_held and live_bytes > LIMITS.store_bytes:
             return self.put_refused(key, value, StoreFull)
         self.latest = time
         had_none = key not in self.model or self.model[key].value is None
