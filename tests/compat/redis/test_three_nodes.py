@@ -185,6 +185,22 @@ def test_only_a_majority_of_acks_makes_a_write_succeed(own_nodes: list[RunningNo
         wait_until(lambda: client.ask("SET", "a", 4) == "+OK", what="a majority again")
 
 
+@pytest.mark.parametrize("own_nodes", [["--redis-wait=2"]], indirect=True)
+def test_number_as_the_wait_setting_makes_a_write_wait_for_that_many_peers(own_nodes: list[RunningNode]) -> None:
+    with ExitStack() as stack:
+        writer, *readers = (stack.enter_context(connected(node.redis_port)) for node in own_nodes)
+        found = []
+        for number in range(30):
+            assert writer.ask("SET", "a", number) == "+OK"
+            found.append([reader.ask("GET", "a") for reader in readers])
+        assert found == [[b"%d" % number] * 2 for number in range(30)]
+        since = len(own_nodes[0].log)
+        with paused(own_nodes[2]):
+            assert writer.ask("SET", "a", "unacked") == "+OK"
+            wait_until(lambda: readers[0].ask("GET", "a") == b"unacked", what="the write at the running peer")
+        wait_for_warning(own_nodes[0], since, "not confirmed")
+
+
 def test_wait_counts_the_peers_that_have_the_writes(own_nodes: list[RunningNode]) -> None:
     with redis_py(own_nodes[0].redis_port) as pod:
         assert (pod.set("a", 1), pod.wait(2, 30_000), pod.wait(3, 100)) == (True, 2, 2)
