@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Any, SupportsIndex, TypeVar
 
 from .background import Callback, EventStream, KeptKey, MirroredKeys
-from .client import run
+from .client import is_idle, run
 from .connections import Connections
 from .operations import Operations, target
 from .processes import PerProcess
@@ -51,15 +51,22 @@ class AsyncioStream:
 
     @property
     def is_open(self) -> bool:
-        return not (self._reader.at_eof() or self._transport.is_closing())
+        if self._transport.is_closing():
+            return False
+        # Ask the socket, because the event loop may not have run since the node closed the connection. The transport's
+        # own socket object has no `recv`.
+        with suppress(OSError), self._transport.get_extra_info("socket").dup() as duplicate:
+            return is_idle(duplicate)
+        return False
 
     def send(self, data: bytes) -> None:
         self._reader.readable.clear()
         self._transport.write(data)
 
     async def responds(self, seconds: float) -> bool:
+        has_ended = self._reader.at_eof() or self._transport.is_closing()
         with suppress(TimeoutError):
-            return not self.is_open or await within(seconds, self._reader.readable.wait())
+            return has_ended or await within(seconds, self._reader.readable.wait())
         return False
 
     async def read_line(self) -> bytes:

@@ -272,6 +272,18 @@ class Kept(KeptKey, Closing):
             run(self._renew())
 
 
+def is_idle(connection: socket.socket) -> bool:
+    """Returns whether a socket is open and has nothing to read. Leaves the socket in non-blocking mode."""
+    connection.settimeout(0)
+    try:
+        connection.recv(1, socket.MSG_PEEK)
+    except BlockingIOError:
+        return True
+    except OSError:
+        pass
+    return False
+
+
 class BlockingStream:
     """A TCP connection that implements the `Stream` protocol on a blocking socket. Its coroutines never suspend."""
 
@@ -283,14 +295,7 @@ class BlockingStream:
 
     @property
     def is_open(self) -> bool:
-        self._socket.settimeout(0)
-        try:
-            self._socket.recv(1, socket.MSG_PEEK)
-        except BlockingIOError:
-            return True
-        except OSError:
-            pass
-        return False
+        return is_idle(self._socket)
 
     def send(self, data: bytes) -> None:
         self._socket.settimeout(self._timeout)
