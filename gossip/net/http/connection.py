@@ -28,7 +28,7 @@ from gossip.net.http.pipelining import PipelinedConnection
 from gossip.net.http.reader import IncompleteRequest, request_timeout
 from gossip.net.http.request import Endpoint, Request, Router
 from gossip.net.http.request_cache import RequestCache, RoutedHead
-from gossip.net.http.response import HttpError, Pending, Response, StreamResponse, encode_head, text_response
+from gossip.net.http.response import AwaitedEvent, HttpError, Response, StreamResponse, encode_head, text_response
 
 _MAX_LOGGED_CHARACTERS = 200
 """The access log truncates a request's path, and its query, to this many characters."""
@@ -49,7 +49,7 @@ class _Parked(NamedTuple):
 
     routed: RoutedHead
     response: Response
-    pending: Pending
+    pending: AwaitedEvent
     started: float
     """When the wait began, in seconds on the monotonic clock."""
 
@@ -93,7 +93,7 @@ class Connection(PipelinedConnection):
             self._send_parked(self._parked)
         return super().serve_blocking()
 
-    def _park(self, routed: RoutedHead, response: Response, pending: Pending) -> None:
+    def _park(self, routed: RoutedHead, response: Response, pending: AwaitedEvent) -> None:
         self._parked = _Parked(routed, response, pending, started=time.monotonic())
         self.deadline = pending.start(on_done=partial(self.server.notify, self))
         self.server.wake_at(self.deadline)

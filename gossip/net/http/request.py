@@ -158,7 +158,7 @@ class Endpoint(NamedTuple):
 
         def answer(request: Request) -> Response:
             try:
-                return change(self.answer(request))
+                return self.answer(request).map_final(change)
             except (HttpError, StreamResponse) as ended:
                 ended.map_response(change)
                 raise

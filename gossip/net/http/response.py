@@ -21,7 +21,7 @@ _TWO_DIGITS = [f"{number:02}" for number in range(60)]
 Headers = tuple[tuple[str, str], ...]
 
 
-class Pending(Protocol):
+class AwaitedEvent(Protocol):
     """An event that a response waits for, such as the acks of a write. The connection needs no thread meanwhile."""
 
     def start(self, on_done: Callable[[], object] | None = None) -> float:
@@ -47,7 +47,7 @@ class Response(NamedTuple):
     content_type: str = ""
     headers: Headers = ()
     """The response headers other than Content-Type, Content-Length, Connection and Date, as (name, value) pairs."""
-    pending: Pending | None = None
+    pending: AwaitedEvent | None = None
     """The event to wait for before the response is sent; None for a response that is final."""
 
     def completed(self) -> "Response":
@@ -59,6 +59,28 @@ class Response(NamedTuple):
             return self
         self.pending.start()
         return self.pending.complete(self)
+
+    def map_final(self, change: Callable[["Response"], "Response"]) -> "Response":
+        """Returns the response that `change` makes of this one, or, if it waits for an event, of the final one."""
+        return change(self) if self.pending is None else self._replace(pending=_ChangeAfter(self.pending, change))
+
+
+class _ChangeAfter:
+    """Changes the response that another event completes. Implements `AwaitedEvent`."""
+
+    def __init__(self, event: AwaitedEvent, change: Callable[[Response], Response]) -> None:
+        self._event = event
+        self._change = change
+
+    def start(self, on_done: Callable[[], object] | None = None) -> float:
+        return self._event.start(on_done)
+
+    @property
+    def is_done(self) -> bool:
+        return self._event.is_done
+
+    def complete(self, response: Response) -> Response:
+        return self._change(self._event.complete(response))
 
 
 def text_response(status: int, line: str, headers: Headers = ()) -> Response:
