@@ -17,7 +17,7 @@ from bench.common import argument_parser, verdict
 from gossip import settings
 from gossip.address import Address
 from gossip.node import Node
-from gossip.store.entry import Entry, entry_size
+from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from gossip.sync.wire import codec, transport

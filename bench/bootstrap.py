@@ -23,10 +23,10 @@ from bench.measurement import cpu_seconds
 from bench.workloads import http_reply
 from gossip import settings
 from gossip.cli.run_node import GIL_SWITCH_SECONDS
-from gossip.client.ports import free_ports
 from gossip.node import Node
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.probes import MIB, peak_memory, resident
 
 STORE_BYTES = 2**30

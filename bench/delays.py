@@ -20,8 +20,8 @@ from bench.measurement import cpu_seconds
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.frontends.memcached.commands import COMMANDS
 from gossip.frontends.peer.port import PEER_ROUTES
-from gossip.store.attributes import encode_attributes
-from gossip.store.entry import Entry
+from gossip.store.entries.attributes import encode_attributes
+from gossip.store.entries.entry import Entry
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message
 from tests.support.hostile.attack import status_of

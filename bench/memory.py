@@ -32,14 +32,14 @@ from bench.common import (
 )
 from bench.measurement import cpu_seconds
 from bench.servers import find_code
-from gossip.client.ports import free_ports
 from gossip.clock import MICROS
-from gossip.store.attributes import encode_attributes
-from gossip.store.entry import Entry
+from gossip.store.entries.attributes import encode_attributes
+from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
 from gossip.store.table import CACHE_OVERHEAD, COUNTER_OVERHEAD, ENTRY_OVERHEAD, StoreLimits
 from tests.support.cluster import peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.probes import MIB, resident
 
 IDLE_SECONDS = 20

@@ -14,9 +14,9 @@ import requests
 
 from bench import workloads
 from bench.load import Connection
-from gossip.client.ports import free_ports
 from tests.support.cluster import peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.programs import server_process
 from tests.support.resp import connected
 

@@ -19,8 +19,8 @@ from statistics import median
 from typing import NamedTuple
 
 from bench.common import argument_parser
-from gossip.client.ports import free_ports
 from tests.support.nodes import RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.probes import MIB, resident
 
 TTL_SECONDS = 30

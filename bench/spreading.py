@@ -5,7 +5,7 @@ from collections.abc import Callable
 from statistics import mean
 from typing import NamedTuple
 
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from tests.support.simulator.world import World
 
 KEY, VALUE = b"key", b"v" * 100

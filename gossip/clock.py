@@ -5,7 +5,7 @@ Invariants:
 - Close to real time: timestamps follow the wall clock, unless an observed timestamp is ahead of the wall clock.
 - One reader of the wall clock: no other module of the package reads the wall clock.
 - One exception: timestamps decrease only in a clock repair, after a wall clock that was far ahead has been corrected
-  (see `gossip.store.clock_repair`).
+  (see `gossip.store.maintenance.clock_repair`).
 
 `HybridClock` has no lock of its own. The store calls it with the store's lock held.
 """

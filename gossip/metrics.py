@@ -1,6 +1,6 @@
 """A node's metrics: requests, exchanges with peers, replication lag, and the process's memory and file descriptors.
 
-`gossip/frontends/http/metrics.py` exports them. Invariants:
+`gossip/frontends/http/reports/metrics.py` exports them. Invariants:
 - Lock-free counting: counting is on the hot path, so each thread adds to its own cell, and readers sum the cells.
 - Bounded cardinality: labels come from fixed sets, so that no client or peer can make the metrics grow without bound.
 """

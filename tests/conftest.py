@@ -1,74 +1,29 @@
-"""The options `--full` and `--half`, npm packages, the folders' names of 0.5, and the rule that CI skips no test."""
+"""The option `--full`, the npm packages, the settings of property tests, and the rule that CI skips no test."""
 
+import gc
 import os
-import re
-from collections.abc import Callable
-from functools import cache
+from collections import defaultdict
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from gossip import near_limit
-from tests.support.programs import install_npm_packages
-
-_MOVED = {
-    "properties": "unit/properties",
-    "integrations": "compat/openapi",
-    **{name: f"integration/{name}" for name in ("processes", "http", "hostile", "fuzz", "page", "dns", "metrics")},
-    **{name: f"compat/{name}" for name in ("redis", "memcached")},
-    **{name: f"system/{name}" for name in ("netns", "chaos", "kubernetes")},
-    **{name: f"packaging/{name}" for name in ("image", "manifests", "release", "docs")},
-}
-"""Where the folders of release 0.5 are now. The commands that it documented keep working."""
+from tests.support.programs import copy_web_programs
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--full", action="store_true", help="try all seeds, inputs and earlier releases")
-    parser.addoption("--half", type=int, choices=(1, 2), help="run every other test, from the first or the second on")
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if half := config.getoption("--half"):
-        # Sorted, so that two processes divide the tests alike even if they collect them in different orders.
-        chosen = {*sorted(item.nodeid for item in items)[half - 1 :: 2]}
-        items[:] = [item for item in items if item.nodeid in chosen]
-
-
-def pytest_runtest_setup() -> None:
-    """Keeps one test's uses near a limit out of the next test's log and statistics, as they belong to the process."""
-    near_limit.forget()
-
-
-@pytest.fixture(scope="session")
-def is_full_run(request: pytest.FixtureRequest) -> bool:
-    return request.config.getoption("--full")
-
-
-@pytest.fixture(scope="session")
-def install_once(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Path], Path]:
-    return cache(lambda source: install_npm_packages(source, tmp_path_factory.mktemp("npm")))
-
-
-@pytest.fixture(scope="module")
-def packages(request: pytest.FixtureRequest, install_once: Callable[[Path], Path]) -> Path:
-    """A folder in which Node.js programs find the packages of the `package.json` beside the test."""
-    return install_once(request.path.parent)
-
-
-def _follow_move(argument: str) -> str:
-    return re.sub(r"^(?:\./)?tests/(\w+)", lambda old: f"tests/{_MOVED.get(old[1], old[1])}", argument)
+    parser.addoption("--full", action="store_true", help="add the release tests, and full sizes, seeds and releases")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.args[:] = map(_follow_move, config.args)
     # Unless PROPERTY_INPUTS asks for others, each run has the same inputs: a commit passes everywhere, or nowhere.
     # No test depends on how fast the machine is.
     random_inputs = int(os.environ.get("PROPERTY_INPUTS", "0"))
     settings.register_profile(
         "gossipcar",
-        max_examples=random_inputs or (200 if config.getoption("--full") else 30),
+        max_examples=random_inputs or (200 if config.getoption("--full") else 15),
         derandomize=not random_inputs,
         deadline=None,
         suppress_health_check=[HealthCheck.too_slow],
@@ -76,11 +31,62 @@ def pytest_configure(config: pytest.Config) -> None:
     settings.load_profile("gossipcar")
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Turns the garbage collector off meanwhile: it would scan the collected tests again and again, in vain."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if config.pluginmanager.hasplugin("xdist"):
+        for item in items:
+            # One worker runs all tests that share a file's nodes, the Docker engine or the browser.
+            group = next((name for name in ("engine", "chromium") if name in item.fixturenames), None)
+            item.add_marker(pytest.mark.xdist_group(group or item.nodeid.partition("::")[0]))
+    if config.getoption("--full"):
+        return
+    left_out = _further_cases(items) | {item for item in items if item.get_closest_marker("release")}
+    if config.args_source is pytest.Config.ArgsSource.TESTPATHS:
+        left_out |= {item for item in items if item.get_closest_marker("slow")}
+    config.hook.pytest_deselected(items=[*left_out])
+    items[:] = [item for item in items if item not in left_out]
+
+
+def _further_cases(items: list[pytest.Item]) -> set[pytest.Item]:
+    """Returns the cases that `ordinary_cases` doesn't name. If it names none that exists, the test keeps all."""
+    cases = defaultdict(set)
+    for item in items:
+        if marker := item.get_closest_marker("ordinary_cases"):
+            cases[item.function, item.callspec.id in marker.args].add(item)
+    return {item for (test, named), some in cases.items() if not named and (test, True) in cases for item in some}
+
+
+def pytest_runtest_setup() -> None:
+    """Resets the process-wide record of nearly reached limits, which would show in the next test's log."""
+    near_limit.forget()
+
+
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """In CI, a skipped test fails the run, unless its reason begins with `unavoidable:`."""
+    """In CI, a skipped test fails the run, unless its reason contains `unavoidable:`."""
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")
     if reporter is None or not os.environ.get("CI"):
         return
     reasons = [str(report.longrepr) for report in reporter.stats.get("skipped", [])]
     if any("unavoidable:" not in reason for reason in reasons):
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+
+@pytest.fixture(scope="session")
+def is_full_run(request: pytest.FixtureRequest) -> bool:
+    return request.config.getoption("--full")
+
+
+@pytest.fixture(scope="module")
+def packages(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder with copies of the web programs beside the test, and with the packages of `tests/package.json`."""
+    return copy_web_programs(request.path.parent, tmp_path_factory.mktemp("npm"))

@@ -1,5 +1,5 @@
-# Runs each stage of .ci/run as a job, the quick tests with every supported Python, and builds the image for both
-# architectures. For a tag, it also creates a release. The scripts in .ci do the same on any machine.
+# Runs each stage of .ci/run as a job, and builds the image for both architectures. For a tag, it also creates a release.
+# The scripts in .ci do the same on any machine. The stage `kubernetes` needs cgroup v1, which GitHub's machines lack.
 name: ci
 
 on:
@@ -20,32 +20,29 @@ concurrency:
 
 jobs:
   tests:
-    name: ${{ matrix.stage }}, Python ${{ matrix.python }}
+    name: ${{ matrix.stage }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    # The system that .ci/install is made for. Network namespaces need privileges, and the tests' own Docker engine
+    # needs a /tmp that is no overlay.
+    container:
+      image: mambaorg/micromamba:debian12 # zizmor: ignore[unpinned-images]
+      options: --privileged --init --user root
+      volumes: [/tmp]
+    timeout-minutes: 90
     permissions:
       contents: read
     strategy:
       fail-fast: false
       matrix:
-        stage: [lint, quick, simulation, integration, load, compat, packaging, system, kubernetes]
-        python: ["3.13"] # as in the image
-        include:
-          - { stage: quick, python: "3.10" }
-          - { stage: quick, python: "3.11" }
-          - { stage: quick, python: "3.12" }
-          - { stage: quick, python: "3.14" }
+        stage: [lint, simulation, quick, cpu, waiting, alone]
     steps:
+      # Without git, the checkout has no history. The tests of rolling upgrades need the code of earlier releases.
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends git && git config --system safe.directory '*'
       - uses: actions/checkout@8e8c483db84b4bee98b60c0593521ed34d9990e8 # v6.0.1
         with:
-          # The tests of rolling upgrades need the code of earlier releases.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
-        with:
-          python-version: ${{ matrix.python }}
-      # Needs root for network namespaces and a container engine. PATH selects this Python.
-      - run: sudo -E env "PATH=$PATH" .ci/run ${FORM:+"$FORM"} "$STAGE"
+      - run: .ci/run ${FORM:+"$FORM"} "$STAGE"
         env:
           STAGE: ${{ matrix.stage }}
           FORM: ${{ (github.event_name == 'schedule' || startsWith(github.ref, 'refs/tags/v')) && '--release' || '' }}

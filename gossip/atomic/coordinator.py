@@ -37,8 +37,8 @@ from gossip.atomic.turns import Turns
 from gossip.clock import UnixMicros
 from gossip.store.draft import Draft
 from gossip.store.store import Store
-from gossip.sync.acks import Acks
-from gossip.sync.membership import Membership
+from gossip.sync.peers.membership import Membership
+from gossip.sync.push.acks import Acks
 
 T = TypeVar("T")
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from gossip.atomic.errors import AtomicFailed, KeysBusy
 from gossip.clock import MonotonicSeconds
-from gossip.sync.acks import Acks
+from gossip.sync.push.acks import Acks
 
 MAX_UNANSWERED_BYTES = 2 * 2**20
 """Once a pipeline's jobs have used values of this many bytes, its next jobs wait until the client has the replies."""

@@ -13,7 +13,7 @@ from functools import partial
 from gossip.atomic.job import Job
 from gossip.atomic.messages import keys_that_fit
 from gossip.store.draft import Draft
-from gossip.sync.acks import Acks
+from gossip.sync.push.acks import Acks
 
 MAX_BATCH_KEYS = 1000
 """The most keys in a batch. This bounds the time for which its reservation and its commit delay other clients."""

@@ -19,7 +19,7 @@ from zlib import crc32
 from gossip.atomic.messages import NO, YES, Request, Step, Vote, decode_request, encode_vote
 from gossip.atomic.reservations import Holder, Reservations
 from gossip.atomic.turns import Turns
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
 from gossip.sync.anti_entropy import AntiEntropy
 

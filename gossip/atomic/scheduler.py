@@ -41,7 +41,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.store.draft import Draft
 from gossip.store.errors import StoreDraining, StoreFull, WriteRefused
 from gossip.sync.anti_entropy import AntiEntropy
-from gossip.sync.group_commit import GATHER_SECONDS
+from gossip.sync.push.group_commit import GATHER_SECONDS
 
 MIN_ATTEMPT_SECONDS = 0.5
 """Seconds that a group has at least to reserve its keys, even if a job's deadline is earlier. Otherwise, under

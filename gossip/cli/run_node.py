@@ -39,7 +39,7 @@ from gossip.settings import (
     load_settings,
     most_similar,
 )
-from gossip.sync.discovery import DnsUnavailable
+from gossip.sync.peers.discovery import DnsUnavailable
 
 STOPPED, CANNOT_START, BAD_SETTING = 0, 1, 2
 """Exit statuses of a node's process: a normal shutdown, a port or thread is unavailable, a setting is invalid."""

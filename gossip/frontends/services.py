@@ -11,10 +11,10 @@ from gossip.metrics import Metrics
 from gossip.pubsub.broker import Broker
 from gossip.security.signing import Signer
 from gossip.store.store import Store
-from gossip.sync.admission import Admission
 from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.gossiper import Gossiper
-from gossip.sync.membership import Membership
+from gossip.sync.peers.admission import PeerAdmission
+from gossip.sync.peers.membership import Membership
 from gossip.sync.receiver import Receiver
 
 
@@ -40,7 +40,7 @@ class Services:
     """Requests replication of a client's writes, so that the client can wait for the peers' acks."""
     signer: Signer | None
     """Signs messages between peers; None without a PEER_SECRET_FILE."""
-    admission: Admission | None = None
+    admission: PeerAdmission | None = None
     """Checks that unsigned requests come from known peers; None if PEER_ADMISSION doesn't apply."""
     peer_port_warning: str = ""
     """A warning that says who can use the peer port without a secret or certificate; empty if the port requires one, or

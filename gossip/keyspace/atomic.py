@@ -29,7 +29,7 @@ from gossip.store.draft import Draft
 from gossip.store.store import Store
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.bootstrap import Bootstrap
-from gossip.sync.membership import DNS_LAG_SECONDS, Membership
+from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ The functions here return `Attributes` for the keyspace's writes. The properties
 from typing import NamedTuple
 
 from gossip.clock import UnixMicros
-from gossip.store.attributes import (
+from gossip.store.entries.attributes import (
     PERSISTENT,
     content_type_of,
     encode_attributes,
@@ -15,8 +15,8 @@ from gossip.store.attributes import (
     replace_expiry,
     replace_lease_flags,
 )
-from gossip.store.entry import Entry
-from gossip.store.value_types import STRING, ValueType
+from gossip.store.entries.entry import Entry
+from gossip.store.entries.value_types import STRING, ValueType
 
 Attributes = bytes
 """The encoded attributes of a value. A front end passes them on, and never looks into them."""

@@ -34,9 +34,9 @@ from gossip.keyspace.keyspace import MAX_SHORT_WRITES, SCAN_CURSORS, Keyspace
 from gossip.keyspace.pending import Pending
 from gossip.keyspace.policy import ALLKEYS_LRU, POLICIES
 from gossip.keyspace.write_record import WriteRecord
-from gossip.store.entry import Entry, WriteId
+from gossip.store.counters.pn_counter import client_key
+from gossip.store.entries.entry import Entry, WriteId
 from gossip.store.errors import WriteRefused
-from gossip.store.pn_counter import client_key
 from gossip.store.store import Store
 
 ANNOUNCEMENT_KEY = b"\0policy"

@@ -7,13 +7,13 @@ from gossip.clock import UnixMicros
 from gossip.keyspace.isolation import Keys
 from gossip.keyspace.keys import check_key, is_valid
 from gossip.keyspace.keyspace import Keyspace
-from gossip.store.attributes import is_flushable, replace_expiry
-from gossip.store.databases import database_prefix
+from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES
 from gossip.store.draft import Draft
-from gossip.store.entry import Entry
+from gossip.store.entries.attributes import is_flushable, replace_expiry
+from gossip.store.entries.entry import Entry
 from gossip.store.errors import IsCounter
-from gossip.store.key_filter import ALL_KEYS, KeyFilter
-from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
+from gossip.store.keys.databases import database_prefix
+from gossip.store.keys.key_filter import ALL_KEYS, KeyFilter
 from gossip.store.store import Condition, Store
 from gossip.sync.bootstrap import Bootstrap
 

@@ -50,9 +50,9 @@ from gossip.keyspace.write_record import WAIT_SECONDS, WriteRecord
 from gossip.near_limit import Limit
 from gossip.net.blocking import require_worker
 from gossip.store.errors import StoreDraining, WriteRefused
-from gossip.sync.acks import Acks
 from gossip.sync.bootstrap import Bootstrap
-from gossip.sync.membership import Membership
+from gossip.sync.peers.membership import Membership
+from gossip.sync.push.acks import Acks
 
 T = TypeVar("T")
 

@@ -2,7 +2,7 @@
 
 from enum import Enum, auto
 
-from gossip.store.entry import INTERNAL, MAX_KEY_BYTES
+from gossip.store.entries.entry import INTERNAL, MAX_KEY_BYTES
 from gossip.store.errors import WriteRefused
 
 

@@ -23,15 +23,15 @@ from gossip.keyspace.isolation import KeyLocks, Keys
 from gossip.keyspace.keys import check_key, is_internal, is_valid
 from gossip.keyspace.policy import POLICIES
 from gossip.keyspace.write_record import WriteRecord
-from gossip.store.databases import database_prefix
-from gossip.store.entry import INTERNAL, Entry, has_value, write_of
+from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES, client_key
+from gossip.store.entries.entry import INTERNAL, Entry, has_value, write_of
 from gossip.store.errors import ConditionFailed, StoreDraining
-from gossip.store.eviction import FLUSH_KEY
-from gossip.store.key_filter import ALL_KEYS, KeyFilter
+from gossip.store.keys.databases import database_prefix
+from gossip.store.keys.key_filter import ALL_KEYS, KeyFilter
+from gossip.store.keys.usage import stored_bytes
 from gossip.store.merkle import LEAVES
-from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES, client_key
+from gossip.store.retention.eviction import FLUSH_KEY
 from gossip.store.store import Condition, Store
-from gossip.store.usage import stored_bytes
 from gossip.sync.bootstrap import Bootstrap
 
 T = TypeVar("T")

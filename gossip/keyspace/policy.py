@@ -13,9 +13,9 @@ Invariants:
 
 from gossip.clock import UnixMicros
 from gossip.keyspace.attributes import COLLECTION_FLAGS, Attributes, make_attributes
-from gossip.store.attributes import PERSISTENT, flags_of, is_persistent, replace_expiry, replace_flags
-from gossip.store.entry import Entry
-from gossip.store.value_types import STRING, ValueType
+from gossip.store.entries.attributes import PERSISTENT, flags_of, is_persistent, replace_expiry, replace_flags
+from gossip.store.entries.entry import Entry
+from gossip.store.entries.value_types import STRING, ValueType
 
 
 class EvictionPolicy:

@@ -6,10 +6,10 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 
 from gossip.keyspace.keys import is_internal
-from gossip.store.attributes import has_revision
+from gossip.store.entries.attributes import has_revision
 from gossip.store.outbox import BATCH_KEYS
 from gossip.store.store import Store
-from gossip.sync.acks import Acks, PendingWrite
+from gossip.sync.push.acks import Acks, PendingWrite
 
 WAIT_SECONDS, MAX_WAIT_SECONDS = 1.0, 30.0
 """Seconds that a write waits for acks by default, and the most that a client may ask for."""

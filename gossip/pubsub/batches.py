@@ -27,7 +27,7 @@ from typing import NamedTuple
 from gossip import near_limit
 from gossip.clock import MICROS, HybridClock, MonotonicMicros
 from gossip.near_limit import Limit
-from gossip.store.entry import Entry, entry_size
+from gossip.store.entries.entry import Entry, entry_size
 
 BATCH, NOTICE = b"~", b"?"
 """Type tags of the internal keys of batches and of notices. The tag is the second byte of the key."""

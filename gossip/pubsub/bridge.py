@@ -12,8 +12,8 @@ from gossip import near_limit
 from gossip.near_limit import Limit
 from gossip.pubsub.batches import BATCH, HEAD_BYTES, MAX_CHANNEL_BYTES, NOTICE, Batches, Publication
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
-from gossip.store.attributes import encode_attributes
-from gossip.store.entry import Entry
+from gossip.store.entries.attributes import encode_attributes
+from gossip.store.entries.entry import Entry
 from gossip.store.errors import StoreDraining
 from gossip.store.store import Store
 

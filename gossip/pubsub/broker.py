@@ -31,7 +31,7 @@ from gossip.pubsub.bridge import Bridge
 from gossip.pubsub.errors import PublishBufferFull
 from gossip.pubsub.reorder_buffer import ReorderBuffer
 from gossip.pubsub.subscriber_counts import ANSWER_SECONDS, ITEM_BYTES, MAX_QUERIES, SubscriberCounts
-from gossip.store.patterns import PatternIndex, compile_pattern, discard_and_shrink
+from gossip.store.keys.patterns import PatternIndex, compile_pattern, discard_and_shrink
 from gossip.store.store import Store
 
 Wake = Callable[[], object]

@@ -11,8 +11,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
 
-from gossip.store.entry import Entry, entry_size
-from gossip.store.pn_counter import client_key
+from gossip.store.counters.pn_counter import client_key
+from gossip.store.entries.entry import Entry, entry_size
 
 MAX_CHANGES = 10_000
 """Maximum number of changes in the change log."""

@@ -15,10 +15,10 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from gossip.clock import UnixMicros
-from gossip.store.attributes import split_attributes
-from gossip.store.entry import Entry, has_value
+from gossip.store.counters.pn_counter import integer_of
+from gossip.store.entries.attributes import split_attributes
+from gossip.store.entries.entry import Entry, has_value
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
-from gossip.store.pn_counter import integer_of
 from gossip.store.store import Condition, Store
 
 _SHARD_BYTES = 38

@@ -1,4 +1,4 @@
-"""Merges the entries of peers into the store, by last write wins (see `gossip.store.entry`).
+"""Merges the entries of peers into the store, by last write wins (see `gossip.store.entries.entry`).
 
 Invariants:
 
@@ -15,16 +15,24 @@ from dataclasses import dataclass, field
 
 from gossip.clock import MICROS, UnixMicros
 from gossip.metrics import ReplicationLag
-from gossip.store.attributes import has_revision, inherits_nothing, revision_of
-from gossip.store.counter_buffer import CounterBuffer
-from gossip.store.entry import INTERNAL, MAX_TYPE_BYTES, REVISED_SEED_TIME, Entry, expiry_and_last_use, last_use, newest
-from gossip.store.eviction import LruEvictor
-from gossip.store.expiry import Expiry
-from gossip.store.pn_counter import client_key
-from gossip.store.restart_guard import RestartGuard
-from gossip.store.revisions import ANCHOR_VALUE
+from gossip.store.counters.counter_buffer import CounterBuffer
+from gossip.store.counters.pn_counter import client_key
+from gossip.store.entries.attributes import has_revision, inherits_nothing, revision_of
+from gossip.store.entries.entry import (
+    INTERNAL,
+    MAX_TYPE_BYTES,
+    REVISED_SEED_TIME,
+    Entry,
+    expiry_and_last_use,
+    last_use,
+    newest,
+)
+from gossip.store.entries.revisions import ANCHOR_VALUE
+from gossip.store.entries.tombstone_rules import absent_since, inherit_expiry, is_premature_tombstone, last_expiry
+from gossip.store.retention.eviction import LruEvictor
+from gossip.store.retention.expiry import Expiry
+from gossip.store.retention.restart_guard import RestartGuard
 from gossip.store.table import Table
-from gossip.store.tombstone_rules import absent_since, inherit_expiry, is_premature_tombstone, last_expiry
 
 PEER_ALLOWANCE = 2
 """Multiple of the store's limits up to which entries of peers are accepted, while writes of clients stop at the limits.

@@ -15,7 +15,7 @@ from hashlib import blake2b
 from mmap import mmap
 from zlib import crc32
 
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 
 ROOT = 0
 FANOUT = 16

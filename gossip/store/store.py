@@ -19,28 +19,35 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from gossip import near_limit
 from gossip.clock import HybridClock, UnixMicros
 from gossip.near_limit import Limit
-from gossip.store.attributes import PERSISTENT, encode_attributes, expiry_of, flags_of, is_flushable, replace_expiry
-from gossip.store.capacity import Capacity
 from gossip.store.changes import Changes
-from gossip.store.clock_repair import ClockRepair
-from gossip.store.counter_buffer import CounterBuffer
-from gossip.store.entry import NEVER, REVISED_SEED_TIME, SEED_TIME, Entry, effective_expiry, last_use
+from gossip.store.counters.counter_buffer import CounterBuffer
+from gossip.store.counters.pn_counter import COUNTER, encode_shard
+from gossip.store.entries.attributes import (
+    PERSISTENT,
+    encode_attributes,
+    expiry_of,
+    flags_of,
+    is_flushable,
+    replace_expiry,
+)
+from gossip.store.entries.entry import NEVER, REVISED_SEED_TIME, SEED_TIME, Entry, effective_expiry, last_use
+from gossip.store.entries.tombstone_rules import encode_deleted
 from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, OutOfRange, StoreDraining
-from gossip.store.eviction import LruEvictor
-from gossip.store.expiry import Expiry
-from gossip.store.gc_freeze import GcFreezer
-from gossip.store.key_filter import ALL_KEYS, KeyFilter
-from gossip.store.listing import KeyListing
-from gossip.store.lru_index import LruIndex
-from gossip.store.maintenance import Maintenance
+from gossip.store.keys.key_filter import ALL_KEYS, KeyFilter
+from gossip.store.keys.listing import KeyListing
+from gossip.store.maintenance.clock_repair import ClockRepair
+from gossip.store.maintenance.gc_freeze import GcFreezer
+from gossip.store.maintenance.passes import Maintenance
 from gossip.store.merge import Merger, MergeResult
 from gossip.store.merkle import ROOT, fingerprint
 from gossip.store.outbox import BULK_KEYS
-from gossip.store.pn_counter import COUNTER, encode_shard
+from gossip.store.retention.capacity import Capacity
+from gossip.store.retention.eviction import LruEvictor
+from gossip.store.retention.expiry import Expiry
+from gossip.store.retention.lru_index import LruIndex
+from gossip.store.retention.tombstones import Tombstones
+from gossip.store.retention.ttl import BaseMissing, TtlChanger
 from gossip.store.table import LOCK_BATCH_SIZE, ChangeListener, Extension, Listeners, StoreLimits, Table
-from gossip.store.tombstone_rules import encode_deleted
-from gossip.store.tombstones import Tombstones
-from gossip.store.ttl import BaseMissing, TtlChanger
 
 _PERMANENT_TOMBSTONE = encode_attributes(NEVER)
 """Attributes of a tombstone that tombstone GC never drops: its age counts from its expiry, which never comes."""

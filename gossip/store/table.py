@@ -28,7 +28,8 @@ from typing import NamedTuple, Protocol, TypeVar
 from zlib import crc32
 
 from gossip.clock import MICROS, HybridClock, UnixMicros
-from gossip.store.entry import INTERNAL, Entry, entry_size, expiry_and_last_use, new_entry
+from gossip.store.entries.entry import INTERNAL, Entry, entry_size, expiry_and_last_use, new_entry
+from gossip.store.entries.tombstone_rules import add_shadowed_expiry, last_expiry
 from gossip.store.merkle import (
     FANOUT,
     FIRST_LEAF,
@@ -39,7 +40,6 @@ from gossip.store.merkle import (
     leaf_indexes,
 )
 from gossip.store.outbox import Outbox
-from gossip.store.tombstone_rules import add_shadowed_expiry, last_expiry
 
 T = TypeVar("T")
 

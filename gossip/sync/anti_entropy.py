@@ -20,7 +20,7 @@ from functools import lru_cache
 
 from gossip import __version__
 from gossip.clock import MICROS
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.store.merge import MergeResult
 from gossip.store.merkle import ROOT
 from gossip.store.store import Store

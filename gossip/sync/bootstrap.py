@@ -40,9 +40,9 @@ from collections.abc import Callable, Collection, Sequence
 from itertools import takewhile
 
 from gossip.address import Address
-from gossip.sync.discovery import AnyDiscovery
-from gossip.sync.membership import DNS_LAG_SECONDS, MAX_ANNOUNCED_PEERS, Membership
-from gossip.sync.readiness import COPIED, STOPPING
+from gossip.sync.peers.discovery import AnyDiscovery
+from gossip.sync.peers.membership import DNS_LAG_SECONDS, MAX_ANNOUNCED_PEERS, Membership
+from gossip.sync.peers.readiness import COPIED, STOPPING
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NodeMeta, State, SyncResult
 
 STALL_TIMEOUT_SECONDS = 40.0

@@ -11,11 +11,11 @@ Support is inferred from the fields in the peer's messages, never from its versi
 | vote on atomic commands | 0.6 | counts the peer's ack as a yes |
 
 One more capability comes with entries instead: a counter shard says whether its node keeps increments across a TTL
-change (see `gossip.store.ttl`). Whatever all peers get alike for the sake of earlier releases is explained where it is
-sent.
+change (see `gossip.store.retention.ttl`). Whatever all peers get alike for the sake of earlier releases is explained
+where it is sent.
 """
 
-from gossip.store.entry import NEVER
+from gossip.store.entries.entry import NEVER
 from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, Message, NodeMeta
 
 MAX_LEGACY_PEERS = 32

@@ -15,7 +15,7 @@ from collections import deque
 from itertools import islice
 from typing import TypeVar
 
-from gossip.store.entry import Entry, entry_size
+from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.merkle import children, fingerprint, is_leaf
 from gossip.store.store import Store
 from gossip.sync.wire.codec import CHILD_HASHES_BYTES, ENTRY_BYTES, KEY_DIGEST_BYTES, KEY_VERSION_BYTES, WANT_BYTES

@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable
 
 from gossip.clock import MICROS, wall_micros
-from gossip.sync.group_commit import ACK_SECONDS
+from gossip.sync.push.group_commit import ACK_SECONDS
 
 HEARTBEAT_SECONDS = 0.5 * ACK_SECONDS
 """Seconds between the heartbeats that the pause detector's own thread records, so that an idle process doesn't look

@@ -31,8 +31,8 @@ Invariants:
 - New nodes announce no sync: during the grace period, a new node doesn't say when it last synced. Otherwise a stale
   node could take new nodes for the cluster, and drop entries that no other node has.
 - Shed tombstones count late: a full store may drop young tombstones to make room, but its GC watermark covers them only
-  once they would be five minutes old (`gossip.store.tombstones`). Otherwise, a few seconds without a sync would make a
-  node drop its whole map.
+  once they would be five minutes old (`gossip.store.retention.tombstones`). Otherwise, a few seconds without a sync
+  would make a node drop its whole map.
 """
 
 import threading

@@ -12,10 +12,10 @@ from functools import partial
 
 import requests
 
-from gossip.client.ports import free_ports
 from tests.packaging.docs.markdown import DOCS
 from tests.support.cluster import peers_flag
 from tests.support.nodes import RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.programs import is_listening
 
 OUTAGE_SECONDS = 1.5

@@ -4,10 +4,10 @@ from contextlib import ExitStack
 
 import requests
 
-from gossip.client.ports import free_ports
 from tests.support.authority import Authority
 from tests.support.cluster import authentication_failures, peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.releases import check_out, releases_to_test
 from tests.support.resp import connected
 

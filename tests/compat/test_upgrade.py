@@ -3,7 +3,7 @@
 import json
 import random
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
@@ -14,10 +14,10 @@ import pytest
 import requests
 from pymemcache.client.base import Client
 
-from gossip.client.ports import free_ports
-from tests.support.cluster import are_in_sync, authentication_failures, peers_flag
+from tests.support.cluster import are_in_sync, authentication_failures, start_node
 from tests.support.commands import doctor
 from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.releases import check_out, releases_to_test
 from tests.support.resp import connected
 from tests.support.timeouts import BOOTSTRAP_TIMEOUTS, endless
@@ -32,12 +32,6 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 def any_release(tmp_path_factory: pytest.TempPathFactory, version: str) -> Path:
     """The folder with an earlier release's code."""
     return check_out(version, tmp_path_factory)
-
-
-def start(port: int, peers: list[int], root: Path, *flags: str, python_flags: Sequence[str] = ()) -> RunningNode:
-    return RunningNode(
-        peers_flag(peers), "--gossip-interval=0.1", *flags, root=root, peer_port=port, python_flags=python_flags
-    )
 
 
 def get_path(node: RunningNode, key: str) -> requests.Response:
@@ -62,7 +56,7 @@ def test_rolling_upgrade_loses_no_write(any_release: Path) -> None:
     with ExitStack() as stack:
         ports = free_ports(4)
         nodes = [
-            stack.enter_context(start(port, ports, root))
+            stack.enter_context(start_node(port, ports, root))
             for port, root in zip(ports, [any_release] * 3 + [ROOT], strict=True)
         ]
         write_newer_features(nodes[3])
@@ -85,7 +79,7 @@ def test_rolling_upgrade_loses_no_write(any_release: Path) -> None:
             assert old.process.wait(timeout=10) == 0
             assert "lost with this node" not in old.log
             nodes[turn] = stack.enter_context(
-                start(ports[turn], ports, ROOT, python_flags=endless(*BOOTSTRAP_TIMEOUTS))
+                start_node(ports[turn], ports, ROOT, python_flags=endless(*BOOTSTRAP_TIMEOUTS))
             )
             ready = partial(requests.get, f"{nodes[turn].peer_url}/readyz", timeout=5)
             wait_until(lambda: ready().status_code == 200, what="readiness of the new node")  # noqa: B023
@@ -97,7 +91,7 @@ def test_rolling_upgrade_loses_no_write(any_release: Path) -> None:
 
 def test_peer_of_an_earlier_release_is_in_sync_and_the_doctor_works_beside_it(any_release: Path) -> None:
     ports = free_ports(2)
-    with start(ports[0], ports, any_release) as old, start(ports[1], ports, ROOT) as new:
+    with start_node(ports[0], ports, any_release) as old, start_node(ports[1], ports, ROOT) as new:
         write_newer_features(new)
         wait_until(lambda: requests.get(f"{new.url}/peers", timeout=5).json()["inSync"] == 1)
         flags = f"--client-port={old.client_port}", f"--peer-port={old.peer_port}"
@@ -107,14 +101,14 @@ def test_peer_of_an_earlier_release_is_in_sync_and_the_doctor_works_beside_it(an
 def test_rolling_downgrade_keeps_the_map(any_release: Path) -> None:
     with ExitStack() as stack:
         ports = free_ports(3)
-        nodes = [stack.enter_context(start(port, ports, ROOT)) for port in ports]
+        nodes = [stack.enter_context(start_node(port, ports, ROOT)) for port in ports]
         assert nodes[0].put("a", b"1") == 201
         assert add(nodes[0], "hits", 5) == "5\n"
         wait_until(lambda: {node.get("a", "hits") for node in nodes} == {b"a=1\nhits=5\n"})
         for turn, port in enumerate(ports):
             nodes[turn].process.terminate()
             assert nodes[turn].process.wait(timeout=30) == 0
-            nodes[turn] = stack.enter_context(start(port, ports, any_release))
+            nodes[turn] = stack.enter_context(start_node(port, ports, any_release))
             wait_until(lambda: nodes[turn].get("a", "hits") == b"a=1\nhits=5\n")  # noqa: B023
 
 
@@ -168,6 +162,7 @@ def has_flags(node: RunningNode, flags: list[str]) -> bool:
     return all(node.get(*part) == b"".join(b"%s=on\n" % flag.encode() for flag in part) for part in parts)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("flush", [False, True])
 def test_rollback_with_a_full_cache_loses_no_confirmed_write(
     flush: bool, tmp_path_factory: pytest.TempPathFactory
@@ -175,7 +170,7 @@ def test_rollback_with_a_full_cache_loses_no_confirmed_write(
     """`docs/runbook.md` says to flush the cache first, because 0.3.0 has no room for new values otherwise."""
     limit, memcached, ports = "--max-store-bytes=200000", "--memcached-port=0", free_ports(3)
     with ExitStack() as stack:
-        nodes = [stack.enter_context(start(port, ports, ROOT, limit, memcached)) for port in ports]
+        nodes = [stack.enter_context(start_node(port, ports, ROOT, limit, memcached)) for port in ports]
         cache = Client(("127.0.0.1", nodes[0].memcached_port), default_noreply=False)
         cache.set_many({f"page{number}": b"x" * 500 for number in range(1000)})
         assert int(cache.stats()[b"evictions"])
@@ -187,7 +182,7 @@ def test_rollback_with_a_full_cache_loses_no_confirmed_write(
                 for turn, port in enumerate(ports):
                     nodes[turn].process.terminate()
                     assert nodes[turn].process.wait(timeout=30) == 0
-                    nodes[turn] = stack.enter_context(start(port, ports, root, *flags))
+                    nodes[turn] = stack.enter_context(start_node(port, ports, root, *flags))
                     ready = partial(requests.get, f"{nodes[turn].peer_url}/readyz", timeout=5)
                     wait_until(lambda: ready().status_code == 200, what="a node that is ready")  # noqa: B023
                     visitors.wait_for_more()
@@ -203,8 +198,8 @@ def test_nodes_of_0_3_0_with_the_same_secrets_and_name_sync(
     (tmp_path / "secrets").write_text(secrets)
     flags, ports = [f"--peer-secret-file={tmp_path}/secrets", '--cluster-name="shop"'], free_ports(2)
     with (
-        start(ports[0], ports, check_out("0.3.0", tmp_path_factory), *flags) as old,
-        start(ports[1], ports, ROOT, *flags) as new,
+        start_node(ports[0], ports, check_out("0.3.0", tmp_path_factory), *flags) as old,
+        start_node(ports[1], ports, ROOT, *flags) as new,
     ):
         assert (old.put("a", b"1"), new.put("b", b"2")) == (201, 201)
         wait_until(lambda: old.get("a", "b") == new.get("a", "b") == b"a=1\nb=2\n")
@@ -218,8 +213,8 @@ def test_nodes_of_0_3_0_share_rate_limits_and_counters(tmp_path_factory: pytest.
 
     ports = free_ports(2)
     with (
-        start(ports[0], ports, check_out("0.3.0", tmp_path_factory)) as old,
-        start(ports[1], ports, ROOT) as new,
+        start_node(ports[0], ports, check_out("0.3.0", tmp_path_factory)) as old,
+        start_node(ports[1], ports, ROOT) as new,
     ):
         assert (available(old, 4), add(old, "hits", 4)) == ("a=5", "4\n")
         wait_until(lambda: available(new, 0) == "a=5" and new.get("hits") == b"hits=4\n")
@@ -237,9 +232,9 @@ class Chain:
     def __init__(self, stack: ExitStack, release: Path, *flags: str) -> None:
         """Start the nodes. The flags are for those of this version."""
         left, middle, right = free_ports(3)
-        self.left = stack.enter_context(start(left, [middle], ROOT, *flags))
-        self.old = stack.enter_context(start(middle, [left, right], release))
-        self.right = stack.enter_context(start(right, [middle], ROOT, *flags))
+        self.left = stack.enter_context(start_node(left, [middle], ROOT, *flags))
+        self.old = stack.enter_context(start_node(middle, [left, right], release))
+        self.right = stack.enter_context(start_node(right, [middle], ROOT, *flags))
 
 
 @pytest.fixture
@@ -312,7 +307,7 @@ def test_groups_and_nodes_of_0_6_0_take_turns_and_their_counters_add_up(
     ports, roots = free_ports(3), (ROOT, ROOT, check_out("0.6.0", tmp_path_factory))
     with ExitStack() as stack, ThreadPoolExecutor(9) as pool:
         nodes = [
-            stack.enter_context(start(port, ports, root, "--redis-port=0"))
+            stack.enter_context(start_node(port, ports, root, "--redis-port=0"))
             for port, root in zip(ports, roots, strict=True)
         ]
         wait_until(lambda: are_in_sync(nodes), what="a cluster in sync")
@@ -333,7 +328,7 @@ def test_sessions_and_counters_of_redis_clients_survive_a_rollback_and_an_update
 
     ports, expiry, hits = free_ports(3), int(time.time()) + 3600, 0
     with ExitStack() as stack:
-        nodes = [stack.enter_context(start(port, ports, ROOT, "--redis-port=0")) for port in ports]
+        nodes = [stack.enter_context(start_node(port, ports, ROOT, "--redis-port=0")) for port in ports]
         for words in (("SETEX", "session", 7200, "ann"), ("INCRBY", "hits", 0), ("SET", "gone", 1), ("DEL", "gone")):
             ask(nodes[0], *words)
         assert [ask(nodes[0], "EXPIREAT", key, expiry) for key in ("session", "hits")] == [1, 1]
@@ -341,7 +336,7 @@ def test_sessions_and_counters_of_redis_clients_survive_a_rollback_and_an_update
             for turn, port in enumerate(ports):
                 nodes[turn].process.terminate()
                 assert nodes[turn].process.wait(timeout=30) == 0
-                nodes[turn] = stack.enter_context(start(port, ports, root, "--redis-port=0"))
+                nodes[turn] = stack.enter_context(start_node(port, ports, root, "--redis-port=0"))
                 wait_until(lambda: are_in_sync(nodes), what="a cluster in sync")
                 hits += sum(isinstance(ask(node, "INCR", "hits"), int) for node in nodes)
                 expected = [b"ann", b"%d" % hits, None], [expiry, expiry]
@@ -354,7 +349,7 @@ def test_hashes_and_sets_survive_a_rollback_with_ttl_changes_and_an_update(
 ) -> None:
     def replace(node: RunningNode, root: Path) -> RunningNode:
         (port,) = free_ports(1)
-        successor = stack.enter_context(start(port, [node.peer_port], root, "--redis-port=0"))
+        successor = stack.enter_context(start_node(port, [node.peer_port], root, "--redis-port=0"))
         wait_until(lambda: are_in_sync([node, successor]), what="a cluster in sync")
         node.process.terminate()
         assert node.process.wait(timeout=30) == 0
@@ -394,14 +389,14 @@ def test_open_cluster_of_0_5_0_gets_a_secret_and_gives_it_up_without_loss(
     permissive, required = (ROOT, *secret, "--peer-secret-mode=permissive"), (ROOT, *secret)
     ports, written = free_ports(2), []
     with ExitStack() as stack:
-        nodes = [stack.enter_context(start(port, ports, *released)) for port in ports]
+        nodes = [stack.enter_context(start_node(port, ports, *released)) for port in ports]
         for stage in (permissive, required, permissive, released):
             for turn, port in enumerate(ports):
                 written.append(f"last{len(written)}")
                 assert nodes[turn].put(written[-1], b"on") == 201
                 nodes[turn].process.terminate()
                 assert nodes[turn].process.wait(timeout=30) == 0
-                nodes[turn] = stack.enter_context(start(port, ports, *stage))
+                nodes[turn] = stack.enter_context(start_node(port, ports, *stage))
                 ready = partial(requests.get, f"{nodes[turn].peer_url}/readyz", timeout=5)
                 wait_until(lambda: ready().ok, what="a node that is ready")  # noqa: B023
                 for node in nodes:

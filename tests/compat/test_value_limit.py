@@ -5,9 +5,9 @@ from contextlib import ExitStack
 
 import requests
 
-from gossip.client.ports import free_ports
 from tests.support.cluster import have_equal_stores, peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.releases import check_out, releases_to_test
 
 LARGE = random.Random(1).randbytes(8 * 2**20)
@@ -16,7 +16,9 @@ RAISED = f"--max-value-bytes={len(LARGE)}"
 
 def pytest_generate_tests(metafunc):
     if "version" in metafunc.fixturenames:
-        metafunc.parametrize("version", releases_to_test(metafunc.config))
+        metafunc.parametrize(
+            "version", releases_to_test(metafunc.config, before="0.7.0")
+        )  # it takes larger values from peers
 
 
 def acks_of_write(node, key, value, wait="2&timeout=30"):

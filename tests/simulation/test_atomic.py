@@ -12,8 +12,8 @@ from gossip.atomic.coordinator import Coordinator
 from gossip.atomic.errors import KeysBusy, NoMajority
 from gossip.atomic.reservations import Reservations
 from gossip.atomic.turns import Turns
-from gossip.store.attributes import PERSISTENT
 from gossip.store.draft import Draft
+from gossip.store.entries.attributes import PERSISTENT
 from gossip.store.errors import ConditionFailed
 from gossip.store.store import Store
 from tests.support.simulator.atomic import World
@@ -205,8 +205,15 @@ def simulate(seed, wait, faults, nodes=3, long_share=0.0):
     return clients, clients.finish()
 
 
-@pytest.mark.parametrize("nodes", [3, 5])
-@pytest.mark.parametrize(("wait", "faults"), [(wait, name) for wait in FAULTS for name in FAULTS[wait]])
+def fault_cases():
+    """Of the runs with five nodes, only one is ordinary: that in which two nodes must not be a majority."""
+    for wait in FAULTS:
+        for name in FAULTS[wait]:
+            yield wait, name, 3
+            yield pytest.param(wait, name, 5, marks=() if name == "partitions" else pytest.mark.release)
+
+
+@pytest.mark.parametrize(("wait", "faults", "nodes"), [*fault_cases()])
 def test_faults_cause_no_double_winner_and_lose_no_update(seed, wait, faults, nodes):
     clients, broken = simulate(seed, wait, FAULTS[wait][faults], nodes)
     assert broken == []
@@ -504,6 +511,7 @@ PLANTED_BUGS = {
 }
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("bug", PLANTED_BUGS)
 def test_simulation_catches_a_planted_bug(bug, monkeypatch):
     monkeypatch.setattr(*PLANTED_BUGS[bug])

@@ -8,13 +8,13 @@ from contextlib import suppress
 import pytest
 
 from gossip.clock import MICROS, HybridClock
-from gossip.store.attributes import encode_attributes, flags_of, replace_lease_flags
-from gossip.store.entry import INTERNAL, entry_size
+from gossip.store.entries.attributes import encode_attributes, flags_of, replace_lease_flags
+from gossip.store.entries.entry import INTERNAL, entry_size
 from gossip.store.errors import StoreFull, WriteRefused
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.simulation.earlier_release import EarlierNode, NodeOf030
-from tests.simulation.test_stale_node import Cluster
+from tests.simulation.partitioned import Cluster
 from tests.support.releases import check_out
 from tests.support.simulator.readers import FLAGS, ExactLru, Readers, some_keys
 from tests.support.simulator.world import World, contents

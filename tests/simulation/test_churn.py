@@ -6,11 +6,11 @@ from collections.abc import Callable
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.attributes import PERSISTENT, encode_attributes
+from gossip.store.entries.attributes import PERSISTENT, encode_attributes
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.simulation.earlier_release import NodeOf050
-from tests.simulation.test_stale_node import Cluster
+from tests.simulation.partitioned import Cluster
 from tests.support.releases import check_out
 from tests.support.simulator.world import World
 

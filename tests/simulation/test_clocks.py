@@ -5,7 +5,7 @@ from collections.abc import Iterable
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.attributes import encode_attributes
+from gossip.store.entries.attributes import encode_attributes
 from tests.support.simulator.world import EPOCH, Node, World, contents
 
 HOUR = 3_600.0

@@ -7,7 +7,7 @@ import pytest
 
 from gossip.store.table import StoreLimits
 from tests.simulation.earlier_release import EarlierNode
-from tests.simulation.test_stale_node import Cluster
+from tests.simulation.partitioned import Cluster
 from tests.support.releases import check_out
 
 KEYS = [b"%d" % number for number in range(300)]

@@ -6,17 +6,17 @@ from tests.support.simulator.world import World, contents
 
 
 @pytest.mark.parametrize(("loss", "rounds"), [(0.0, 8), (0.2, 24)])
-def test_100_nodes_get_in_sync(seed: int, loss: float, rounds: int) -> None:
-    world = World(100, seed)
+def test_many_nodes_get_in_sync(seed: int, loss: float, rounds: int, is_full_run: bool) -> None:
+    world = World(100 if is_full_run else 30, seed)
     world.network.loss = loss
     written = {b"key %d" % node.number: node.put(b"key %d" % node.number, b"value") for node in world.nodes}
     world.rounds_until(world.in_sync, limit=rounds)
     assert all(contents(node) == written for node in world.nodes)
 
 
-def test_slow_and_late_messages_do_no_harm(seed: int) -> None:
+def test_slow_and_late_messages_do_no_harm(seed: int, is_full_run: bool) -> None:
     """Writes continue while older ones spread, and requests arrive long after their senders gave up."""
-    world = World(50, seed)
+    world = World(50 if is_full_run else 20, seed)
     world.network.delay, world.network.late = 0.4, 0.1
     latest = {}
     for version in range(10):

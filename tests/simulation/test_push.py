@@ -5,7 +5,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.sync.wire.messages import Message
 from tests.support.simulator.world import Node, Pusher, World, contents
 
@@ -69,12 +69,13 @@ def test_each_node_receives_a_write_once_although_discovery_does_not_show_the_ne
         assert receivers == {n: 1 for n in range(40) if n != writer.number}
 
 
-def test_write_reaches_1000_nodes_within_50_ms() -> None:
-    world = world_without_rounds(1_000, seed=1)
+@pytest.mark.parametrize("nodes", [200, pytest.param(1_000, marks=pytest.mark.release)])
+def test_write_reaches_all_nodes_within_50_ms(nodes: int) -> None:
+    world = world_without_rounds(nodes, seed=1)
     make_known(world.nodes[0], world)
     written = world.nodes[0].put(b"key", b"value")
     pass_seconds(world, 0.05)
-    assert count_with(written, world.nodes) == 1_000
+    assert count_with(written, world.nodes) == nodes
     assert max(Counter(sender for _, sender, _ in world.pushes).values()) == 3
 
 

@@ -11,7 +11,7 @@ from itertools import islice
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.attributes import encode_attributes
+from gossip.store.entries.attributes import encode_attributes
 from gossip.store.table import StoreLimits
 from gossip.sync.staleness import GRACE_SECONDS, StalenessGuard
 from tests.support.simulator.world import Node, World, contents

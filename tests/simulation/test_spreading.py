@@ -25,7 +25,7 @@ def test_write_needs_as_many_synchronous_rounds_as_theory_says(nodes: int) -> No
     assert abs(rounds - THEORY[nodes]) < 1
 
 
-@pytest.mark.parametrize(("nodes", "seeds"), [(10, 40), (100, 8)])
+@pytest.mark.parametrize(("nodes", "seeds"), [(10, 40), pytest.param(100, 8, marks=pytest.mark.release)])
 def test_rounds_that_are_not_synchronous_are_no_slower(nodes: int, seeds: int) -> None:
     def rounds_until_stored(seed: int) -> int:
         world = World(nodes, seed)
@@ -38,6 +38,7 @@ def test_rounds_that_are_not_synchronous_are_no_slower(nodes: int, seeds: int) -
     assert mean(map(rounds_until_stored, range(seeds))) < THEORY[nodes]
 
 
+@pytest.mark.release
 def test_most_nodes_store_a_write_under_churn() -> None:
     stored = [*islice(synchronous.rounds(200, 1, churn=0.05), 15, 30)]
     assert 180 < mean(stored) < 195

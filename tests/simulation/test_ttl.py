@@ -4,12 +4,15 @@ import itertools
 
 import pytest
 
-from tests.unit.store.test_ttl import BEGINNINGS, TTL_CHANGES, WRITES, assert_lasts_until_its_expiry
-from tests.unit.store.ttl_cluster import (
+from tests.unit.store.retention.ttl_cluster import (
+    BEGINNINGS,
     DEL,
     INCR,
     PERSIST,
+    TTL_CHANGES,
+    WRITES,
     Stores,
+    assert_lasts_until_its_expiry,
     in_redis,
     run,
 )

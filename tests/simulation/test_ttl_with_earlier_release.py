@@ -11,7 +11,7 @@ from gossip.store.table import StoreLimits
 from tests.simulation.earlier_release import NodeOf050
 from tests.support.fakes import FakeWallClock, make_anti_entropy, make_store, over_the_wire
 from tests.support.releases import check_out
-from tests.unit.store.ttl_cluster import DEL, INCR, PERSIST, Command, State, at, in_redis, run, state
+from tests.unit.store.retention.ttl_cluster import DEL, INCR, PERSIST, Command, State, at, in_redis, run, state
 
 
 @pytest.fixture(scope="module")

@@ -7,13 +7,17 @@ import pytest
 import requests
 
 from tests.support.cluster import cluster, peers_flag
+from tests.support.commands import run_command
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.resp import connected
 
 
 @pytest.fixture(scope="module")
-def nodes() -> Iterator[list[RunningNode]]:
-    with cluster([["--redis-port=0", "--memcached-port=0"]] * 3) as nodes:
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[RunningNode]]:
+    """Three nodes with a peer secret, as the README installs them."""
+    secret = tmp_path_factory.mktemp("secret") / "secret"
+    secret.write_text("the secret of the smoke tests\n")
+    with cluster([[f"--peer-secret-file={secret}", "--redis-port=0", "--memcached-port=0"]] * 3) as nodes:
         yield nodes
 
 
@@ -32,6 +36,21 @@ def test_write_that_waits_is_at_all_nodes(nodes: list[RunningNode]) -> None:
     write = requests.put(f"{nodes[0].url}/map?k=sure&wait=2&timeout=30", "yes", timeout=60)
     assert (write.status_code, write.headers["Gossip-Confirmed"]) == (201, "2")
     assert [node.get("sure") for node in nodes] == [b"sure=yes\n"] * 3
+
+
+def test_stranger_without_the_secret_neither_reads_nor_writes(nodes: list[RunningNode]) -> None:
+    nodes[0].put("ours", b"1")
+    with RunningNode(peers_flag([nodes[0].peer_port]), "--gossip-interval=0.1") as stranger:
+        stranger.put("theirs", b"1")
+        wait_until(lambda: "the request has no valid Gossip-Proof header" in stranger.log, what="the refusal")
+        assert (stranger.stats()["entries"], nodes[0].get("theirs")) == ("1", None)
+
+
+def test_put_command_writes_a_value_with_its_ttl(nodes: list[RunningNode]) -> None:
+    assert run_command(nodes[0].url, "put", "typed", "1", "--ttl=600", "--wait=2", "--timeout=30") == (0, b"", "")
+    with connected(nodes[1].redis_port) as client:
+        assert client.ask("GET", "typed") == b"1"
+        assert 500 < client.ask("TTL", "typed") <= 600
 
 
 def test_redis_clients_of_all_nodes_share_sessions_counters_and_messages(nodes: list[RunningNode]) -> None:

@@ -2,14 +2,15 @@
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
 import requests
 
-from gossip.client.ports import free_ports
 from tests.support.gate import Gate
 from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.ports import free_ports
 
 
 def peers_flag(ports: Sequence[int]) -> str:
@@ -27,19 +28,27 @@ def cluster(
 ) -> Iterator[list[RunningNode]]:
     """Runs a cluster for a `with` block: one node for each list of flags, and each node lists all others as peers.
 
-    With `in_sync`, waits until each node is in sync with all its peers. Nodes that a test adds to the yielded list are
-    also killed at the end. Without `fast_gossip`, the nodes keep the default gossip interval. `root` is the folder with
-    the nodes' source code. With `gate`, the nodes reach each other only through it.
+    With `in_sync`, waits until each node is ready and in sync with all its peers. Nodes that a test adds to the yielded
+    list are also killed at the end. Without `fast_gossip`, the nodes keep the default gossip interval. `root` is the
+    folder with the nodes' source code. With `gate`, the nodes reach each other only through it.
     """
     interval = ["--gossip-interval=0.1"] if fast_gossip else []
     ports = free_ports(len(flags_by_node))
     routes = {port: gate.proxy(port) if gate else port for port in ports}
+
+    def start(port: int, flags: Sequence[str]) -> RunningNode:
+        peers = peers_flag([peer if peer == port else routes[peer] for peer in ports])
+        return RunningNode(peers, *interval, *flags, peer_port=port, root=root)
+
     nodes: list[RunningNode] = []
     try:
-        for port, flags in zip(ports, flags_by_node, strict=True):
-            peers = peers_flag([peer if peer == port else routes[peer] for peer in ports])
-            nodes.append(RunningNode(peers, *interval, *flags, peer_port=port, root=root))
+        with ThreadPoolExecutor(len(ports)) as pool:
+            starts = [pool.submit(start, port, flags) for port, flags in zip(ports, flags_by_node, strict=True)]
+        nodes += [started.result() for started in starts if not started.exception()]
+        for started in starts:
+            started.result()  # raises a failure only now, so that the other nodes are killed
         if in_sync:
+            wait_until(lambda: all(node.is_ready() for node in nodes), what="ready nodes")
             wait_until(lambda: are_in_sync(nodes), what="a cluster in sync")
         yield nodes
     finally:
@@ -109,3 +118,10 @@ def authentication_failures(nodes: Sequence[RunningNode]) -> list[str]:
         "cannot be used",
     )
     return [line for node in nodes for line in node.log.splitlines() if any(kind in line for kind in kinds)]
+
+
+def start_node(port: int, peers: list[int], root: Path, *flags: str, python_flags: Sequence[str] = ()) -> RunningNode:
+    """Starts the code in `root` as a node with the peer port `port`, which gossips quickly with the given ports."""
+    return RunningNode(
+        peers_flag(peers), "--gossip-interval=0.1", *flags, root=root, peer_port=port, python_flags=python_flags
+    )

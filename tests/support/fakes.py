@@ -15,12 +15,12 @@ from gossip.net.http.reader import Reader
 from gossip.net.http.request import Request
 from gossip.net.http.response import HttpError, Response
 from gossip.net.limits import Limits
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.bootstrap import Bootstrap
-from gossip.sync.membership import Membership
+from gossip.sync.peers.membership import Membership
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, SyncResult
 

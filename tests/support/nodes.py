@@ -23,11 +23,12 @@ _URL = re.compile(r"\w+://(\S+):(\d+)")
 def wait_until(
     condition: Callable[[], object], seconds: float = 30.0, what: str = "the condition", pause: float = 0.02
 ) -> None:
-    """Poll until the condition is true, with pauses. Fail after this many seconds."""
-    deadline = time.perf_counter() + seconds  # tests may replace `time.monotonic`
+    """Poll until the condition is true, with pauses of at least `pause`. Fail after this many seconds."""
+    started = time.perf_counter()  # tests may replace `time.monotonic`
     while not condition():
-        assert time.perf_counter() < deadline, f"waited {seconds:g} s for {what}"
-        time.sleep(pause)
+        waited = time.perf_counter() - started
+        assert waited < seconds, f"waited {seconds:g} s for {what}"
+        time.sleep(max(pause, min(waited / 20, 0.25)))  # a long wait leaves the processor to other tests
 
 
 class RunningNode:
@@ -110,6 +111,9 @@ class RunningNode:
         self.process.wait()
         if self.process.stdout:
             self.process.stdout.close()
+
+    def is_ready(self) -> bool:
+        return requests.get(f"{self.health_url}/readyz", timeout=10).ok
 
     def put(self, key: str, value: bytes) -> int:
         return requests.put(f"{self.url}/map", params={"k": key}, data=value, timeout=10).status_code

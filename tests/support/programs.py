@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from gossip.client.ports import free_ports
-from tests.support.nodes import wait_until
+from tests.support.nodes import ROOT, wait_until
+from tests.support.ports import free_ports
 
 
 def program(name: str) -> str:
     """Returns the path of a program. Skips the test if this machine lacks it."""
     path = shutil.which(name, path="/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin") or shutil.which(name)
     if not path:
-        pytest.skip(f"unavoidable: this machine has no {name}")
+        pytest.skip(f"{name} is not installed")
     return path
 
 
@@ -28,15 +28,18 @@ def run(*command: str, given: bytes = b"", seconds: float = 60.0) -> bytes:
     return done.stdout
 
 
-def install_npm_packages(source: Path, folder: Path) -> Path:
-    """Installs the packages of the `package.json` in `source` into `folder`, and returns `folder`.
+def copy_web_programs(source: Path, folder: Path) -> Path:
+    """Copies the web programs in `source` into `folder`, links the installed npm packages, and returns `folder`.
 
-    The web programs in `source` are copied, too, because Node.js looks for packages beside a program.
+    Skips the test if the packages are not installed.
     """
+    modules = ROOT / "tests/node_modules"
+    if not modules.exists():
+        pytest.skip("the npm packages are not installed: run `npm ci --prefix tests`")
     for path in source.iterdir():
         if path.suffix in (".html", ".js", ".json", ".ts"):
             shutil.copy(path, folder)
-    run(program("npm"), "install", "--silent", "--no-audit", "--no-fund", f"--prefix={folder}", seconds=300)
+    (folder / "node_modules").symlink_to(modules)
     return folder
 
 

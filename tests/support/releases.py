@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -15,14 +16,15 @@ RELEASES = {
     "0.4.0": "68b2d8b2e8b90016275ee4db0223fe9a20ebaf1e",
     "0.5.0": "ab8c14e1ec938df4a2a84ccf71e65af3930e791c",
     "0.6.0": "15c9269460689165c2e84ddc1ec204930b7f22dc",
+    "0.7.0": "fbffb82b3220bac9a0bf8357ed99eeb42e15c87a",
 }
 """The git commit of each earlier release, by version. Two different builds of 0.3.0 are in use, so both are listed."""
 
 
-def releases_to_test(config: pytest.Config) -> list[str]:
-    """Returns the versions to test against: all earlier releases with `--full`, otherwise the oldest and the newest."""
-    oldest, *_, newest = RELEASES
-    return [*RELEASES] if config.getoption("--full") else [oldest, newest]
+def releases_to_test(config: pytest.Config, before: str | None = None) -> list[str]:
+    """Returns the earlier releases, or those before a version: all with `--full`, and otherwise only the newest."""
+    versions = [*takewhile(lambda version: version != before, RELEASES)]
+    return versions if config.getoption("--full") else versions[-1:]
 
 
 def write_release(version: str, folder: Path, *paths: str) -> None:
@@ -31,16 +33,18 @@ def write_release(version: str, folder: Path, *paths: str) -> None:
     Skips the test if that is impossible.
     """
     if not shutil.which("git") or not shutil.which("tar"):
-        pytest.skip("unavoidable: an earlier release's code needs git and tar")
+        pytest.skip("an earlier release's code needs git and tar")
     command = ["git", "-C", str(ROOT), "archive", RELEASES[version], *paths]
     archive = subprocess.run(command, capture_output=True, check=False)
     if archive.returncode:
-        pytest.skip("unavoidable: this copy's history does not reach back to that release")
+        pytest.skip("this copy's history does not reach back to that release")
     subprocess.run(["tar", "-x", "-C", str(folder)], input=archive.stdout, check=True)
 
 
 def check_out(version: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Returns a temporary folder with the source code of a release. Skips the test if git cannot provide it."""
-    folder = tmp_path_factory.mktemp("release")
-    write_release(version, folder, "gossipcar.py", "gossip")
+    folder = tmp_path_factory.getbasetemp() / f"release-{version}"  # shared, so that the code is compiled only once
+    if not (folder / "gossipcar.py").exists():
+        folder.mkdir(exist_ok=True)
+        write_release(version, folder, "gossipcar.py", "gossip")
     return folder

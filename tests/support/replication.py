@@ -8,12 +8,12 @@ from gossip.clock import MICROS
 from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
 from gossip.pubsub.broker import Broker
-from gossip.sync.acks import PendingWrite
-from gossip.sync.broadcast import Broadcaster
-from gossip.sync.group_commit import GroupCommit
-from gossip.sync.membership import Membership
-from gossip.sync.peer_client import PeerClient
-from gossip.sync.pusher import Pusher
+from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.peer_client import PeerClient
+from gossip.sync.push.acks import PendingWrite
+from gossip.sync.push.broadcast import Broadcaster
+from gossip.sync.push.group_commit import GroupCommit
+from gossip.sync.push.pusher import Pusher
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, PeerDead, PeerFault
 from tests.support.fakes import FakeMonotonicClock, FakeWallClock, make_anti_entropy, make_store

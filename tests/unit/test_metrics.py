@@ -12,8 +12,8 @@ import pytest
 from gossip import metrics
 from gossip.clock import MICROS
 from gossip.metrics import Counter, LabelledCounter, ReplicationLag, RequestMetrics, method_label
-from gossip.store.attributes import encode_attributes
-from gossip.store.entry import Entry
+from gossip.store.entries.attributes import encode_attributes
+from gossip.store.entries.entry import Entry
 from tests.support.fakes import NOON, FakeWallClock, exchange_between, make_store
 from tests.support.nodes import ROOT
 

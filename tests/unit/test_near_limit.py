@@ -18,13 +18,13 @@ from gossip.store.table import StoreLimits
 from tests.support.commands import doctor
 from tests.support.fakes import FakeWallClock, write_publications
 from tests.support.nodes import ROOT, wait_until
-from tests.unit.api.api import Api
+from tests.unit.frontends.http.api import Api
+from tests.unit.frontends.redis.serving import Redis
 from tests.unit.keyspace.cluster import Cluster
 from tests.unit.keyspace.protocols import OK, PROTOCOLS, client_of
 from tests.unit.logged import logged
-from tests.unit.pubsub.test_broker import SMALL, Node
-from tests.unit.redis.serving import Redis
-from tests.unit.test_node import running
+from tests.unit.pubsub.nodes import SMALL, Node
+from tests.unit.whole_node import running
 
 
 def near() -> dict[str, float]:
@@ -102,6 +102,12 @@ def test_subscriptions_and_patterns_warn(monkeypatch: pytest.MonkeyPatch) -> Non
         assert near() == {"subscriptions": 0.8, "patterns": 0.875}
 
 
+def test_subscriptions_over_the_limit_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gossip.frontends.redis.subscriber.MAX_SUBSCRIPTIONS", 2)
+    with Redis() as port, port.client() as client:
+        assert client.ask("SUBSCRIBE", "a", "b", "c") == "-OVERLIMIT too many subscriptions of one client (limit 2)"
+
+
 @pytest.mark.parametrize(("seconds", "ratios"), [(2.6, {}), (2.5, {"pubsub_buffer": 0.8})])
 def test_publishers_are_warned_before_they_have_to_wait(seconds: float, ratios: dict[str, float]) -> None:
     wall = FakeWallClock()
@@ -124,6 +130,7 @@ def test_rate_limits_warn_before_keys_leave_no_room_for_them() -> None:
     assert (api.post("/limit?k=a&max=2&per=60").status, near()) == (200, {"rate_limits": 0.9})
 
 
+@pytest.mark.slow
 def test_connections_warn_in_the_doctors_report() -> None:
     with running(MAX_CONNECTIONS="10", REDIS_PORT="0") as node, ExitStack() as stack:
         for _ in range(9):

@@ -4,8 +4,6 @@ import json
 import logging
 import socket
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -13,33 +11,14 @@ import pytest
 import requests
 
 from gossip.node import Node
-from gossip.settings import SettingError, load_settings
+from gossip.settings import SettingError
 from tests.support.nodes import wait_until
-
-
-def make_node(**environ: str) -> Node:
-    loopback = {"CLIENT_HOST": "127.0.0.1", "CLIENT_PORT": "0", "PEER_HOST": "127.0.0.1", "PEER_PORT": "0"}
-    return Node(load_settings({}, {**loopback, "GOSSIP_INTERVAL": "0.05", **environ}))
-
-
-@contextmanager
-def running(**environ: str) -> Iterator[Node]:
-    node = make_node(**environ)
-    node.start()
-    try:
-        yield node
-    finally:
-        node.stop()
+from tests.unit.whole_node import get_from_client_port, make_node, running
 
 
 def address(node: Node) -> str:
     """The address for the setting PEERS of another node."""
     return f"127.0.0.1:{node.servers['peers'][0].port}"
-
-
-def get_from_client_port(node: Node, path: str) -> tuple[int, str]:
-    response = requests.get(f"http://127.0.0.1:{node.servers['clients'][0].port}{path}", timeout=10)
-    return response.status_code, response.text
 
 
 def get_from_peer_port(node: Node, path: str) -> tuple[int, str]:
@@ -152,6 +131,7 @@ def test_each_node_has_a_new_id() -> None:
         assert first.store.node_id != second.store.node_id
 
 
+@pytest.mark.slow
 def test_node_that_stops_within_a_second_still_hands_over(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     with running() as peer, running(PEERS=address(peer), STOP_SECONDS="1") as node:
@@ -162,7 +142,7 @@ def test_node_that_stops_within_a_second_still_hands_over(caplog: pytest.LogCapt
 
 
 def test_stopping_node_finds_a_successor_that_was_not_in_dns_before(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("gossip.sync.discovery.MIN_REFRESH_SECONDS", 3600.0)
+    monkeypatch.setattr("gossip.sync.peers.discovery.MIN_REFRESH_SECONDS", 3600.0)
     known: dict[str, str] = {}
     asked: list[str] = []
 

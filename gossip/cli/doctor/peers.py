@@ -21,9 +21,9 @@ from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
 from gossip.security.credentials import load_credentials
 from gossip.settings import Settings
-from gossip.sync.discovery import DnsDiscovery, DnsUnavailable, HostDiscovery, split_by_kind, system_resolver
-from gossip.sync.membership import Membership
-from gossip.sync.peer_client import PeerClient, Reply
+from gossip.sync.peers.discovery import DnsDiscovery, DnsUnavailable, HostDiscovery, split_by_kind, system_resolver
+from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.peer_client import PeerClient, Reply
 from gossip.sync.wire.codec import MalformedMessage
 from gossip.sync.wire.messages import (
     MESSAGE_BUDGET,

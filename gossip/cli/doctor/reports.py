@@ -6,7 +6,7 @@ from typing import Any
 from gossip.cli.doctor import Finding, ok, warning, wrong
 from gossip.near_limit import WARN_FROM
 from gossip.store.table import StoreLimits
-from gossip.sync.peer_stats import LASTING_SECONDS, SyncState
+from gossip.sync.peers.peer_stats import LASTING_SECONDS, SyncState
 
 _NEARLY_FULL = 0.9
 """Fraction of the store's capacity from which the doctor warns that the store is nearly full."""

@@ -31,7 +31,7 @@ from gossip.settings import (
     find_misspelled,
     load_settings,
 )
-from gossip.sync.links import MAX_LINKS
+from gossip.sync.push.links import MAX_LINKS
 
 
 def run_doctor(flags: Mapping[str, str | None]) -> int:

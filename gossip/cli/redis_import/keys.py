@@ -4,10 +4,10 @@ from enum import Enum
 from typing import NamedTuple
 
 from gossip.keyspace.keys import InvalidKey, KeyProblem, check_key
-from gossip.store.collection import encoded_bytes
-from gossip.store.databases import DATABASES, database_prefix, prefix_of_database
-from gossip.store.entry import MAX_KEY_BYTES
-from gossip.store.value_types import STRING, VALUE_TYPES
+from gossip.store.entries.collection import encoded_bytes
+from gossip.store.entries.entry import MAX_KEY_BYTES
+from gossip.store.entries.value_types import STRING, VALUE_TYPES
+from gossip.store.keys.databases import DATABASES, database_prefix, prefix_of_database
 
 TYPES = {value_type.name: value_type for value_type in VALUE_TYPES}
 """The types that the map has, by the names that Redis' TYPE returns."""

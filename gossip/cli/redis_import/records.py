@@ -11,7 +11,7 @@ from gossip.cli.redis_import.keys import TYPES, Key, Obstacle
 from gossip.cli.redis_import.server import Server
 from gossip.cli.redis_import.values import Value, ValueReader
 from gossip.keyspace.policy import VOLATILE_LRU
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 
 EXAMPLES = 3
 """Number of keys that the report names for each reason."""

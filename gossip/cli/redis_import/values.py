@@ -8,9 +8,9 @@ from gossip.cli.redis_import.connection import TOO_LONG, Reply
 from gossip.cli.redis_import.keys import EMPTY_COLLECTION_BYTES, TYPES, Key, Obstacle, find_obstacle
 from gossip.cli.redis_import.server import Server, is_forbidden_key, is_wrong_type
 from gossip.clock import MICROS, UnixMicros, wall_micros
-from gossip.store.collection import DamagedCollection, Fields
-from gossip.store.entry import MAX_TTL_SECONDS
-from gossip.store.value_types import HASH, SET, STRING
+from gossip.store.entries.collection import DamagedCollection, Fields
+from gossip.store.entries.entry import MAX_TTL_SECONDS
+from gossip.store.entries.value_types import HASH, SET, STRING
 
 GROUP_BYTES = 256 * 1024
 """The values that one pipeline asks for have about this many bytes together. A larger value is read alone."""

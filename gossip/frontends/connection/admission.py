@@ -34,7 +34,7 @@ PATIENCE_SECONDS = 10.0
 _POLL_SECONDS = 0.02
 
 
-class Holder(Protocol):
+class ShareHolder(Protocol):
     """A client, as the holder of a share."""
 
     @property
@@ -57,7 +57,10 @@ class Admission:
     """The shares of all Redis and memcached clients, and the queue for them. Thread-safe."""
 
     def __init__(
-        self, free_bytes: Callable[[], int], draining_bytes: Callable[[Holder], int], make_room: Callable[[int], object]
+        self,
+        free_bytes: Callable[[], int],
+        draining_bytes: Callable[[ShareHolder], int],
+        make_room: Callable[[int], object],
     ) -> None:
         """`free_bytes` returns the memory that the clients' accounts leave for shares. `draining_bytes` returns the
         memory that the other clients than one will free by reading. `make_room` frees so many bytes by force."""
@@ -65,13 +68,13 @@ class Admission:
         self._draining_bytes = draining_bytes
         self._make_room = make_room
         self._lock = threading.Lock()
-        self._shares: dict[Holder, int] = {}
+        self._shares: dict[ShareHolder, int] = {}
         self._acquired = 0
-        self._turns: dict[Holder, MonotonicSeconds] = {}
+        self._turns: dict[ShareHolder, MonotonicSeconds] = {}
         """When the turn of each slow command ends."""
         self._queue: deque[_Waiter] = deque()
 
-    def acquire(self, holder: Holder, size: int, is_slow: bool, send_replies: Callable[[], bool]) -> None:
+    def acquire(self, holder: ShareHolder, size: int, is_slow: bool, send_replies: Callable[[], bool]) -> None:
         """Adds `size` bytes to a client's share. Blocks until they are granted, or raises NeedsThread.
 
         Meanwhile, `send_replies` is called for as long as it returns that earlier replies are left.
@@ -92,12 +95,12 @@ class Admission:
                 self._queue.remove(waiter)
                 self._wake_first()
 
-    def release(self, holder: Holder) -> None:
+    def release(self, holder: ShareHolder) -> None:
         """Releases a client's whole share, if it has one."""
         with self._lock:
             self._release(holder)
 
-    def _wait(self, holder: Holder, waiter: _Waiter, send_replies: Callable[[], bool]) -> None:
+    def _wait(self, holder: ShareHolder, waiter: _Waiter, send_replies: Callable[[], bool]) -> None:
         while True:
             waiter.wake.clear()
             is_first = self._queue[0] is waiter
@@ -105,7 +108,7 @@ class Admission:
                 return
             waiter.wake.wait(_POLL_SECONDS if send_replies() or is_first else None)
 
-    def _try_as_first(self, holder: Holder, waiter: _Waiter) -> bool:
+    def _try_as_first(self, holder: ShareHolder, waiter: _Waiter) -> bool:
         """Grants the share of the first waiter, or returns False. Disconnects the clients that keep it waiting."""
         with self._lock:
             if not self._has_turn(waiter):
@@ -132,13 +135,13 @@ class Admission:
         now = time.monotonic()
         return not waiter.is_slow or sum(end > now for end in self._turns.values()) < MAX_SLOW_COMMANDS
 
-    def _grant(self, holder: Holder, waiter: _Waiter) -> None:
+    def _grant(self, holder: ShareHolder, waiter: _Waiter) -> None:
         self._shares[holder] = self._shares.get(holder, 0) + waiter.size
         self._acquired += waiter.size
         if waiter.is_slow:
             self._turns[holder] = time.monotonic() + TURN_SECONDS
 
-    def _release(self, holder: Holder) -> None:
+    def _release(self, holder: ShareHolder) -> None:
         self._acquired -= self._shares.pop(holder, 0)
         self._turns.pop(holder, None)
         self._wake_first()

@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Iterable
 
 from gossip.clock import MonotonicSeconds
-from gossip.frontends.connection.admission import Admission, Holder
+from gossip.frontends.connection.admission import Admission, ShareHolder
 from gossip.metrics import Counter
 from gossip.net.limits import SMALL_BODY_BYTES
 
@@ -94,7 +94,7 @@ class ClientMemory:
     def _free_for_shares(self) -> int:
         return self.max_bytes - _SMALL_COMMANDS_BYTES - self.total
 
-    def _draining_bytes(self, waiting: Holder) -> int:
+    def _draining_bytes(self, waiting: ShareHolder) -> int:
         with self.lock:
             return sum(each.size for each in self.accounts if each.is_reading and each is not waiting)
 

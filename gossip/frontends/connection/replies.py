@@ -22,7 +22,7 @@ from gossip.frontends.connection.port import Port
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.write_record import WAIT_SECONDS, WriteRecord
 from gossip.metrics import OTHER_METHOD, Tally
-from gossip.sync.acks import Acks, PendingWrite
+from gossip.sync.push.acks import Acks, PendingWrite
 
 MAX_HELD_BYTES = 1024 * 1024
 """A pipeline pauses once the replies that wait for acks, plus the commands received meanwhile, take this many bytes.

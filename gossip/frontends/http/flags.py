@@ -11,22 +11,22 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from gossip import near_limit
-from gossip.frontends.http.collections_json import shown_value
-from gossip.frontends.http.conditions import matches_etag
-from gossip.frontends.http.encoding import JSON, max_json_bytes
-from gossip.frontends.http.events import KeyFilter
-from gossip.frontends.http.json_input import MAX_JSON_ELEMENTS, parse_json
+from gossip.frontends.http.formats.collections_json import shown_value
+from gossip.frontends.http.formats.conditions import matches_etag
+from gossip.frontends.http.formats.encoding import JSON, max_json_bytes
+from gossip.frontends.http.formats.events import WatchFilter
+from gossip.frontends.http.formats.json_input import MAX_JSON_ELEMENTS, parse_json
+from gossip.frontends.http.formats.parameters import parse_path_key
+from gossip.frontends.http.formats.text import to_utf8
 from gossip.frontends.http.keys import entries_with_prefix
-from gossip.frontends.http.parameters import parse_path_key
 from gossip.frontends.http.services import ApiServices
-from gossip.frontends.http.text import to_utf8
 from gossip.frontends.http.watch import STREAM, Watcher
 from gossip.keyspace.effect import NONE, READ
 from gossip.near_limit import Limit
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import Headers, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 
 PREFIX = b"flags/"
 """The key prefix under which feature flags are stored in the map."""
@@ -186,7 +186,7 @@ def watch_flags(services: ApiServices, request: Request) -> Response:
     head, events = request.head, services.events
     services.store.changes.start(services.streamer.wake)
     last = events.parse_id(head.headers.get(b"last-event-id", b"").decode("latin-1"))
-    watcher = _FlagWatcher(events, KeyFilter(prefixes=(PREFIX,)), last, poll_until=None, executor=services.executor)
+    watcher = _FlagWatcher(events, WatchFilter(prefixes=(PREFIX,)), last, poll_until=None, executor=services.executor)
     raise services.streamer.open(head, STREAM, watcher)
 
 

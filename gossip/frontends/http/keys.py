@@ -7,15 +7,15 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from gossip.frontends.http.encoding import json_response, max_json_bytes, write_entries
-from gossip.frontends.http.parameters import all_values, parse_query, parse_switch
+from gossip.frontends.http.formats.encoding import json_response, max_json_bytes, write_entries
+from gossip.frontends.http.formats.parameters import all_values, parse_query, parse_switch
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write
 from gossip.keyspace.effect import READ
 from gossip.keyspace.keyspace import Keyspace
 from gossip.net.http.request import Request
 from gossip.net.http.response import HttpError, Response
-from gossip.store.entry import Entry, entry_size
+from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.table import LOCK_BATCH_SIZE
 
 DEFAULT_LIMIT, MAX_LIMIT = 1_000, 10_000

@@ -5,9 +5,9 @@
 from collections.abc import Collection, Mapping, Sequence
 
 from gossip import near_limit
-from gossip.frontends.http.collections_json import max_collection_bytes, refuse_marker, shown_value
-from gossip.frontends.http.conditions import has_condition, is_not_modified, write_condition
-from gossip.frontends.http.encoding import (
+from gossip.frontends.http.formats.collections_json import max_collection_bytes, refuse_marker, shown_value
+from gossip.frontends.http.formats.conditions import has_condition, is_not_modified, write_condition
+from gossip.frontends.http.formats.encoding import (
     MAX_JSON_BYTES,
     SAME_ORIGIN_HEADER,
     entries_response,
@@ -18,9 +18,9 @@ from gossip.frontends.http.encoding import (
     validate_content_type,
     value_response,
 )
-from gossip.frontends.http.json_input import MAX_ITEMS, parse_items, parse_lock
-from gossip.frontends.http.negotiation import asks_for_json
-from gossip.frontends.http.parameters import parse_path_key, parse_query, parse_seconds
+from gossip.frontends.http.formats.json_input import MAX_ITEMS, parse_items, parse_lock
+from gossip.frontends.http.formats.negotiation import asks_for_json
+from gossip.frontends.http.formats.parameters import parse_path_key, parse_query, parse_seconds
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.updates import add, renew
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
@@ -33,9 +33,9 @@ from gossip.net.connection import COALESCE_BYTES
 from gossip.net.http.request import Request
 from gossip.net.http.response import OCTET_STREAM, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
-from gossip.store.entry import REVISED_SEED_TIME, Entry, entry_size
+from gossip.store.entries.entry import REVISED_SEED_TIME, Entry, entry_size
+from gossip.store.entries.value_types import STRING
 from gossip.store.errors import StoreDraining
-from gossip.store.value_types import STRING
 
 SMALL_VALUE_BYTES = 1024
 """Values under this many bytes are copied into their `key=value` response line. Larger values are sent without a copy.

@@ -14,15 +14,15 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from gossip import __version__
-from gossip.frontends.http.encoding import JSON
 from gossip.frontends.http.flags import EVENTS_PATH, FLAGS_PATH
-from gossip.frontends.http.json_input import MAX_EXPIRY, MIN_EXPIRY
+from gossip.frontends.http.formats.encoding import JSON
+from gossip.frontends.http.formats.json_input import MAX_EXPIRY, MIN_EXPIRY
 from gossip.frontends.http.keys import DEFAULT_LIMIT, MAX_LIMIT
-from gossip.frontends.http.status import HTML
+from gossip.frontends.http.reports.status import HTML
 from gossip.net.http.response import OCTET_STREAM, TEXT
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES
 from gossip.settings import FALLBACK_CLIENT_PORT
-from gossip.store.rate_limits import MAX_WINDOW_SECONDS
+from gossip.store.counters.rate_limits import MAX_WINDOW_SECONDS
 
 Spec = dict[str, Any]
 """A JSON object within the OpenAPI document, such as a schema, a parameter or an operation."""

@@ -3,7 +3,7 @@
 from functools import partial
 
 from gossip.frontends.http.access import AccessControl
-from gossip.frontends.http.negotiation import with_json_errors
+from gossip.frontends.http.formats.negotiation import with_json_errors
 from gossip.frontends.http.routes import CLIENT_ROUTES, HEALTH_ROUTES, Router
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.limits import PEER_LIMITS, client_limits

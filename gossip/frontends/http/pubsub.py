@@ -13,8 +13,8 @@ import logging
 from collections.abc import Callable
 from functools import lru_cache
 
-from gossip.frontends.http.negotiation import asks_for_json
-from gossip.frontends.http.parameters import all_values
+from gossip.frontends.http.formats.negotiation import asks_for_json
+from gossip.frontends.http.formats.parameters import all_values
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.watch import KEEPALIVE_SECONDS, STREAM
 from gossip.net.blocking import require_worker

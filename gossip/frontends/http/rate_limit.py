@@ -7,12 +7,12 @@ applications can pass them on to their clients.
 import re
 from functools import lru_cache
 
-from gossip.frontends.http.parameters import parse_query
+from gossip.frontends.http.formats.parameters import parse_query
 from gossip.frontends.http.services import ApiServices
 from gossip.keyspace.effect import NONE
 from gossip.net.http.request import Request
 from gossip.net.http.response import TEXT, HttpError, Response
-from gossip.store.rate_limits import MAX_LIMIT_BYTES, MAX_WINDOW_SECONDS
+from gossip.store.counters.rate_limits import MAX_LIMIT_BYTES, MAX_WINDOW_SECONDS
 
 _NUMBER = re.compile(r"[0-9]{1,15}")
 """Matches an integer of up to 15 digits, the most that the IETF draft's RateLimit headers allow."""

@@ -7,7 +7,6 @@ import re
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from gossip.frontends.http.encoding import json_response
 from gossip.frontends.http.flags import (
     EVENTS_PATH,
     FLAGS_PATH,
@@ -16,6 +15,8 @@ from gossip.frontends.http.flags import (
     evaluate_flags,
     watch_flags,
 )
+from gossip.frontends.http.formats.encoding import json_response
+from gossip.frontends.http.formats.parameters import has_parameter
 from gossip.frontends.http.keys import delete_prefix, list_keys
 from gossip.frontends.http.map import (
     delete_keys,
@@ -26,15 +27,14 @@ from gossip.frontends.http.map import (
     write_many,
     write_value,
 )
-from gossip.frontends.http.metrics import prometheus_metrics
-from gossip.frontends.http.parameters import has_parameter
 from gossip.frontends.http.pubsub import message_limit, publish, subscribe
 from gossip.frontends.http.rate_limit import limit_rate
+from gossip.frontends.http.reports.metrics import prometheus_metrics
+from gossip.frontends.http.reports.status import alive, peers, ready, stats, status_page
+from gossip.frontends.http.reports.usage import report_usage
 from gossip.frontends.http.services import ApiServices
-from gossip.frontends.http.status import alive, peers, ready, stats, status_page
 from gossip.frontends.http.transfer import cursor_limit, export_records, import_records, records_limit
 from gossip.frontends.http.updates import add_to_counter, is_bulk, renew_value, take_value
-from gossip.frontends.http.usage import report_usage
 from gossip.frontends.http.watch import watch
 from gossip.frontends.http.writes import json_limit, refusal_error, value_limit
 from gossip.keyspace.effect import NONE

@@ -3,8 +3,8 @@
 import os
 
 from gossip.clock import wall_micros
-from gossip.frontends.http.json_input import parse_items
-from gossip.frontends.http.text import to_utf8
+from gossip.frontends.http.formats.json_input import parse_items
+from gossip.frontends.http.formats.text import to_utf8
 from gossip.keyspace.attributes import (
     Item,
 )

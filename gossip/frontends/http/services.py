@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from gossip.frontends.http.events import EventEncoder
+from gossip.frontends.http.formats.events import EventEncoder
 from gossip.frontends.services import Services
 from gossip.net.http.streaming import Streamer
 

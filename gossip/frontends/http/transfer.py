@@ -19,10 +19,10 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from gossip.atomic.messages import MAX_KEYS_BYTES, fit_one_reservation
-from gossip.frontends.http.encoding import json_response, max_json_bytes, write_value
-from gossip.frontends.http.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock
+from gossip.frontends.http.formats.encoding import json_response, max_json_bytes, write_value
+from gossip.frontends.http.formats.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock
+from gossip.frontends.http.formats.parameters import parse_query, parse_switch, validate_key
 from gossip.frontends.http.keys import entries_with_prefix
-from gossip.frontends.http.parameters import parse_query, parse_switch, validate_key
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write, expiry_after
 from gossip.json_fields import AmbiguousField, FieldNames
@@ -35,7 +35,7 @@ from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.policy import POLICIES, VOLATILE_LRU
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import OCTET_STREAM, HttpError, Response
-from gossip.store.entry import MAX_KEY_BYTES, Entry, effective_expiry, entry_size
+from gossip.store.entries.entry import MAX_KEY_BYTES, Entry, effective_expiry, entry_size
 from gossip.store.errors import WriteRefused
 
 PAGE_BYTES = 256 * 1024

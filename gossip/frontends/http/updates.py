@@ -6,10 +6,10 @@
 import re
 from functools import partial
 
-from gossip.frontends.http.collections_json import max_collection_bytes
-from gossip.frontends.http.conditions import write_condition
-from gossip.frontends.http.encoding import JSON, etag, value_response
-from gossip.frontends.http.parameters import has_parameter, parse_query, parse_seconds
+from gossip.frontends.http.formats.collections_json import max_collection_bytes
+from gossip.frontends.http.formats.conditions import write_condition
+from gossip.frontends.http.formats.encoding import JSON, etag, value_response
+from gossip.frontends.http.formats.parameters import has_parameter, parse_query, parse_seconds
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
 from gossip.keyspace.effect import CONDITIONAL, IN_PLACE, INCREMENT
@@ -20,8 +20,8 @@ from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import Request
 from gossip.net.http.response import TEXT, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
-from gossip.store.entry import Entry
-from gossip.store.pn_counter import MAX_COUNTER_KEY_BYTES
+from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES
+from gossip.store.entries.entry import Entry
 from gossip.store.store import Condition
 
 _AMOUNT = re.compile(r"-?[0-9]{1,18}")

@@ -1,10 +1,10 @@
 """The `/watch` endpoint: sends changes of the map as server-sent events (HTML, section 9.2), or answers a long poll.
 
-`gossip.frontends.http.events` encodes the events, and `gossip.net.http.streaming` sends them.
+`gossip.frontends.http.formats.events` encodes the events, and `gossip.net.http.streaming` sends them.
 """
 
-from gossip.frontends.http.events import EventEncoder, KeyFilter
-from gossip.frontends.http.parameters import all_values, parse_query, parse_seconds
+from gossip.frontends.http.formats.events import EventEncoder, WatchFilter
+from gossip.frontends.http.formats.parameters import all_values, parse_query, parse_seconds
 from gossip.frontends.http.services import ApiServices
 from gossip.keyspace.executor import Executor
 from gossip.net.http.request import Request
@@ -40,7 +40,7 @@ class Watcher:
     """The event stream of one client that watches keys: yields matching changes as server-sent events."""
 
     def __init__(
-        self, events: EventEncoder, filter: KeyFilter, last: int | None, poll_until: float | None, executor: Executor
+        self, events: EventEncoder, filter: WatchFilter, last: int | None, poll_until: float | None, executor: Executor
     ) -> None:
         """Creates a stream of the map changes that match `filter`, starting after the sequence number `last`.
 
@@ -91,7 +91,7 @@ def watch(services: ApiServices, request: Request) -> Response:
     poll_until = services.monotonic() + _poll_seconds(parameters["timeout"]) if "timeout" in parameters else None
     services.store.changes.start(services.streamer.wake)
     last = events.parse_id(last_id) if last_id else services.store.changes.latest
-    watcher = Watcher(events, KeyFilter(frozenset(keys), prefixes), last, poll_until, services.executor)
+    watcher = Watcher(events, WatchFilter(frozenset(keys), prefixes), last, poll_until, services.executor)
     filter_bytes = sum(_FILTER_BYTES + len(name) for name in (*keys, *prefixes))
     raise services.streamer.open(head, STREAM, watcher, filter_bytes)
 

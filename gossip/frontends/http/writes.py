@@ -12,8 +12,8 @@ from typing import NamedTuple, TypeVar
 
 from gossip.atomic.errors import AtomicFailed, Unconfirmed
 from gossip.clock import MICROS
-from gossip.frontends.http.conditions import condition_failed
-from gossip.frontends.http.parameters import parse_seconds
+from gossip.frontends.http.formats.conditions import condition_failed
+from gossip.frontends.http.formats.parameters import parse_seconds
 from gossip.frontends.http.services import ApiServices
 from gossip.keyspace.attributes import (
     Attributes,
@@ -27,10 +27,10 @@ from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS, WriteRe
 from gossip.net.http.request import BodyLimit
 from gossip.net.http.response import HttpError, Response, text_response
 from gossip.settings import PEER_COUNT
-from gossip.store.entry import MAX_TTL_SECONDS
+from gossip.store.entries.entry import MAX_TTL_SECONDS
 from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, StoreFull, WriteRefused
 from gossip.store.store import Condition, Store
-from gossip.sync.acks import Acks, PendingWrite
+from gossip.sync.push.acks import Acks, PendingWrite
 
 T = TypeVar("T")
 
@@ -186,7 +186,7 @@ class Write:
 
 
 class _JobWait:
-    """Holds an HTTP response back until its job is done. Implements `gossip.net.http.response.Pending`."""
+    """Holds an HTTP response back until its job is done. Implements `AwaitedEvent`."""
 
     def __init__(self, executor: Executor, pending: Pending[Response], finish: Callable[[], Response]) -> None:
         self._executor = executor
@@ -212,7 +212,7 @@ class _JobWait:
 
 
 class _AckWait:
-    """Holds an HTTP response back until peers have acked its write. Implements `gossip.net.http.response.Pending`."""
+    """Holds an HTTP response back until peers have acked its write. Implements `AwaitedEvent`."""
 
     _write: PendingWrite
 

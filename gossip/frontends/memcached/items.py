@@ -31,10 +31,10 @@ from gossip.keyspace.executor import NotBootstrapped
 from gossip.keyspace.keyspace import Keyspace, is_absent
 from gossip.metrics import LabelledCounter
 from gossip.net.blocking import require_worker
-from gossip.store.entry import MAX_TTL_SECONDS, Entry, last_use, version_of
+from gossip.store.entries.entry import MAX_TTL_SECONDS, Entry, last_use, version_of
+from gossip.store.entries.value_types import STRING
 from gossip.store.errors import ConditionFailed, NotAnInteger, StoreDraining, WriteRefused
 from gossip.store.store import Condition
-from gossip.store.value_types import STRING
 
 MAX_RELATIVE_SECONDS = 30 * 24 * 3600
 """The greatest expiration time (exptime) that memcached reads as a TTL in seconds; a greater one is a Unix time."""

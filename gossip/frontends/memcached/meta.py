@@ -22,7 +22,7 @@ from gossip.frontends.memcached.items import (
 )
 from gossip.keyspace.effect import CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, OVERWRITE, READ, Effect
 from gossip.keyspace.keyspace import is_absent, is_present
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.store.errors import WriteRefused
 from gossip.store.store import Condition
 

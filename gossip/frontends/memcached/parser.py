@@ -20,7 +20,7 @@ from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Par
 from gossip.frontends.memcached.arguments import BAD_FORMAT, MAX_KEY_BYTES, Command, CommandError
 from gossip.frontends.memcached.commands import COMMANDS, CommandSpec
 from gossip.net.limits import SMALL_BODY_BYTES
-from gossip.store.entry import INTERNAL
+from gossip.store.entries.entry import INTERNAL
 
 _MAX_LINE_BYTES = 2048
 """The most bytes in a command line, except for multi-key reads."""

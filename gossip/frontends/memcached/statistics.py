@@ -10,7 +10,7 @@ from gossip.clock import MICROS
 from gossip.frontends.memcached.arguments import BAD_FORMAT, Command, CommandError
 from gossip.frontends.memcached.items import Items, Reply, cas_id
 from gossip.frontends.services import Services
-from gossip.store.entry import Entry, entry_size, last_use
+from gossip.store.entries.entry import Entry, entry_size, last_use
 
 VERSION = "1.6.18"
 """The memcached version that this port reports. Clients use it to decide which commands they may send."""

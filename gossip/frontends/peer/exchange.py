@@ -2,7 +2,7 @@
 
 With a PEER_SECRET_FILE each message must be signed. The headers are verified before the body is read, and the body
 before it is decompressed, so that unauthenticated clients use little memory. With PEER_ADMISSION=discovered,
-an unsigned message must pass `gossip.sync.admission`. No refusal reveals the cluster's name.
+an unsigned message must pass `gossip.sync.peers.admission`. No refusal reveals the cluster's name.
 
 The event loop answers small pushes at once, and gossip from peers that are in sync, because a switch to a worker
 thread would take longer than the answer. All other messages are answered on a worker thread.
@@ -17,7 +17,7 @@ from gossip.net.blocking import require_worker
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import Headers, HttpError, Response, text_response
 from gossip.security.signing import SIGNATURE_HEADER, Challenge, SignatureError
-from gossip.sync.admission import STRANGER_REFUSED
+from gossip.sync.peers.admission import STRANGER_REFUSED
 from gossip.sync.wire import codec
 from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compress, decompress
 from gossip.sync.wire.http_heads import CLAIM_HEADER

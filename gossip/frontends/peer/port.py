@@ -12,7 +12,7 @@ from gossip.net.listen import open_servers
 from gossip.net.tls import ServerTls
 from gossip.security.credentials import Credentials
 from gossip.settings import Settings
-from gossip.sync.admission import TOKEN_HASH_PATH
+from gossip.sync.peers.admission import TOKEN_HASH_PATH
 from gossip.sync.wire.messages import TlsFailed
 
 PEER_ROUTES = (

@@ -6,11 +6,11 @@ The commands of a connection, such as MULTI and SUBSCRIBE, have their rows here.
 from collections.abc import Callable
 from functools import partial
 
-from gossip.frontends.redis import estimates
-from gossip.frontends.redis.key_commands import KEY_COMMANDS
-from gossip.frontends.redis.replies import Reply
+from gossip.frontends.redis.commands import estimates
+from gossip.frontends.redis.commands.key_commands import KEY_COMMANDS
+from gossip.frontends.redis.commands.spec import ALL_ARGS, ANY_NUMBER, Args, CommandSpec, InTransaction, always, having
+from gossip.frontends.redis.resp.replies import Reply
 from gossip.frontends.redis.session import Session
-from gossip.frontends.redis.spec import ALL_ARGS, ANY_NUMBER, Args, CommandSpec, InTransaction, always, having
 from gossip.keyspace.effect import ATOMIC, READ
 
 
@@ -25,7 +25,7 @@ def _control(max_args: int = 0) -> CommandSpec:
 
 
 def _script(writes: bool) -> CommandSpec:
-    """Returns the command table's entry for EVAL or one of its variants, which `scripts/call.py` handles."""
+    """Returns the command table's entry for EVAL or one of its variants, which `script_call.py` handles."""
     row = CommandSpec(None, 2, ANY_NUMBER, effect=having(ATOMIC), writes=writes, is_slow=always)
     return row._replace(memory=lambda database, args: estimates.whole_values(database, _declared_keys(args)))
 

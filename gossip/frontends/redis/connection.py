@@ -15,15 +15,17 @@ from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.connection.output import SHARED_BYTES, Chunk
 from gossip.frontends.connection.port import Port, open_command_port
-from gossip.frontends.redis import strings
-from gossip.frontends.redis.arguments import parse_integer
 from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT, keys_of
-from gossip.frontends.redis.database import Database
+from gossip.frontends.redis.commands import strings
+from gossip.frontends.redis.commands.arguments import parse_integer
+from gossip.frontends.redis.commands.database import Database
+from gossip.frontends.redis.commands.oversized import discard_outdated
+from gossip.frontends.redis.commands.spec import Args, CommandSpec, InTransaction
+from gossip.frontends.redis.commands.unsupported import ENDING_THE_CONNECTION, PROBES, UNSUPPORTED
 from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.multi import TransactionRunner
-from gossip.frontends.redis.oversized import discard_outdated
-from gossip.frontends.redis.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
-from gossip.frontends.redis.replies import (
+from gossip.frontends.redis.resp.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
+from gossip.frontends.redis.resp.replies import (
     OK,
     AtomicFailure,
     CommandError,
@@ -32,12 +34,10 @@ from gossip.frontends.redis.replies import (
     Unsupported,
     encode_messages,
 )
-from gossip.frontends.redis.scripts.call import ScriptRunner
+from gossip.frontends.redis.script_call import ScriptRunner
 from gossip.frontends.redis.scripts.engine import ScriptEngine
 from gossip.frontends.redis.session import Session
-from gossip.frontends.redis.spec import Args, CommandSpec, InTransaction
 from gossip.frontends.redis.subscriber import Subscriber
-from gossip.frontends.redis.unsupported import ENDING_THE_CONNECTION, PROBES, UNSUPPORTED
 from gossip.frontends.services import Services
 from gossip.keyspace.pending import Pending, ready
 from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS

@@ -7,10 +7,17 @@ from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.memory import Account
 from gossip.frontends.connection.output import Chunk
 from gossip.frontends.connection.port import Port
-from gossip.frontends.redis.bulk_strings import StoredStrings
-from gossip.frontends.redis.replies import CommandError, Reply, ReplyTooLarge, encode_for_sending, error_for, size_of
+from gossip.frontends.redis.commands.spec import Args, CommandSpec
+from gossip.frontends.redis.resp.bulk_strings import StoredStrings
+from gossip.frontends.redis.resp.replies import (
+    CommandError,
+    Reply,
+    ReplyTooLarge,
+    encode_for_sending,
+    error_for,
+    size_of,
+)
 from gossip.frontends.redis.session import Session
-from gossip.frontends.redis.spec import Args, CommandSpec
 from gossip.keyspace.effect import OVERWRITE, READ, Effect
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import Keyspace

@@ -16,11 +16,12 @@ from functools import partial
 from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.output import Chunk, coalesce
 from gossip.frontends.connection.port import Port
-from gossip.frontends.redis.bulk_strings import StoredStrings
 from gossip.frontends.redis.command_table import RUNS_SCRIPT, SCRIPT, SELECT
-from gossip.frontends.redis.database import Database
+from gossip.frontends.redis.commands.database import Database
+from gossip.frontends.redis.commands.spec import Args, CommandSpec, InTransaction
 from gossip.frontends.redis.dispatch import CommandRunner
-from gossip.frontends.redis.replies import (
+from gossip.frontends.redis.resp.bulk_strings import StoredStrings
+from gossip.frontends.redis.resp.replies import (
     OK,
     CommandError,
     EncodedReply,
@@ -31,10 +32,9 @@ from gossip.frontends.redis.replies import (
     error_for,
     size_of,
 )
-from gossip.frontends.redis.scripts.call import ScriptCall
+from gossip.frontends.redis.script_call import ScriptCall
 from gossip.frontends.redis.scripts.limits import Budget, ScriptStopped
 from gossip.frontends.redis.session import Session
-from gossip.frontends.redis.spec import Args, CommandSpec, InTransaction
 from gossip.frontends.redis.transaction import Plan, Transaction
 from gossip.frontends.redis.watch import WatchedKeys
 from gossip.keyspace.effect import READ

@@ -4,13 +4,21 @@ import logging
 
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.port import Port
-from gossip.frontends.redis.arguments import check_pattern
-from gossip.frontends.redis.database import Database
-from gossip.frontends.redis.info import VERSION, find_settings, render_info
-from gossip.frontends.redis.replies import OK, CommandError, MultiReply, OverLimit, Reply, SimpleString, Unsupported
+from gossip.frontends.redis.commands.arguments import check_pattern
+from gossip.frontends.redis.commands.database import Database
+from gossip.frontends.redis.commands.info import VERSION, find_settings, render_info
+from gossip.frontends.redis.commands.unsupported import CLIENT_CACHING, NO_CLIENT_CACHING
+from gossip.frontends.redis.resp.replies import (
+    OK,
+    CommandError,
+    MultiReply,
+    OverLimit,
+    Reply,
+    SimpleString,
+    Unsupported,
+)
 from gossip.frontends.redis.scripts.engine import ScriptEngine
 from gossip.frontends.redis.subscriber import Subscriber
-from gossip.frontends.redis.unsupported import CLIENT_CACHING, NO_CLIENT_CACHING
 from gossip.frontends.redis.watch import WatchedKeys
 from gossip.net.blocking import require_worker
 from gossip.pubsub.broker import TooManyChannels, TooManySubscriptions

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from gossip import near_limit
 from gossip.frontends.connection.memory import MIB, Account
-from gossip.frontends.redis.replies import OverLimit, Push
+from gossip.frontends.redis.resp.replies import OverLimit, Push
 from gossip.near_limit import Limit
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Publication
 from gossip.pubsub.broker import SUBSCRIPTION_BYTES, Broker, Wake

@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 from gossip import near_limit
 from gossip.frontends.redis.command_table import PUBLISH, SELECT, keys_of
-from gossip.frontends.redis.database import Database
-from gossip.frontends.redis.parser import ARG_OVERHEAD_BYTES
-from gossip.frontends.redis.replies import CommandError, OverLimit
-from gossip.frontends.redis.spec import CommandSpec
+from gossip.frontends.redis.commands.database import Database
+from gossip.frontends.redis.commands.spec import CommandSpec
+from gossip.frontends.redis.resp.parser import ARG_OVERHEAD_BYTES
+from gossip.frontends.redis.resp.replies import CommandError, OverLimit
 from gossip.keyspace.effect import ATOMIC, CONDITIONAL, NONE, READ, Effect
 from gossip.keyspace.keys import check_key
 from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES

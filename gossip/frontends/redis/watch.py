@@ -3,7 +3,7 @@
 from collections.abc import Hashable, Iterable
 
 from gossip import near_limit
-from gossip.frontends.redis.replies import OverLimit
+from gossip.frontends.redis.resp.replies import OverLimit
 from gossip.keyspace.keyspace import Keyspace
 from gossip.near_limit import Limit
 

@@ -17,7 +17,7 @@ from functools import lru_cache, partial
 from ipaddress import IPv6Address
 from typing import NamedTuple
 
-from gossip.store.entry import Entry, entry_size, new_entry
+from gossip.store.entries.entry import Entry, entry_size, new_entry
 from gossip.store.merkle import FANOUT, FIRST_LEAF, SUBTREES
 from gossip.sync.wire.messages import (
     LARGE_MESSAGE_BYTES,

@@ -12,7 +12,7 @@ EXCHANGE_PATH = "/exchange"
 
 CLAIM_HEADER = "Gossip-Sender"
 """The request header with the sender's IP address and a token, which the receiver uses to verify that the sender is a
-peer at that address (see `gossip.sync.admission`)."""
+peer at that address (see `gossip.sync.peers.admission`)."""
 
 MAX_ERROR_BYTES = 300
 """Maximum bytes that are read of the text of a peer's error response."""
@@ -44,8 +44,8 @@ def encode_head(address: Address, length: int, coding: str = "", signature: str 
     """Returns the HTTP head of a request to a peer, whose body has `length` bytes.
 
     `coding` is the Content-Encoding, and `signature` is the request's signature. `claim` is the sender's IP address and
-    a random token, by which the peer can verify the sender (see `gossip.sync.admission`). Each header is left out if
-    its value is empty. The order of the headers is fixed, because receivers have a fast path for exactly this form.
+    a random token, by which the peer can verify the sender (see `gossip.sync.peers.admission`). Each header is left out
+    if its value is empty. The order of the headers is fixed, because receivers have a fast path for exactly this form.
     """
     head = b"%bContent-Length: %d\r\n" % (_constant_lines(address, claim), length)
     if coding:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.store.merge import MergeResult
 from gossip.store.table import StoreLimits
 
@@ -17,7 +17,7 @@ from gossip.store.table import StoreLimits
 class State(Enum):
     """Membership state of a peer's address, decided by the latest request to it or message from it.
 
-    `gossip.sync.membership` lists which traffic an address gets in each state.
+    `gossip.sync.peers.membership` lists which traffic an address gets in each state.
     """
 
     NEW = "new"
@@ -153,7 +153,7 @@ class GcWatermark(NamedTuple):
 
 class EvictionWatermark(NamedTuple):
     """A node's progress in LRU eviction: it has evicted the cache entries whose last use was at or before a cutoff time
-    (see `gossip.store.eviction`)."""
+    (see `gossip.store.retention.eviction`)."""
 
     until: int
     """The node has evicted the cache entries that were last used up to this time (Unix microseconds); 0 if it has

@@ -62,7 +62,7 @@ class Transport(BaseHandler):
         """Responses may have `limit` bytes, before and after decompression.
 
         With a `signer`, each request is signed, and each response must be signed. A `claim` goes into a header of each
-        request, so that peers can admit this node (see `gossip.sync.admission`).
+        request, so that peers can admit this node (see `gossip.sync.peers.admission`).
         """
         self.max_message_bytes = limit
         self.signs = signer is not None

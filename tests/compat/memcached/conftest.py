@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from gossip.client.ports import free_ports
 from tests.support.nodes import RunningNode
+from tests.support.ports import free_ports
 from tests.support.programs import program, server_process
 
 

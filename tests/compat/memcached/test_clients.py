@@ -12,8 +12,8 @@ from pymemcache import serde
 from pymemcache.client.base import Client
 from pymemcache.exceptions import MemcacheServerError
 
-from gossip.client.ports import free_ports
 from tests.support.nodes import RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.programs import program, run
 
 NODE_PROGRAM = """

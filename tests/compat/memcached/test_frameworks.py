@@ -30,6 +30,7 @@ def pods(packages: Path) -> Iterator[Pods]:
         yield PodsWithApplications(stack, packages)
 
 
+@pytest.mark.ordinary_cases("Flask", "Express")
 @pytest.mark.parametrize("framework", PROGRAMS)
 def test_users_stay_logged_in_while_sidecars_restart(pods: Pods, framework: str) -> None:
     urls = pods.urls[framework]
@@ -61,11 +62,12 @@ def test_pods_share_rate_limits(pods: Pods) -> None:
     assert statuses == [200] * 5 + [429] * 3
 
 
-def test_no_log_in_is_missing_at_the_other_pod(pods: Pods) -> None:
+def test_no_log_in_is_missing_at_the_other_pod(pods: Pods, is_full_run: bool) -> None:
     here, there = pods.urls["Django"]
+    numbers = range(1000 if is_full_run else 100)
 
     def log_in_and_move_on(number: int) -> str:
         return user(there, log_in(here, f"user-{number}"))
 
     with ThreadPoolExecutor(4) as threads:
-        assert [*threads.map(log_in_and_move_on, range(1000))] == [f"user-{number}" for number in range(1000)]
+        assert [*threads.map(log_in_and_move_on, numbers)] == [f"user-{number}" for number in numbers]

@@ -70,6 +70,7 @@ def compiled(node: RunningNode, packages: Path) -> Path:
     return packages / "out"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", ["openapi-fetch", "hey-api"])
 def test_typescript_client(name: str, node: RunningNode, compiled: Path) -> None:
     execute(program("node"), str(compiled / f"{name}.js"), node.url)

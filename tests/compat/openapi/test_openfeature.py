@@ -13,10 +13,10 @@ import pytest
 from openfeature import api
 from openfeature.contrib.provider.ofrep import OFREPProvider
 
-from gossip.client.ports import free_ports
 from tests.integration.page.browser import Browser
-from tests.packaging.docs.test_recipes import Application
+from tests.packaging.docs.recipes import Application
 from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.programs import program
 
 Evaluate = Callable[[str, str, object], object]

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from gossip.client.ports import free_ports
 from tests.compat.applications import DJANGO, FLASK, SERVE, documented_settings, running
 from tests.support.nodes import RunningNode
+from tests.support.ports import free_ports
 from tests.support.programs import program
 
 EXPRESS = """

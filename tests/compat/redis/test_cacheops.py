@@ -40,6 +40,7 @@ def running_pods(servers: Servers, folder: Path, **settings: object) -> Iterator
         yield pods
 
 
+@pytest.mark.ordinary_cases("True")
 @pytest.mark.parametrize("is_inside_out", [False, True])
 def test_filter_on_null_is_cached_and_invalidated(servers: Servers, tmp_path: Path, is_inside_out: bool) -> None:
     with running_pods(servers, tmp_path, CACHEOPS_INSIDEOUT=is_inside_out) as pods:
@@ -52,10 +53,12 @@ def test_filter_on_null_is_cached_and_invalidated(servers: Servers, tmp_path: Pa
         assert [pod("not_deleted") for pod in pods] == [["c"]] * 3
 
 
-def test_one_write_invalidates_8000_cached_queries(servers: Servers, tmp_path: Path) -> None:
+@pytest.mark.release
+def test_one_write_invalidates_many_cached_queries(servers: Servers, tmp_path: Path, is_full_run: bool) -> None:
+    count = 8000 if is_full_run else 1100
     with running_pods(servers, tmp_path) as pods, connected(servers.ports[2]) as client:
-        assert pods[0]("search", 8000) == ["a"]
+        assert pods[0]("search", count) == ["a"]
         pods[0]("rename_unnoticed", "b")
-        assert (len(client.ask("KEYS", "q:*")), pods[2]("search", 0, 8000, 100)) == (8000, ["a"])
+        assert (len(client.ask("KEYS", "q:*")), pods[2]("search", 0, count, 100)) == (count, ["a"])
         pods[1]("create", "c")
-        assert (len(client.ask("KEYS", "q:*")), pods[2]("search", 0, 8000, 100)) == (0, ["b c"])
+        assert (len(client.ask("KEYS", "q:*")), pods[2]("search", 0, count, 100)) == (0, ["b c"])

@@ -11,7 +11,7 @@ The known differences from Redis, which `docs/redis.md` lists too:
 
 The races here are those of plain writes, as in a fallback or with a number as the wait setting. They are decided key by
 key. If two TTL changes race and one has a condition (`NX`, `XX`, `GT`, `LT`), each is decided by its own pod's copy,
-and one of them wins (`_is_conditional_ttl_race`). `tests/integration/linearizability` has the races with the default.
+and one of them wins (`_is_conditional_ttl_race`). `tests/integration/atomic` has the races with the default.
 """
 
 import os
@@ -20,7 +20,7 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from gossip.frontends.redis.key_commands import KEY_COMMANDS
+from gossip.frontends.redis.commands.key_commands import KEY_COMMANDS
 from tests.compat.redis import forms
 from tests.compat.redis.comparison import describe, find_difference, shrink
 from tests.compat.redis.races import Race, Round
@@ -115,6 +115,7 @@ def _compare(seed: int, steps: Sequence[Step], servers: Servers, reference: Serv
         pytest.fail(f"DIFFERENTIAL_SEED={seed} DIFFERENTIAL_SCALE=0\n{describe(steps)}\n{difference}", pytrace=False)
 
 
+@pytest.mark.ordinary_cases("absent", "text_with_ttl", "counter_with_ttl")
 @pytest.mark.parametrize("setup", SETUPS)
 def test_race_ends_as_one_order_does_in_redis(
     plain_servers: Servers, gate: Gate, reference: Servers, setup: str

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 import requests
 
-from gossip.client.ports import free_ports
 from tests.compat.applications import (
     DJANGO,
     SERVE,
@@ -22,10 +21,11 @@ from tests.compat.applications import (
     running,
     user,
 )
-from tests.compat.memcached.test_django import run_django_tests
+from tests.compat.django_suite import run_django_tests
 from tests.compat.redis.applications import application, settings
-from tests.packaging.docs.test_recipes import Application
+from tests.packaging.docs.recipes import Application
 from tests.support.nodes import RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.programs import program
 
 WITH_SESSIONS = ["Django", "Flask", "Express", "PHP"]
@@ -38,6 +38,7 @@ def pods() -> Iterator[Pods]:
     pods.kill()
 
 
+@pytest.mark.ordinary_cases("Django", "PHP")
 @pytest.mark.parametrize("framework", WITH_SESSIONS)
 def test_users_stay_logged_in_while_sidecars_restart(pods: Pods, packages: Path, framework: str) -> None:
     with ExitStack() as stack:
@@ -50,6 +51,7 @@ def test_users_stay_logged_in_while_sidecars_restart(pods: Pods, packages: Path,
             assert [user(url, cookies) for url in urls] == ["ann", "ann"]
 
 
+@pytest.mark.ordinary_cases("Flask")
 @pytest.mark.parametrize("framework", ["Django", "Flask", "Express"])
 def test_requests_wait_for_a_killed_sidecar(pods: Pods, packages: Path, framework: str) -> None:
     with ExitStack() as stack:
@@ -196,9 +198,11 @@ app.listen(0, "127.0.0.1", function () { console.log(JSON.stringify(this.address
             limited = Application("js", node, "Rate limits in Express", ask, packages)
             stack.enter_context(limited)
             urls.append(f"http://127.0.0.1:{limited.read()}")
-        statuses = [requests.get(url, timeout=10).status_code for url in urls * 10]
-        assert statuses[:5] == [200] * 5
-        assert statuses[5:].count(200) <= 2, "some, while a busy pod doesn't know yet; five without a shared limit"
+        assert [requests.get(url, timeout=10).status_code for url in (urls * 3)[:5]] == [200] * 5
+        # A request that costs the whole limit is refused, so it counts nothing, and only tells what is left.
+        probes = [f"{node.url}/limit?k=127.0.0.1&max=5&per=60&cost=5" for node in pods.nodes]
+        wait_until(lambda: all("a=0;" in requests.post(url, timeout=10).headers["RateLimit"] for url in probes))
+        assert [requests.get(url, timeout=10).status_code for url in urls] == [429, 429]
         assert pods.during_crash(lambda: requests.get(urls[0], timeout=10).status_code) == [500]
         wait_until(lambda: requests.get(urls[0], timeout=10).status_code == 429, what="the limit after the restart")
 
@@ -214,6 +218,7 @@ CACHES = {{
 """
 
 
+@pytest.mark.release
 def test_cache_and_session_tests_of_django_pass(node: RunningNode, tmp_path: Path) -> None:
     labels = ["cache.tests.RedisCacheTests", "sessions_tests.tests.CacheSessionTests"]
     assert run_django_tests(tmp_path, DJANGO_SETTINGS.format(port=node.redis_port), *labels) > 80

@@ -14,11 +14,13 @@ from itertools import count
 import pytest
 import requests
 
-from gossip.client.ports import free_ports
 from tests.compat.applications import DJANGO, SERVE, log_in, running
 from tests.compat.redis.applications import settings
 from tests.support.cluster import peers_flag
 from tests.support.nodes import RunningNode
+from tests.support.ports import free_ports
+
+pytestmark = pytest.mark.release
 
 SOAK_SECONDS = float(os.environ.get("SOAK_SECONDS", "15"))
 STORE_BYTES = 256 * 1024

@@ -9,10 +9,10 @@ from contextlib import contextmanager
 import pytest
 import redis
 
-from gossip.client.ports import free_ports
 from tests.support.authority import Authority
 from tests.support.commands import COMMAND, run_command
 from tests.support.nodes import RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.programs import program, redis_server, server_process
 
 

@@ -20,9 +20,9 @@ from flask import Flask
 from flask_limiter import Limiter
 from redis.exceptions import LockNotOwnedError
 
-from gossip.client.ports import free_ports
 from tests.compat.applications import listening
 from tests.compat.redis.comparison import empty
+from tests.support.ports import free_ports
 from tests.support.programs import program
 from tests.support.resp import Servers
 

@@ -400,8 +400,14 @@ def reader(request: pytest.FixtureRequest, protocol: str) -> Iterator[Callable[[
         yield lambda keys: re.findall("=(.*)", session.get(url, params={"k": keys}, timeout=PATIENCE).text)
 
 
-@pytest.mark.parametrize("protocol", ["redis", "memcached", "http"])
-@pytest.mark.parametrize("write", [write_in_transaction, write_with_mset])
+@pytest.mark.parametrize(
+    ("write", "protocol"),
+    [
+        (write_in_transaction, "http"),
+        pytest.param(write_in_transaction, "redis", marks=pytest.mark.release),
+        pytest.param(write_with_mset, "memcached", marks=pytest.mark.release),
+    ],
+)
 def test_readers_in_the_same_pod_never_see_half_of_a_write(
     request: pytest.FixtureRequest, pods: list[redis.Redis], write: Callable[..., None], protocol: str
 ) -> None:

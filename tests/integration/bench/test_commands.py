@@ -68,6 +68,7 @@ def table(output):
     return headings, rows
 
 
+@pytest.mark.release
 def test_default_run_prints_the_headline_table():
     output = bench(*TINY)
     assert re.fullmatch(r".+, \d+ cores, Python 3\.\S+", output.splitlines()[0])
@@ -91,6 +92,7 @@ def test_help_lists_each_subcommand():
     assert re.findall(r"^  (\S+) +\S", bench("--help"), re.MULTILINE) == [*SUBCOMMANDS]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("subcommand", SUBCOMMANDS)
 def test_subcommand_has_help(subcommand):
     assert bench(subcommand, "--help").startswith(f"usage: python -m bench {subcommand} ")
@@ -112,6 +114,7 @@ def test_subcommand_runs_at_a_tiny_size(tried_subcommand, tmp_path):
     assert bench(tried_subcommand, *options) or [*tmp_path.iterdir()]
 
 
+@pytest.mark.release
 def test_atomic_commands_are_compared_with_set_nx():
     headings, rows = table(bench("atomic", "--only=uncontended", *TINY))
     assert [row[0] for row in rows[:5]] == ["`SETEX`, waits for all pods", "`SET NX EX`", "`HSET`", "`INCR`", "`DEL`"]

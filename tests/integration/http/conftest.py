@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import requests
 
-from gossip.client.ports import free_ports
 from tests.support.nodes import RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.programs import program
 
 NGINX = """

@@ -6,12 +6,16 @@ hooks also enforce API constraints that a schema cannot express.
 
 import random
 from typing import Any
+from urllib.parse import urlencode
 
 import schemathesis
 from schemathesis.core import NotSet
 
 MAX_TIMEOUT = 0.05
 KEY = "one key"
+MAX_QUERY_BYTES = 8000
+
+rng = random.Random(0)
 
 
 @schemathesis.hook
@@ -27,7 +31,9 @@ def before_call(context: schemathesis.HookContext, case: Any, kwargs: dict[str, 
     elif case.path == "/import" and case.method == "POST":
         # A schema can't describe JSON Lines, so the random bytes are replaced by a record.
         case.body, case.media_type = b'{"key": "imported", "value": "1"}\n', "application/octet-stream"
-    if random.random() < 0.5:
+    # The limit on the length of a URL is no part of the document.
+    is_too_long = len(urlencode({**case.path_parameters, **case.query}, doseq=True, errors="replace")) > MAX_QUERY_BYTES
+    if is_too_long or rng.random() < 0.5:
         for parameters, name in ((case.path_parameters, "key"), (case.query, "k")):
             if name in parameters:
                 parameters[name] = KEY

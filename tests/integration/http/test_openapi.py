@@ -1,7 +1,7 @@
 """`/openapi.json` describes exactly what the node does.
 
-Schemathesis generates requests from the document and checks the responses against it, for 10 s or OPENAPI_SECONDS.
-OPENAPI_SEED selects other requests.
+Schemathesis generates requests from the document and checks the responses against it. OPENAPI_INPUTS sets how many
+it tries for each operation, and OPENAPI_SEED selects others.
 """
 
 import os
@@ -18,10 +18,10 @@ from jsonschema import Draft202012Validator
 from openapi_spec_validator import OpenAPIV31SpecValidator
 
 import gossip
-from gossip.client.ports import free_ports
 from tests.support.nodes import RunningNode, wait_until
+from tests.support.ports import free_ports
 
-SECONDS = int(os.environ.get("OPENAPI_SECONDS", "10"))
+INPUTS = int(os.environ.get("OPENAPI_INPUTS", "2"))
 SEED = os.environ.get("OPENAPI_SEED", "1")
 
 
@@ -80,23 +80,24 @@ CHECKS = [
     "response_schema_conformance", "unsupported_method", "allow_header_conformance", "positive_data_acceptance",
 ]  # fmt: skip
 
-# A valid request can still fail: for an absent key, a false condition, a value that is no number, a head that is too
-# long, or a rate limit.
-CONFIG = '[checks]\npositive_data_acceptance.expected-statuses = ["2xx", "3xx", 404, 409, 412, 414, 429, 431]\n'
+# A valid request can still fail: for an absent key, a false condition, a value that is no number, or a rate limit.
+CONFIG = '[checks]\npositive_data_acceptance.expected-statuses = ["2xx", "3xx", 404, 409, 412, 429]\n'
 
 
-ENDLESS = ("watchFlags", "subscribe")
-"""The IDs of the OpenAPI operations that stream a response without an end."""
+STREAMS = ("watch", "watchFlags", "subscribe")
+"""The IDs of the operations that send events. Their schema is that of the stream; Schemathesis applies it to events."""
 
 
-def test_responses_match_the_document(node: RunningNode, tmp_path: Path) -> None:
+def test_responses_match_the_document(node: RunningNode, tmp_path: Path, is_full_run: bool) -> None:
     (tmp_path / "schemathesis.toml").write_text(CONFIG)
     command = [str(Path(sys.executable).with_name("schemathesis")), "run", f"{node.url}/openapi.json", "--no-color"]
-    command += [f"--checks={','.join(CHECKS)}", f"--max-time={SECONDS}", "--continue-on-failure", "--warnings=off"]
-    command += [f"--seed={SEED}", *(f"--exclude-operation-id={id}" for id in ENDLESS)]
+    command += [f"--checks={','.join(CHECKS)}", f"--max-examples={INPUTS}", "--continue-on-failure", "--warnings=off"]
+    command += [f"--seed={SEED}", *(f"--exclude-operation-id={id}" for id in STREAMS)]
+    if not is_full_run:  # the rest takes minutes
+        command += ["--phases=fuzzing", "--mode=positive", "--include-path-regex=^/map"]
     environ = {**os.environ, "SCHEMATHESIS_HOOKS": str(Path(__file__).with_name("schemathesis_hooks.py"))}
     done = subprocess.run(
-        command, env=environ, cwd=tmp_path, capture_output=True, text=True, timeout=SECONDS + 90, check=False
+        command, env=environ, cwd=tmp_path, capture_output=True, text=True, timeout=600 + 60 * INPUTS, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert int(node.stats()["nGoodHttpReqs"]) > 5, "most requests were rejected"

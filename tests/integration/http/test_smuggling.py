@@ -1,4 +1,4 @@
-"""Request smuggling at both ports of a running node. `tests/unit/http/test_parser.py` has all malformed requests."""
+"""Request smuggling at both ports of a running node. The parser's unit tests have all malformed requests."""
 
 from collections.abc import Iterator
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.integration.metrics.conftest import Scrape
 from tests.integration.metrics.promtool import promtool
+from tests.integration.metrics.scraping import Scrape
 from tests.support.nodes import ROOT
 
 ALERTS = ROOT / "deploy" / "alerts.yaml"

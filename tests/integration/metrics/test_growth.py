@@ -10,8 +10,8 @@ import requests
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.integration.metrics.conftest import scrape
 from tests.integration.metrics.promtool import promtool
+from tests.integration.metrics.scraping import scrape
 from tests.support.cluster import cluster, have_equal_stores
 from tests.support.commands import DoctorReport, doctor
 from tests.support.nodes import ROOT, RunningNode, wait_until

@@ -5,8 +5,8 @@ import subprocess
 
 import requests
 
-from tests.integration.metrics.conftest import Scrape, scrape
 from tests.integration.metrics.promtool import promtool
+from tests.integration.metrics.scraping import Scrape, scrape
 from tests.support.nodes import ROOT, RunningNode
 
 ROW = re.compile(r"^\| `([a-z_]+)(?:\{([a-z, ]+)\})?` \| ([a-z]+) \|", re.MULTILINE)

@@ -8,16 +8,16 @@ from typing import Any
 
 from gossip.frontends.http.access import AccessControl
 from gossip.frontends.http.keys import list_keys
+from gossip.frontends.http.reports.status import status_page
+from gossip.frontends.http.reports.usage import report_usage
 from gossip.frontends.http.routes import Route, Router
-from gossip.frontends.http.status import status_page
-from gossip.frontends.http.usage import report_usage
 from gossip.frontends.http.watch import watch
 from gossip.frontends.services import Services
 from gossip.net.http.request import Request
 from gossip.net.http.response import TEXT, Response
 from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
-from tests.unit.api.api import Api
+from tests.unit.frontends.http.api import Api
 
 
 def peer(number: int, **changes: Any) -> dict[str, Any]:

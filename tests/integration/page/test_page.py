@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from gossip.keyspace.policy import VOLATILE_LRU
-from gossip.store.collection import Fields
-from gossip.store.value_types import HASH
+from gossip.store.entries.collection import Fields
+from gossip.store.entries.value_types import HASH
 from tests.integration.page.browser import Browser
 from tests.integration.page.fake_node import FakeNode, peer
 
@@ -176,7 +176,10 @@ def test_fifty_peers_fit_into_the_picture(browser: Browser, node: FakeNode) -> N
     assert all(picture["left"] <= mark["left"] and mark["right"] <= picture["right"] for mark in marks)
 
 
-@pytest.mark.parametrize("peers", [0, 3, 50])
+@pytest.mark.ordinary_cases("360-False-3")
+@pytest.mark.parametrize(
+    "peers", [pytest.param(0, marks=pytest.mark.release), 3, pytest.param(50, marks=pytest.mark.release)]
+)
 @pytest.mark.parametrize(("width", "dark"), [(360, False), (1280, True)])
 def test_page_is_accessible(browser: Browser, node: FakeNode, peers: int, width: int, dark: bool) -> None:
     """By the rules of axe for contrast, names and roles, and without horizontal scrolling."""
@@ -286,6 +289,7 @@ def background_writes(node: FakeNode, per_second: int) -> Iterator[None]:
         writer.join()
 
 
+@pytest.mark.release
 def test_page_stays_responsive_with_a_thousand_changes_per_second(browser: Browser, node: FakeNode) -> None:
     def change_count() -> int:
         (state,) = browser.texts("#changes-state")

@@ -79,6 +79,7 @@ def test_search_leaves_the_live_changes_alone(browser: Browser, nodes: list[Runn
     requests.delete(f"{nodes[1].url}/map?k=river&k=sea", timeout=5)
 
 
+@pytest.mark.release
 def test_hidden_page_stops_watching_and_catches_up_later(browser: Browser, nodes: list[RunningNode]) -> None:
     node = nodes[3]
     browser.open(node.url)
@@ -98,6 +99,7 @@ def test_hidden_page_stops_watching_and_catches_up_later(browser: Browser, nodes
     assert browser.console() == []
 
 
+@pytest.mark.release
 def test_keys_are_listed_when_the_watcher_limit_is_reached(browser: Browser, nodes: list[RunningNode]) -> None:
     node = nodes[2]
     with Watcher(node.url):
@@ -123,11 +125,13 @@ def test_page_reconnects_to_a_restarted_node(browser: Browser) -> None:
         assert browser.texts("#announcement") == ["Connected again"]
         assert browser.text("h1") == "second"
         browser.wait(lambda: browser.texts("#key-rows .key") == [], "the empty map", 15)
+        browser.wait_for_text("#changes-state", "change")  # their number, once the page watches again
         put(node, {"after": "2"})
         browser.wait(lambda: browser.texts("#key-rows .key") == ["after"], "the new key")
-        assert browser.texts("#change-rows .key")[0] == "after"
+        browser.wait(lambda: browser.texts("#change-rows .key")[:1] == ["after"], "the change")
 
 
+@pytest.mark.release
 def test_hundred_thousand_keys_are_paged_and_searched(browser: Browser) -> None:
     with RunningNode() as node:
         for first in range(0, 100_000, 1000):

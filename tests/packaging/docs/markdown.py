@@ -3,6 +3,7 @@
 import re
 from collections import Counter
 from collections.abc import Iterator
+from functools import cache
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
@@ -38,6 +39,7 @@ def links(text: str) -> list[str]:
     return [str(target) for target in targets if target]
 
 
+@cache
 def anchors(text: str) -> set[str]:
     """Return the anchors of a page's headings, as GitHub names them."""
     found: set[str] = set()

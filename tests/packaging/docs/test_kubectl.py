@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 
 from gossip.client import Client
-from gossip.client.ports import free_ports
 from tests.packaging.docs.kubernetes_api import KubernetesApi
 from tests.packaging.docs.markdown import RUNBOOK, SECURITY, UPGRADING, Example, examples
+from tests.packaging.manifests.documented import render_example, with_components
 from tests.packaging.manifests.manifest import Document, kubectl_or_skip, load, only, parse
-from tests.packaging.manifests.test_kubernetes_docs import render_example, with_components
 from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.ports import free_ports
 from tests.support.releases import write_release
 
 OLD_SECRET = "the old secret, at random"

@@ -5,10 +5,10 @@ import re
 from gossip.address import Address
 from gossip.clock import HybridClock
 from gossip.security.signing import Signer
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.store.merkle import fingerprint, leaf_of
 from gossip.store.store import Store
-from gossip.sync.broadcast import ring_positions
+from gossip.sync.push.broadcast import ring_positions
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message
 from tests.packaging.docs.markdown import DOCS

@@ -14,7 +14,7 @@ from gossip.frontends.redis.command_table import COMMANDS as REDIS_COMMANDS
 from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, NONE, OVERWRITE, READ
 from tests.packaging.docs.markdown import API, DOCS
 from tests.support.cluster import cluster
-from tests.unit.cli.test_redis_check import about, server
+from tests.unit.cli.redis_import.facts import about, server
 
 CLIENT = DOCS / "client.md"
 

@@ -1,5 +1,6 @@
 """One Docker engine for all tests, with the image built as `docs/tutorial.md` says."""
 
+import os
 import re
 from collections.abc import Iterator
 
@@ -28,6 +29,8 @@ def engine(tmp_path_factory: pytest.TempPathFactory, base: str) -> Iterator[Engi
 
 @pytest.fixture(scope="session")
 def image(engine: Engine) -> str:
-    """The name of the image."""
+    """The name of the image. It is saved to the file `IMAGE_ARCHIVE`, if that is set, for the tests in Kubernetes."""
     engine.run(next(example.command for example in examples(TUTORIAL) if example.program == "docker"))
+    if archive := os.environ.get("IMAGE_ARCHIVE"):
+        engine.run(f"docker save -o {archive} gossipcar:latest")
     return "gossipcar"

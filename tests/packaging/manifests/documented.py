@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 from tests.packaging.docs.markdown import DOCS, README
-from tests.packaging.manifests.manifest import KUSTOMIZE, Document, parse
+from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, parse, render
 from tests.support.nodes import ROOT
 
 HELM = KUSTOMIZE.with_name("helm")
@@ -66,3 +66,28 @@ def write_chart(folder: Path, template: str = HELM_TEMPLATE, values: str = HELM_
     (folder / "templates").mkdir()
     (folder / "templates" / "deployment.yaml").write_text(template)
     return str(folder)
+
+
+def render_example(folder: Path, kustomization: str = KUSTOMIZATION, deployment: str = DEPLOYMENT) -> Manifest:
+    """Render the page's files beside a copy of the components."""
+    if not (folder / "gossipcar").exists():
+        copy_components(folder)
+    return render_files(folder, kustomization, deployment)
+
+
+def with_components(*names: str) -> str:
+    """Returns the page's kustomization with `all-workloads` and the named components.
+
+    It has the patches, which rename the Service, only with `own-map`.
+    """
+    text = KUSTOMIZATION if "own-map" in names else KUSTOMIZATION.partition("patches:")[0]
+    listed = "".join(f"  - gossipcar/{name}\n" for name in ("all-workloads", *names))
+    return re.sub(r"(  - gossipcar/.*\n)+", listed, text)
+
+
+def render_files(folder: Path, *files: str) -> Manifest:
+    """Render files whose first line is their name."""
+    for text in files:
+        name, _, content = text.removeprefix("# ").partition("\n")
+        (folder / name).write_text(content)
+    return render(folder)

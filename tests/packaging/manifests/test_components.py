@@ -20,46 +20,11 @@ from tests.packaging.manifests.manifest import (
     schema_errors,
 )
 from tests.packaging.manifests.network_policy import allows_ingress
+from tests.packaging.manifests.workloads import WORKLOADS, containers, template_of, workload
 from tests.support.releases import write_release
 
 COMPONENTS = ["sidecar", "secured", "metrics", "tls"]
 LABEL = {"gossipcar": "sidecar"}
-SELECTOR = {"selector": {"matchLabels": {"app": "shop"}}}
-WORKLOADS: list[tuple[str, str, Document]] = [
-    ("Deployment", "apps/v1", SELECTOR),
-    ("StatefulSet", "apps/v1", {**SELECTOR, "serviceName": "shop"}),
-    ("DaemonSet", "apps/v1", SELECTOR),
-    ("Job", "batch/v1", {}),
-    ("CronJob", "batch/v1", {"schedule": "0 3 * * *"}),
-]
-
-
-def pod_template(labels: dict[str, str]) -> Document:
-    container = {"name": "shop", "image": "shop:1"}
-    volume = {"name": "own", "emptyDir": {}}
-    spec = {
-        "restartPolicy": "Always" if "app" in labels else "Never",
-        "initContainers": [{"name": "migrate", "image": "shop:1"}],
-        "containers": [container],
-        "volumes": [volume],
-    }
-    return {"metadata": {"labels": labels}, "spec": spec}
-
-
-def workload(
-    kind: str = "Deployment", labels: dict[str, str] | None = None, pod_labels: dict[str, str] | None = None
-) -> Document:
-    """Return a workload with these labels, and with these in its pod template."""
-    ((version, more),) = [(version, more) for name, version, more in WORKLOADS if name == kind]
-    template = pod_template({**({"app": "shop"} if "selector" in more else {}), **(pod_labels or {})})
-    place = {"jobTemplate": {"spec": {"template": template}}} if kind == "CronJob" else {"template": template}
-    metadata = {"name": f"shop-{kind.lower()}", **({"labels": labels} if labels else {})}
-    return {"apiVersion": version, "kind": kind, "metadata": metadata, "spec": {**more, **place}}
-
-
-def template_of(document: Document) -> Document:
-    template: Document = document["spec"].get("jobTemplate", document)["spec"]["template"]
-    return template
 
 
 def render_with(folder: Path, components: list[str], workloads: list[Document], more: str = "") -> list[Document]:
@@ -72,11 +37,7 @@ def render_with(folder: Path, components: list[str], workloads: list[Document], 
     return [rendered[each["kind"], prefix + each["metadata"]["name"]] for each in workloads]
 
 
-def containers(document: Document) -> list[str]:
-    spec = template_of(document)["spec"]
-    return [container["name"] for container in spec.get("initContainers", []) + spec["containers"]]
-
-
+@pytest.mark.ordinary_cases("Deployment", "CronJob")
 @pytest.mark.parametrize("kind", [kind for kind, _, _ in WORKLOADS])
 def test_each_kind_of_workload_gets_the_sidecar_and_keeps_its_own_lines(kind: str, tmp_path: Path) -> None:
     own, deployment = workload(kind, LABEL), workload("Deployment", LABEL)
@@ -94,6 +55,7 @@ def test_each_kind_of_workload_gets_the_sidecar_and_keeps_its_own_lines(kind: st
     assert volumes == ["gossipcar-tls", "gossipcar-peers", "own"]
 
 
+@pytest.mark.ordinary_cases("Deployment")
 @pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet", "Job"])
 def test_label_in_the_pod_template_is_enough(kind: str, tmp_path: Path) -> None:
     both, only_pods = (

@@ -4,10 +4,16 @@ import pytest
 import yaml
 
 from gossip import __version__
-from tests.packaging.manifests.documented import HELM, HELM_TEMPLATE, HELM_VALUES, paste_block, write_chart
+from tests.packaging.manifests.documented import (
+    HELM,
+    HELM_TEMPLATE,
+    HELM_VALUES,
+    paste_block,
+    render_example,
+    write_chart,
+)
 from tests.packaging.manifests.manifest import Manifest, helm, only, parse
-from tests.packaging.manifests.test_components import workload
-from tests.packaging.manifests.test_kubernetes_docs import render_example
+from tests.packaging.manifests.workloads import workload
 
 
 @pytest.fixture(scope="module")

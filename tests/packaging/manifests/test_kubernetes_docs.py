@@ -14,9 +14,10 @@ from tests.packaging.manifests.documented import (
     PAGE,
     PATCHES,
     POLICIES,
-    copy_components,
+    render_example,
+    with_components,
 )
-from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, only, parse, render
+from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, only, parse
 from tests.packaging.manifests.network_policy import allows_ingress
 from tests.packaging.manifests.rules import (
     RULES,
@@ -40,31 +41,6 @@ CONTAINERS = """\
 def policy(name: str) -> Document:
     (found,) = [d for text in POLICIES for d in parse(text) if d["metadata"]["name"] == name]
     return found
-
-
-def render_example(folder: Path, kustomization: str = KUSTOMIZATION, deployment: str = DEPLOYMENT) -> Manifest:
-    """Render the page's files beside a copy of the components."""
-    if not (folder / "gossipcar").exists():
-        copy_components(folder)
-    return render_files(folder, kustomization, deployment)
-
-
-def with_components(*names: str) -> str:
-    """Returns the page's kustomization with `all-workloads` and the named components.
-
-    It has the patches, which rename the Service, only with `own-map`.
-    """
-    text = KUSTOMIZATION if "own-map" in names else KUSTOMIZATION.partition("patches:")[0]
-    listed = "".join(f"  - gossipcar/{name}\n" for name in ("all-workloads", *names))
-    return re.sub(r"(  - gossipcar/.*\n)+", listed, text)
-
-
-def render_files(folder: Path, *files: str) -> Manifest:
-    """Render files whose first line is their name."""
-    for text in files:
-        name, _, content = text.removeprefix("# ").partition("\n")
-        (folder / name).write_text(content)
-    return render(folder)
 
 
 def test_unchanged_deployment_gets_the_pushed_image_a_secret_and_a_redis_url(tmp_path):

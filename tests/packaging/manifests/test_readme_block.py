@@ -5,10 +5,16 @@ import pytest
 from gossip import __version__
 from gossip.settings import SETTINGS
 from tests.packaging.manifests import rules
-from tests.packaging.manifests.documented import BLOCK, BLOCK_OBJECTS, README_SETUP, paste_block
+from tests.packaging.manifests.documented import (
+    BLOCK,
+    BLOCK_OBJECTS,
+    README_SETUP,
+    paste_block,
+    render_example,
+    with_components,
+)
 from tests.packaging.manifests.manifest import Manifest, schema_errors
-from tests.packaging.manifests.test_components import WORKLOADS, containers, template_of, workload
-from tests.packaging.manifests.test_kubernetes_docs import render_example, with_components
+from tests.packaging.manifests.workloads import WORKLOADS, containers, template_of, workload
 
 
 @pytest.fixture
@@ -16,6 +22,7 @@ def pasted():
     return Manifest(paste_block(workload()))
 
 
+@pytest.mark.ordinary_cases("Deployment", "CronJob")
 @pytest.mark.parametrize("kind", [kind for kind, _, _ in WORKLOADS])
 def test_block_is_valid_in_each_kind_of_workload(kind):
     documents = paste_block(workload(kind))

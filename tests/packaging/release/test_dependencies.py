@@ -29,6 +29,20 @@ def test_image_has_only_dnspython_and_lupa_in_tested_versions_with_their_hashes(
     assert "--require-hashes" in (ROOT / "Dockerfile").read_text()
 
 
+def test_each_package_for_development_is_pinned_to_a_version_that_it_allows() -> None:
+    pins = [*map(Requirement, read_requirements(".ci/constraints.txt"))]
+    versions = {pin.name: str(pin.specifier)[2:] for pin in pins if not pin.marker or pin.marker.evaluate()}
+    for line in (*read_requirements("requirements.txt"), *read_requirements("requirements-dev.txt")):
+        wanted = Requirement(line.partition(" #")[0])
+        if not wanted.marker or wanted.marker.evaluate():
+            assert versions.get(wanted.name, "0") in wanted.specifier, f"run .ci/pin for {wanted}"
+
+
+def test_ci_tests_with_the_python_of_the_image() -> None:
+    (version,) = re.findall(r"^export PYTHON=(\S+)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
+    assert f"ARG PYTHON=python:{version}-slim" in (ROOT / "Dockerfile").read_text()
+
+
 def test_sbom_is_valid_and_lists_what_runs() -> None:
     script = (ROOT / ".ci" / "sbom.py").read_text()
     result = subprocess.run([sys.executable, "-"], cwd=ROOT, input=script, capture_output=True, text=True, check=True)

@@ -38,17 +38,18 @@ def test_script_passes_shellcheck_and_is_executable(script: Path) -> None:
     assert os.access(script, os.X_OK)
 
 
-@pytest.mark.parametrize("command", [step["run"] for step in STEPS if "run" in step])
+@pytest.mark.parametrize("command", [step["run"] for step in STEPS if "run" in step][1:])
 def test_step_runs_a_script_of_the_project(command: str) -> None:
+    """Only the first step doesn't: it installs git for the checkout."""
     lint("shellcheck", "--shell=bash", "-", text=command)
     (script,) = re.findall(r"\.ci/\w+", command)
     assert ROOT / script in SCRIPTS
 
 
-def test_each_stage_has_a_job() -> None:
+def test_each_stage_but_kubernetes_has_a_job() -> None:
     refusal = subprocess.run([ROOT / ".ci/run", "all"], capture_output=True, text=True, check=False)
     stages = JOBS["tests"]["strategy"]["matrix"]["stage"]
-    assert (refusal.returncode, refusal.stderr) == (2, f"no stage 'all'; choose from: {' '.join(stages)}\n")
+    assert (refusal.returncode, refusal.stderr) == (2, f"no stage 'all'; choose from: {' '.join(stages)} kubernetes\n")
 
 
 def test_release_needs_a_tag_and_all_other_jobs() -> None:

@@ -13,7 +13,7 @@ from typing import TypeVar
 import requests
 
 from tests.support.hostile.ports import HTTP, PEERS, Port
-from tests.support.margins import assert_below
+from tests.support.margins import Stopwatch, assert_below, baseline_cpu_seconds
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.sockets import statuses
 
@@ -23,13 +23,8 @@ MAX_MIB = 128
 """Maximum growth of a node's peak memory during an attack, in MiB, besides the stored data (see `docs/security.md`)."""
 
 MAX_READ_SECONDS = 9.0
-"""Maximum latency, in seconds, of a normal client's read during an attack. It is below the 10 s after which the node
-disconnects slow clients, so a read must not depend on those disconnects. It is this high because the node serves 400
-attackers on a busy machine."""
-
-MAX_CPU_SECONDS = 1.0
-"""Maximum CPU seconds that the node may spend while one read of a normal client waits. Unlike latency, CPU time does
-not depend on the machine's other load."""
+"""Maximum latency of a normal client's read during an attack, by a `Stopwatch`. It is below the 10 s after which the
+node disconnects slow clients, so a read must not depend on those disconnects."""
 
 MAX_LOG_LINES = 12
 """Maximum number of log lines that an attack may cause. The node logs one line per kind of fault and minute."""
@@ -89,11 +84,10 @@ class Attack:
     def _read(self) -> None:
         request = self._port.ask([b"kept"])
         try:
-            with socket.create_connection(
-                ("127.0.0.1", self._port.number(self._node)), timeout=TIMEOUT_SECONDS
-            ) as client:
+            address = "127.0.0.1", self._port.number(self._node)
+            with socket.create_connection(address, timeout=TIMEOUT_SECONDS) as client, Stopwatch() as watch:
                 while not self._over.is_set():
-                    started, worked = time.monotonic(), node_cpu_seconds(self._node)
+                    started, ticked, worked = time.monotonic(), watch.seconds, node_cpu_seconds(self._node)
                     client.sendall(request)
                     answer = b""
                     while SERVED not in answer:
@@ -102,7 +96,7 @@ class Attack:
                         assert piece, "a client was disconnected"
                         assert not self._port.refusal.search(answer), f"a client was answered {answer!r}"
                     waited = time.monotonic() - started
-                    self._max_latency = max(self._max_latency, waited)
+                    self._max_latency = max(self._max_latency, watch.seconds - ticked)
                     self._max_cpu_seconds = max(
                         self._max_cpu_seconds, min(waited, node_cpu_seconds(self._node) - worked)
                     )
@@ -123,7 +117,7 @@ class Attack:
             raise self._failure
         mib = memory_mib(self._node, "VmHWM") - self._mib_before
         assert_below(self._max_latency, MAX_READ_SECONDS, "seconds that a read took")
-        assert_below(self._max_cpu_seconds, MAX_CPU_SECONDS, "CPU seconds of the node while a read waited")
+        assert_below(self._max_cpu_seconds, baseline_cpu_seconds(), "CPU seconds of the node while a read waited")
         assert_below(mib, self._max_mib, "MiB of growth of the peak memory")
         lines = self._node.log.splitlines()[self._lines_before :]
         assert len(lines) <= MAX_LOG_LINES, lines

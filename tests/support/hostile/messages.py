@@ -6,7 +6,7 @@ import time
 import zlib
 from collections.abc import Iterable
 
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import (
     BroadcastRange,

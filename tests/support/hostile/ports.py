@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message
 from tests.support.hostile import messages

@@ -29,9 +29,9 @@ from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
 from gossip.store.errors import WriteRefused
 from gossip.store.store import Store
-from gossip.sync.group_commit import ACK_SECONDS
-from gossip.sync.membership import Membership
-from gossip.sync.peer_client import PeerClient
+from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.peer_client import PeerClient
+from gossip.sync.push.group_commit import ACK_SECONDS
 from gossip.sync.receiver import Receiver
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import PeerDead, PeerFault

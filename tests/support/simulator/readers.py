@@ -5,7 +5,7 @@ from collections import OrderedDict
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
 
-from gossip.store.attributes import encode_attributes
+from gossip.store.entries.attributes import encode_attributes
 from tests.support.simulator.world import Node, World
 
 FLAGS = encode_attributes(flags=0)

@@ -7,7 +7,7 @@ received entries, and merge them when the round ends.
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.store.merge import MergeResult
 from gossip.store.store import Store
 from gossip.sync.wire.messages import PeerFault

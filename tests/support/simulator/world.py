@@ -18,16 +18,16 @@ from gossip.address import Address
 from gossip.clock import MICROS, HybridClock
 from gossip.logs import FaultReporter
 from gossip.metrics import Metrics
-from gossip.store.entry import Entry, newest
+from gossip.store.entries.entry import Entry, newest
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.bootstrap import Bootstrap
-from gossip.sync.broadcast import Broadcaster, Delivery
 from gossip.sync.gossiper import JITTER, Gossiper
-from gossip.sync.membership import Membership
-from gossip.sync.peer_client import PING_TIMEOUT, PeerClient
-from gossip.sync.pusher import push_timeout
+from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.peer_client import PING_TIMEOUT, PeerClient
+from gossip.sync.push.broadcast import Broadcaster, Delivery
+from gossip.sync.push.pusher import push_timeout
 from gossip.sync.receiver import Receiver
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, PeerFault, SyncResult

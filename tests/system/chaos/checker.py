@@ -20,9 +20,9 @@ from collections.abc import Iterator, Set
 from itertools import chain
 from typing import NamedTuple
 
-from gossip.store.attributes import expiry_of
-from gossip.store.entry import Entry
-from gossip.store.pn_counter import COUNTER, client_key, decode_shard, shard_key_of
+from gossip.store.counters.pn_counter import COUNTER, client_key, decode_shard, shard_key_of
+from gossip.store.entries.attributes import expiry_of
+from gossip.store.entries.entry import Entry
 from tests.system.chaos.history import (
     Add,
     CacheRead,

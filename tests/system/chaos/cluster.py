@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from gossip.address import Address
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.store.merkle import ROOT, children
 from gossip.store.table import StoreLimits
 from gossip.sync.wire import codec

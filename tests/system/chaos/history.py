@@ -8,9 +8,9 @@
 
 from typing import NamedTuple
 
-from gossip.store.attributes import expiry_of
-from gossip.store.entry import Entry
-from gossip.store.pn_counter import COUNTER, shard_key_of
+from gossip.store.counters.pn_counter import COUNTER, shard_key_of
+from gossip.store.entries.attributes import expiry_of
+from gossip.store.entries.entry import Entry
 
 Process = int
 """One run of a node, from its start to its end, by its node ID."""

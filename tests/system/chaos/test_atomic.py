@@ -14,6 +14,8 @@ from tests.support.netns.network import PEER_PORT, Network
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.resp import Client
 
+pytestmark = pytest.mark.alone
+
 HOSTS, PODS, REDIS_PORT = 6, 3, 6379
 ROUND_SECONDS = 0.02
 """All pods start a round at the same moment. In it, each tries to win the round's job, and adds a field to a hash."""
@@ -169,6 +171,7 @@ def start_race(tmp_path, request):
                 pod.node.kill()
 
 
+@pytest.mark.ordinary_cases("with a secret")
 @pytest.mark.parametrize("has_secret", [False, True], ids=["default settings", "with a secret"])
 def test_rollouts_and_kills(start_race, tmp_path, has_secret):
     secret = tmp_path / "secret"

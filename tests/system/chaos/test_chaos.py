@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.store.attributes import expiry_of
+from gossip.store.entries.attributes import expiry_of
 from tests.support.netns.network import Network, iptables_or_skip
 from tests.system.chaos.checker import Replay, check
 from tests.system.chaos.cluster import Cluster
@@ -25,6 +25,8 @@ from tests.system.chaos.delay_proxy import DelayProxies
 from tests.system.chaos.history import Add, CacheRead, CacheWrite, Contents, History, Read, Snapshot, Write
 from tests.system.chaos.nemesis import MAX_SECONDS, QUIET_PERIOD, Nemesis, schedule
 from tests.system.chaos.workload import COUNTERS, MEMCACHED_PORT, clients
+
+pytestmark = pytest.mark.alone
 
 HOSTS = 8
 SECONDS = float(os.environ.get("CHAOS_SECONDS") or 40)

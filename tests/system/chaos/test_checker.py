@@ -2,9 +2,9 @@
 
 import pytest
 
-from gossip.store.attributes import encode_attributes
-from gossip.store.entry import Entry
-from gossip.store.pn_counter import COUNTER, shard_key_of
+from gossip.store.counters.pn_counter import COUNTER, shard_key_of
+from gossip.store.entries.attributes import encode_attributes
+from gossip.store.entries.entry import Entry
 from tests.system.chaos.checker import Replay, check
 from tests.system.chaos.history import (
     Add,

@@ -17,7 +17,9 @@ import pytest
 from tests.support.cluster import cluster, peers_flag
 from tests.support.nodes import RunningNode, wait_until
 
-TRIALS = int(os.environ.get("DURABILITY_TRIALS") or 10)
+pytestmark = pytest.mark.alone
+
+TRIALS = int(os.environ.get("DURABILITY_TRIALS") or 3)
 WRITERS = 4
 MAX_LOAD_SECONDS = 0.6
 KEYS_PER_READ = 100

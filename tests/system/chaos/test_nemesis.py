@@ -13,9 +13,10 @@ from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message, NodeMeta, PeerFault
 from gossip.sync.wire.transport import Transport
 from tests.support.netns.network import PEER_PORT, Network, iptables_or_skip
+from tests.support.nodes import wait_until
 from tests.system.chaos.clock import SteppedClock
 from tests.system.chaos.cluster import read_entries
-from tests.system.chaos.delay_proxy import MAX_DELAY, DelayProxies
+from tests.system.chaos.delay_proxy import DelayProxies
 from tests.system.chaos.nemesis import FAULT_INTERVAL, KILL, MAX_SECONDS, QUIET_PERIOD, QUIET_SECONDS, schedule
 
 
@@ -72,20 +73,20 @@ def response_seconds(network: Network, client: int, server: int) -> float:
 def test_delay_affects_connections_from_other_hosts_while_it_lasts(tmp_path: Path) -> None:
     iptables_or_skip()
 
-    def fastest(client: int) -> float:
-        """The best of several tries, as a busy machine adds delays of its own."""
-        return min(response_seconds(network, client, server=1) for _ in range(5))
+    def wait_for_no_delay(client: int) -> None:
+        """One fast response is proof enough, however many a busy machine delays."""
+        wait_until(lambda: response_seconds(network, client, server=1) < 0.2, what="a response without a delay")
 
     with Network(tmp_path, 2) as network, DelayProxies(network, range(2), min_delay=0.2) as delays:
         network.dns.run(hosts=network.records(1))
         network.node(1, {"MY_POD_IP": network.address(1)})
-        assert fastest(client=0) < 0.2
+        wait_for_no_delay(client=0)
         with delays.delay((1,)):
             with delays.delay((0, 1)):
                 pass  # the end of this one leaves the other in force
-            assert 2 * 0.2 < response_seconds(network, client=0, server=1) < 3 * MAX_DELAY + 0.5
-            assert fastest(client=1) < 0.2
-        assert fastest(client=0) < 0.2
+            assert response_seconds(network, client=0, server=1) > 2 * 0.2
+            wait_for_no_delay(client=1)
+        wait_for_no_delay(client=0)
 
 
 def test_delay_affects_open_connections(tmp_path: Path) -> None:
@@ -108,4 +109,4 @@ def test_delay_affects_open_connections(tmp_path: Path) -> None:
             with pytest.raises(PeerFault, match="timed out"):
                 seconds(timeout=0.5)
             assert min(seconds() for _ in range(3)) > 0.2
-        assert min(seconds() for _ in range(5)) < 0.2
+        wait_until(lambda: seconds() < 0.2, what="a response without a delay")

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from gossip.store.pn_counter import COUNTER, shard_key_of
+from gossip.store.counters.pn_counter import COUNTER, shard_key_of
 from gossip.sync.wire.messages import PeerFault
 from tests.support.netns.network import Network
 from tests.system.chaos.cluster import Cluster, Run, read_entries
@@ -147,6 +147,8 @@ class Client:
         key = CACHED + b"%d" % self._random.randrange(self._random.randint(1, CACHED_KEYS))
         command = self._random.choice(CACHE_COMMANDS)
         if command == "get":
+            # Most keys are evicted. The one that any client has written last is probably there.
+            key = next((event.key for event in reversed(self._history) if isinstance(event, CacheWrite)), key)
             head, _, rest = _send_to_cache(b"get " + key).partition(b"\r\n")
             if head.startswith(b"VALUE ") and rest.endswith(b"\r\nEND\r\n"):
                 self._history.append(CacheRead(key, rest.removesuffix(b"\r\nEND\r\n")))

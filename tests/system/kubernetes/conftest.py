@@ -1,7 +1,6 @@
 """The cluster of the tests, and an application in it. CONTRIBUTING.md says how to start one."""
 
 import os
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -31,13 +30,3 @@ def application(cluster_script: str, request: pytest.FixtureRequest) -> Iterator
         application.wait()
         application.write_old_keys()
         yield application
-
-
-def switch_dns(script: str, state: str) -> None:
-    """Stops the cluster's DNS server (`off`), or starts it again (`on`)."""
-    subprocess.run([script, "dns", state], check=True, timeout=60)
-
-
-def switch(script: str, state: str, machine: str) -> None:
-    """Cut the power of a machine (`off`), or start it again (`on`)."""
-    subprocess.run([script, state, machine], check=True, timeout=60)

@@ -1,9 +1,13 @@
-"""Writes an archive with the images that the tests in a cluster need: `python -m tests.system.kubernetes.images FILE`
+"""Writes an archive with the images that the tests in a cluster need:
 
-They are today's Gossipcar, its releases since 0.2.0, and `pause`, which `machines.sh` starts in each pod. This
-program starts a Docker engine to build them, so it needs root, but neither a network nor a registry.
+    python -m tests.system.kubernetes.images FILE [--full]
+
+They are today's Gossipcar, `pause`, which `machines.sh` starts in each pod, and with `--full` the releases since 0.2.0.
+Today's image comes from the file `IMAGE_ARCHIVE`, if the tests of the image have written it. This program starts a
+Docker engine, so it needs root, but neither a network nor a registry.
 """
 
+import os
 import sys
 import tempfile
 from pathlib import Path
@@ -21,21 +25,22 @@ PUBLISHED = f"registry.example.com/gossipcar:{__version__}"
 PAUSE = 'FROM gossipcar:latest\nENTRYPOINT ["python", "-ISc", "import signal; signal.pause()"]\n'
 
 
-def main(archive: Path) -> None:
+def main(archive: Path, releases: dict[str, str]) -> None:
+    built = os.environ.get("IMAGE_ARCHIVE", "")
     with Engine(Path(tempfile.mkdtemp())) as engine, tempfile.TemporaryDirectory() as folder:
-        engine.import_base("python:3.13-slim")
-        engine.run("docker build -t gossipcar:latest .")
+        if releases or not os.path.exists(built):
+            engine.import_base("python:3.13-slim")
+        engine.run(f"docker load -i {built}" if os.path.exists(built) else "docker build -t gossipcar:latest .")
         engine.run(f"docker build -t pause:latest - <<'END'\n{PAUSE}END")
         engine.run(f"docker tag gossipcar:latest {PUBLISHED}")
-        for version, tag in TAGS.items():
+        for version, tag in releases.items():
             source = Path(folder, version)
             source.mkdir()
             write_release(version, source)
             engine.run(f"docker build -t {tag} {source}")
-        engine.run(
-            f"docker save -o {archive.resolve()} gossipcar:latest {PUBLISHED} pause:latest {' '.join(TAGS.values())}"
-        )
+        tags = ["gossipcar:latest", PUBLISHED, "pause:latest", *releases.values()]
+        engine.run(f"docker save -o {archive.resolve()} {' '.join(tags)}")
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main(Path(sys.argv[1]), TAGS if "--full" in sys.argv else {})

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Starts Kubernetes with kind (https://kind.sigs.k8s.io), which needs a Docker engine. It has the same commands as
-# machines.sh, but also works on computers that machines.sh doesn't support.
+# machines.sh, and is meant for computers that machines.sh doesn't support. We have never run it.
 set -euo pipefail
 NAME=gossipcar
 KUBECONFIG=${KUBERNETES_FOLDER:-/tmp}/$NAME.kubeconfig

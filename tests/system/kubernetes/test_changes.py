@@ -2,9 +2,12 @@
 
 import json
 
+import pytest
+
 from tests.system.kubernetes.application import NAME, SELECTOR, Application, Document, wait_until
 
 
+@pytest.mark.release
 def test_first_pods_share_their_writes(application: Application) -> None:
     assert len(application.pod_names()) == 3
     application.assert_pods_have_confirmed_all_writes()
@@ -22,6 +25,7 @@ def test_rollout_and_undo(application: Application) -> None:
     application.assert_nobody_noticed()
 
 
+@pytest.mark.release
 def test_scaling(application: Application) -> None:
     for replicas in (5, 2, 3):
         application.run("scale", f"deployment/{NAME}", f"--replicas={replicas}")
@@ -30,12 +34,14 @@ def test_scaling(application: Application) -> None:
         application.assert_nobody_noticed()
 
 
+@pytest.mark.release
 def test_deleted_pod(application: Application) -> None:
     application.run("delete", "pod", application.pod_names()[0])
     application.wait()
     application.assert_nobody_noticed()
 
 
+@pytest.mark.release
 def test_drained_machine(application: Application) -> None:
     machine = application.pods()[0]["spec"]["nodeName"]
     try:
@@ -46,6 +52,7 @@ def test_drained_machine(application: Application) -> None:
         application.run("uncordon", machine)
 
 
+@pytest.mark.release
 def test_pods_share_their_writes_when_the_deployment_is_applied_again(application: Application) -> None:
     application.run("delete", f"deployment/{NAME}")
     application.apply()
@@ -56,6 +63,7 @@ def test_pods_share_their_writes_when_the_deployment_is_applied_again(applicatio
     application.assert_nobody_noticed()
 
 
+@pytest.mark.release
 def test_changed_peer_secret(cluster_script: str) -> None:
     """`docs/runbook.md` has these steps: nodes sign with the first line, and accept all."""
 
@@ -90,6 +98,7 @@ def test_changed_peer_secret(cluster_script: str) -> None:
         application.assert_nobody_noticed()
 
 
+@pytest.mark.release
 def test_session_is_at_the_next_pod_during_a_rollout(cluster_script: str) -> None:
     """Writes wait for all pods. So the next request may go to any pod, also to one that has just started."""
 

@@ -2,8 +2,12 @@
 
 import json
 
+import pytest
+
 from tests.system.kubernetes.application import Application, wait_until
-from tests.system.kubernetes.conftest import switch
+from tests.system.kubernetes.faults import switch
+
+pytestmark = pytest.mark.release
 
 KILL = """
 import os, signal

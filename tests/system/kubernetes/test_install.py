@@ -19,8 +19,10 @@ from tests.packaging.manifests.manifest import KUSTOMIZE, helm
 from tests.support.nodes import ROOT
 from tests.support.releases import write_release
 from tests.system.kubernetes.application import NAME, Application, manifest, wait_until
-from tests.system.kubernetes.conftest import switch_dns
+from tests.system.kubernetes.faults import switch_dns
 from tests.system.kubernetes.images import PUBLISHED, TAGS
+
+pytestmark = pytest.mark.release
 
 CREATE_SECRET, APPLY = README_SETUP[1], "kubectl apply -k ."
 

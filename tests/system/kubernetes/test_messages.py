@@ -2,8 +2,12 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.system.kubernetes.application import NAME, Application, Document, wait_until
 from tests.system.kubernetes.chat import missed_messages
+
+pytestmark = pytest.mark.release
 
 CHAT = Path(__file__).with_name("chat.py").read_text()
 

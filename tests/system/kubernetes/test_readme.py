@@ -94,6 +94,7 @@ def drain(application, machines):
     assert not {*before} & {*application.pod_names()}
 
 
+@pytest.mark.release
 def test_proof_in_the_readme_works_in_a_pod_that_runs_as_root(tmp_path):
     workload = deployment(replicas=1)
     workload["spec"]["template"]["spec"]["securityContext"] = {"runAsUser": 0}
@@ -111,6 +112,7 @@ def test_proof_in_the_readme_works_in_a_pod_that_runs_as_root(tmp_path):
                 forward.kill()
 
 
+@pytest.mark.release
 def test_drain_of_the_machine_with_all_pods(machines):
     kubectl("cordon", *machines[1:])
     with installed("drain", deployment(replicas=3)) as application:
@@ -132,6 +134,7 @@ def test_all_pods_are_deleted_at_once():
 
 
 @pytest.mark.parametrize("shutdown_seconds", [0, 26], ids=["quick application", "slow application"])
+@pytest.mark.release
 def test_eviction_of_a_single_replica(machines, shutdown_seconds):
     kubectl("cordon", *machines[1:])
     with installed("single", deployment(replicas=1, shutdown_seconds=shutdown_seconds)) as application:
@@ -140,6 +143,7 @@ def test_eviction_of_a_single_replica(machines, shutdown_seconds):
             assert_map_was_kept(application)
 
 
+@pytest.mark.release
 def test_full_map_survives_default_rollouts_and_the_loss_of_its_last_pod_within_its_memory_request():
     def metrics(pod):
         text = application.in_pod(pod, METRICS)
@@ -167,6 +171,7 @@ def test_full_map_survives_default_rollouts_and_the_loss_of_its_last_pod_within_
         assert_maps_are_full_and_within_the_request()
 
 
+@pytest.mark.release
 def test_install_of_release_0_6_keeps_its_map_through_an_update_its_undo_and_the_move_to_the_block(tmp_path):
     def apply_components(kustomize, image):
         """Applies the kustomization of the README of 0.6, without its rollout settings."""

@@ -11,6 +11,8 @@ import pytest
 from tests.system.kubernetes.application import NAME, Application
 from tests.system.kubernetes.images import TAGS
 
+pytestmark = pytest.mark.release
+
 
 @pytest.fixture(scope="module")
 def applications() -> Iterator[dict[str, Application]]:

@@ -32,6 +32,7 @@ def test_nodes_detect_their_own_address(network: Network) -> None:
     wait_until(lambda: [node.peer_count() for node in nodes] == [2, 2, 2], 20, "two peers for each")
 
 
+@pytest.mark.ordinary_cases("ipv4")
 @both_families
 def test_srv_records_are_used_for_discovery(network: Network) -> None:
     service = f"_gossip._tcp.{DOMAIN}"

@@ -3,13 +3,13 @@
 As in Kubernetes, the address of such a pod stays in DNS for a while, and drops all packets.
 """
 
-import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from statistics import quantiles
 
 import pytest
 
+from tests.support.margins import Stopwatch
 from tests.support.netns.network import HostNode, Network, are_writes_acked, wait_for_entries
 from tests.support.nodes import wait_until
 
@@ -36,18 +36,19 @@ def start(network: Network, count: int) -> list[HostNode]:
 def usual_delay(nodes: Sequence[HostNode]) -> float:
     """Writes at each node in turn for some seconds. Returns how long 95 percent took to reach the others."""
     delays: list[float] = []
-    deadline = time.monotonic() + WATCH_SECONDS
-    while time.monotonic() < deadline:
-        key = f"update-{len(delays)}"
-        nodes[len(delays) % len(nodes)].put(key, b"value")
-        written = time.monotonic()
-        wait_for_entries(nodes, {key: b"value"})
-        delays.append(time.monotonic() - written)
+    with Stopwatch() as watch:
+        while watch.seconds < WATCH_SECONDS or len(delays) < 20:
+            key = f"update-{len(delays)}"
+            nodes[len(delays) % len(nodes)].put(key, b"value")
+            written = watch.seconds
+            wait_for_entries(nodes, {key: b"value"})
+            delays.append(watch.seconds - written)
     p95 = quantiles(delays, n=20)[-1]
     print(f"p95 {p95:.3f} s, worst {max(delays):.3f} s")
     return p95
 
 
+@pytest.mark.release
 def test_updates_are_fast_after_scaling_down(network: Network) -> None:
     nodes = start(network, 8)
     for node in nodes[2:]:
@@ -61,9 +62,9 @@ def test_last_node_stops_before_docker_kills_it(network: Network) -> None:
         network.drop(host, "-i eth0")
     last = network.node(0, {"SERVICE_DNS_NAME": "", "PEERS": peers, "MY_POD_IP": network.address(0)})
     last.put("late", b"value")
-    began = time.monotonic()
-    last.stop()
-    assert time.monotonic() - began < 10
+    with Stopwatch() as watch:
+        last.stop()
+    assert watch.seconds < 10
 
 
 def test_updates_are_fast_after_a_machine_has_lost_its_power(network: Network) -> None:

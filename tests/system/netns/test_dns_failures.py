@@ -5,6 +5,7 @@ from itertools import pairwise
 
 import requests
 
+from tests.support.margins import Stopwatch
 from tests.support.netns.network import NAME, HostNode, Network, wait_for_entries
 from tests.support.nodes import wait_until
 
@@ -19,10 +20,10 @@ def write_and_read_without_waiting(node: HostNode, count: int = 1) -> None:
     with node.network.at(node.host):  # a new node answers no reads while it may have peers that DNS doesn't tell it
         wait_until(lambda: requests.get(f"{node.peer_url}/readyz", timeout=5).ok, 60, "a node that is ready")
     for number in range(count):
-        start = time.monotonic()
-        assert node.put(f"key-{node.host}-{number}", b"value") == 201
-        assert node.get(f"key-{node.host}-{number}") == b"key-%d-%d=value\n" % (node.host, number)
-        assert time.monotonic() - start < NO_WAIT_SECONDS
+        with Stopwatch() as watch:
+            assert node.put(f"key-{node.host}-{number}", b"value") == 201
+            assert node.get(f"key-{node.host}-{number}") == b"key-%d-%d=value\n" % (node.host, number)
+        assert watch.seconds < NO_WAIT_SECONDS
 
 
 def wait_for_failed_lookup(node: HostNode) -> None:
@@ -39,8 +40,9 @@ def test_cluster_keeps_its_peers_when_dns_falls_silent(network: Network) -> None
         write_and_read_without_waiting(node)
     wait_for_entries(nodes, {f"key-{host}-0": b"value" for host in range(3)}, seconds=10)
     assert [node.peer_count() for node in nodes] == [2, 2, 2]
-    with network.at(0):
-        assert requests.get(f"{nodes[0].peer_url}/healthz", timeout=NO_WAIT_SECONDS).status_code == 200
+    with network.at(0), Stopwatch() as watch:
+        assert requests.get(f"{nodes[0].peer_url}/healthz", timeout=30).status_code == 200
+    assert watch.seconds < NO_WAIT_SECONDS
     nodes[2].put("last", b"words")
     nodes[2].stop()
     wait_for_entries(nodes[:2], {"last": b"words"}, seconds=5)

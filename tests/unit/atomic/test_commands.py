@@ -9,14 +9,14 @@ from gossip.address import Address
 from gossip.atomic.errors import TooManyKeys
 from gossip.atomic.reservations import MAX_RESERVED_KEYS, Holder, Reservations
 from gossip.clock import MICROS
-from gossip.store.attributes import PERSISTENT, encode_attributes, expiry_of, replace_expiry
 from gossip.store.draft import Draft
-from gossip.store.entry import Entry
+from gossip.store.entries.attributes import PERSISTENT, encode_attributes, expiry_of, replace_expiry
+from gossip.store.entries.entry import Entry
 from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeMonotonicClock, items_of
-from tests.unit.api.api import Api
-from tests.unit.redis.serving import serving
+from tests.unit.frontends.http.api import Api
+from tests.unit.frontends.redis.serving import serving
 
 
 def run(api, keys, command):
@@ -130,6 +130,7 @@ def test_counter_keeps_a_ttl_whenever_it_expires_during_the_commit(readings):
     assert api.store.get(b"hits") is None
 
 
+@pytest.mark.slow
 def test_reservations_of_dead_coordinators_end_and_take_bounded_memory():
     clock = FakeMonotonicClock()
     reservations, dead, other = Reservations(clock), Holder(1, 1, ballot=500), Holder(2, 1, ballot=400)
@@ -154,6 +155,7 @@ def test_draft_holds_no_more_than_the_store():
     assert items_of(api.store) == {b"a": b"x" * 600}
 
 
+@pytest.mark.slow
 def test_wait_sends_an_atomic_write_that_a_peer_has_not_acked():
     api = Api(peers=[Address("10.0.0.2", 1)])
     api.bootstrap.serves_reads = True
@@ -180,6 +182,7 @@ def test_ttl_change_does_not_land_on_a_write_that_arrives_after_the_increment_be
     assert (api.store.get(b"n").value, api.store.get(b"n").expires_at) == (b"100", 0)
 
 
+@pytest.mark.slow
 def test_increment_is_not_added_to_a_write_that_arrives_while_the_draft_reads_the_key():
     api = Api()
     api.store.write(b"n", b"5", PERSISTENT)

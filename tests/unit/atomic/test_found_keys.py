@@ -104,6 +104,7 @@ def test_command_finishes_although_a_found_key_is_overwritten_at_each_reservatio
     assert (cluster.reserved, remaining(cluster)) == (["", "a b", "a b", "a", "a"], [b"a c d e f g"] * 3)
 
 
+@pytest.mark.slow
 def test_late_deletes_that_get_no_reservation_are_made_locally_and_the_client_is_told(cluster):
     def command(draft):
         if cluster.reserved[1:]:  # the last run, which has its keys
@@ -146,6 +147,7 @@ def test_scan_returns_reserved_keys_in_its_usual_batches():
     assert 10 <= len(batch) < 100
 
 
+@pytest.mark.slow
 def test_commands_that_find_a_busy_key_get_it_in_the_order_of_their_arrival():
     cluster = Cluster(3)
     cluster.hold(b"n")

@@ -3,15 +3,20 @@
 import threading
 import time
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 
 from gossip.address import Address
 from gossip.atomic.errors import EntriesRefused
-from gossip.atomic.messages import decode_request
+from gossip.atomic.messages import Request, Step, decode_request
+from gossip.clock import MICROS
+from gossip.store.entries.entry import Entry
 from gossip.sync.wire import codec
-from tests.unit.api.api import Api
-from tests.unit.redis.serving import serving
+from tests.support.fakes import NOON
+from tests.unit.frontends.http.api import Api
+from tests.unit.frontends.redis.serving import serving
+from tests.unit.keyspace.cluster import STRANGER, Cluster
 
 FIRST, SECOND = Address("10.0.0.1", 1), Address("10.0.0.2", 1)
 
@@ -85,6 +90,7 @@ def test_commit_that_a_reconnect_sends_twice_succeeds():
     assert pair.peer.store.get(b"k").value == b"100"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("newer", ["peer", "coordinator"])
 def test_large_values_that_differ_travel_a_few_times_each(newer):
     pair, keys, requests = Pair(), [b"%d" % number for number in range(10)], []
@@ -106,6 +112,7 @@ def test_entry_that_the_node_cannot_store_counts_as_a_failure():
     assert pair.coordinator.services.metrics.atomic_commands.totals["entry_refused"] == 1
 
 
+@pytest.mark.slow
 def test_peer_gets_a_second_chance_after_the_probe_that_follows_a_timeout():
     """While a link probes its peer, which takes a round trip, it fails all requests without sending them."""
     pair, timeouts = Pair(), []
@@ -117,3 +124,13 @@ def test_peer_gets_a_second_chance_after_the_probe_that_follows_a_timeout():
 
     pair.transmit = transmit
     assert pair.run(lambda draft: draft.get(b"k")).value == b"taken"
+
+
+def test_command_wins_over_the_late_write_of_a_coordinator_that_only_a_peer_has_heard_of():
+    cluster, ballot = Cluster(2), NOON + MICROS
+    with patch("gossip.atomic.reservations.LEASE_SECONDS", 0):
+        cluster.last.atomic.participant.vote(STRANGER, Request(Step.RESERVE, 1, ballot, [b"k"], [0]))
+    cluster.first.run_atomic([b"k"], lambda draft: draft.put(b"k", b"new"))
+    for node in cluster.nodes:
+        node.store.merge([(b"k", Entry(ballot, STRANGER, b"late"))])
+    assert cluster.values(b"k") == [b"new", b"new"]

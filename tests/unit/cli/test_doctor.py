@@ -9,10 +9,10 @@ from gossip.cli.doctor.peers import check_reply
 from gossip.cli.doctor.reports import check_agreement, check_memory, check_refusals, check_releases
 from gossip.cli.doctor.run import check_scripts, check_waits
 from gossip.settings import load_settings
-from gossip.sync.peer_client import Reply
+from gossip.sync.peers.peer_client import Reply
 from gossip.sync.wire.messages import Message, NodeMeta
 from tests.support.commands import doctor
-from tests.unit.test_node import running
+from tests.unit.whole_node import running
 
 
 def reply(cluster: str = "mine", offset: float = 0.0, max_value_bytes: int = 2**20, leaving: bool = False) -> Reply:

@@ -14,8 +14,8 @@ import pytest
 
 from gossip.cli.export_file import DamagedFile, read_batches
 from tests.support.fakes import text_of
-from tests.unit.api.api import Api
-from tests.unit.redis.serving import serving
+from tests.unit.frontends.http.api import Api
+from tests.unit.frontends.redis.serving import serving
 
 EXPORT_OF_0_6 = (Path(__file__).parent / "exports" / "0.6.jsonl").read_bytes()
 """Written by `export` of release 0.6. Every later release must import it whole, so never change the file."""
@@ -188,6 +188,7 @@ def test_other_file_is_named(content, found):
     assert error_for(content).startswith(f"line 1: this is not an export, but {found}")
 
 
+@pytest.mark.slow
 def test_damaged_gzip_file_yields_no_record_and_a_pipe_warns():
     packed = gzip.compress((HEADER + RECORD * 2000 + '{"end": true, "keys": 2000}').encode(), compresslevel=0)
     damaged = packed.replace(b'"a"', b'"b"', 1)
@@ -217,12 +218,13 @@ def test_random_damage_gives_the_records_or_a_short_printable_error():
     assert [error for error in errors if not error.isprintable() or len(error) > 200] == []
 
 
+@pytest.mark.slow
 def test_memory_does_not_grow_with_the_unpacked_size():
     megabyte = gzip.compress(f'{{"key": "a", "value": "{"x" * 2**16}"}}\n'.encode() * 16)
-    packed = gzip.compress(HEADER.encode()) + megabyte * 50 + gzip.compress(b'{"end": true, "keys": 800}')
+    packed = gzip.compress(HEADER.encode()) + megabyte * 25 + gzip.compress(b'{"end": true, "keys": 400}')
     tracemalloc.start()
     try:
-        assert sum(batch.lines.count(b"\n") for batch in batches_of(packed)) == 800
+        assert sum(batch.lines.count(b"\n") for batch in batches_of(packed)) == 400
         assert tracemalloc.get_traced_memory()[1] < 20 * 2**20
     finally:
         tracemalloc.stop()

@@ -2,8 +2,6 @@
 
 import asyncio
 import socket
-from collections.abc import Callable, Coroutine
-from typing import Any
 
 import pytest
 
@@ -12,25 +10,16 @@ from gossip.client.async_client import within
 from tests.support.fakes import TinyServer
 from tests.support.nodes import wait_until
 from tests.support.scripted_node import response, scripted_node
+from tests.unit.client.calls import run
 
 OK = response(200, b"1", 'ETag: "17-ab"')
-
-Call = Callable[[AsyncClient], Coroutine[Any, Any, object]]
-
-
-def run(call: Call, url: str, timeout: float = 5.0) -> None:
-    async def with_client() -> None:
-        async with AsyncClient(url, timeout) as client:
-            await call(client)
-
-    asyncio.run(with_client())
 
 
 def test_requests_reuse_the_connection_until_the_node_closes_it() -> None:
     async def call(client: AsyncClient) -> None:
         assert await client.get("a") == b"1"
         assert await client.add("n", 2) == 1
-        await asyncio.to_thread(wait_until, lambda: node.closed_connections == 1)
+        wait_until(lambda: node.closed_connections == 1)  # blocks the event loop, which so can't see the close
         assert await client.add("n") == 1
 
     with scripted_node([OK, OK], [OK]) as node:
@@ -51,6 +40,7 @@ def test_malformed_response_is_reported(answer: bytes) -> None:
         run(call, node.url)
 
 
+@pytest.mark.slow
 def test_silent_node_times_out() -> None:
     async def call(client: AsyncClient) -> None:
         with pytest.raises(NotReachable, match="timed out"):

@@ -5,12 +5,12 @@ from collections.abc import Callable
 import pytest
 
 from gossip.client import AsyncClient, Client, NotReachable, RequestRefused, connections
-from gossip.client.ports import free_ports
 from tests.support.fakes import TinyServer
 from tests.support.nodes import wait_until
+from tests.support.ports import free_ports
 from tests.support.scripted_node import response, scripted_node
+from tests.unit.client.calls import ETAG
 
-ETAG = 'ETag: "17-ab"'
 OK = response(200, b"1", ETAG)
 STATS = response(200, b"upTimeSecs=5\n")
 ABSENT = response(404, b"none of the keys asked for is in the map\n")
@@ -113,6 +113,7 @@ def test_refused_connection_is_reported_with_the_url() -> None:
         Client(url).get("a")
 
 
+@pytest.mark.slow
 def test_silent_node_times_out() -> None:
     def stay_silent(_: socket.socket) -> None:
         server.over.wait()

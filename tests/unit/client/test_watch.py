@@ -7,9 +7,8 @@ from gossip.client import Client, Event, RequestRefused, background
 from tests.support.fakes import TinyServer
 from tests.support.nodes import wait_until
 from tests.support.scripted_node import response, scripted_node
+from tests.unit.client.calls import FIRST, HEAD
 
-HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n"
-FIRST = b'id: 1\nevent: put\ndata: {"key": "a", "value": "1", "stamp": 17, "origin": "ab", "expiry": null}\n\n'
 SECOND = b'id: 2\nevent: delete\ndata: {"key": "a", "stamp": 18, "origin": "ab"}\n\n'
 RESET = b"id: 9\nevent: reset\ndata: {}\n\n"
 

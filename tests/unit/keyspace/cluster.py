@@ -3,14 +3,22 @@
 from collections.abc import Callable
 
 from gossip.address import Address
+from gossip.atomic import scheduler
 from gossip.atomic.messages import Request, Step, decode_request
+from gossip.keyspace import executor
 from gossip.store.table import StoreLimits
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import NodeMeta, SyncResult
-from tests.unit.api.api import Api
+from tests.unit.frontends.http.api import Api
 
 STRANGER = 99
 """The ID of a node outside the cluster."""
+
+
+def give_up_soon(monkeypatch) -> None:
+    """Makes commands give up after two attempts or so to reserve their keys."""
+    for module, name in (executor, "RESERVE"), (executor, "FALLBACK"), (scheduler, "MIN_ATTEMPT"):
+        monkeypatch.setattr(module, f"{name}_SECONDS", 0.1)
 
 
 class Cluster:

@@ -10,9 +10,9 @@ from urllib.parse import quote
 
 from tests.support.fakes import text_of
 from tests.support.resp import Client
-from tests.unit.api.api import Api, outcome
-from tests.unit.memcached.serving import Memcached
-from tests.unit.redis.serving import Redis
+from tests.unit.frontends.http.api import Api, outcome
+from tests.unit.frontends.memcached.serving import Memcached
+from tests.unit.frontends.redis.serving import Redis
 
 OK, MISSING, INVALID, FULL, NO_MAJORITY = "ok", "missing", "invalid key", "full", "no majority"
 LOADING = "not bootstrapped"

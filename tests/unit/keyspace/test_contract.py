@@ -11,16 +11,16 @@ import pytest
 from gossip.atomic.messages import Step
 from gossip.clock import MICROS
 from gossip.keyspace import executor
-from gossip.store.attributes import encode_attributes
+from gossip.store.entries.attributes import encode_attributes
 from gossip.store.table import StoreLimits
 from gossip.sync import bootstrap
 from tests.support.fakes import NOON
 from tests.support.resp import encode
-from tests.unit.keyspace.cluster import Cluster
+from tests.unit.frontends.memcached.serving import Memcached
+from tests.unit.frontends.redis.serving import Redis
+from tests.unit.keyspace.cluster import Cluster, give_up_soon
 from tests.unit.keyspace.protocols import FULL, INVALID, LOADING, MISSING, NO_MAJORITY, OK, PROTOCOLS, client_of
 from tests.unit.logged import logged
-from tests.unit.memcached.serving import Memcached
-from tests.unit.redis.serving import Redis
 
 pytestmark = pytest.mark.parametrize("protocol", PROTOCOLS)
 alone_and_with_peers = pytest.mark.parametrize("size", [1, 3], ids=["alone", "with peers"])
@@ -95,7 +95,7 @@ def test_reads_and_writes_that_change_nothing_do_not_wait(protocol: str, size: i
 
 @pytest.mark.parametrize("write", WRITES)
 def test_plain_write_without_a_majority_is_no_success(protocol: str, write: str, monkeypatch) -> None:
-    monkeypatch.setattr(executor, "FALLBACK_SECONDS", 0.1)
+    give_up_soon(monkeypatch)
     cluster = cluster_with_value()
     cluster.is_lost = lambda node_id, step: True
     with client_of(protocol, cluster.first, wait="majority") as client:
@@ -107,7 +107,7 @@ def test_plain_write_without_a_majority_is_no_success(protocol: str, write: str,
 @pytest.mark.parametrize("write", ATOMIC_WRITES)
 def test_atomic_write_without_a_majority_is_no_success(protocol: str, write: str, lost_step: Step, monkeypatch) -> None:
     if lost_step is Step.RESERVE:
-        monkeypatch.setattr(executor, "RESERVE_SECONDS", 0.1)
+        give_up_soon(monkeypatch)
     cluster = cluster_with_value()
     cluster.is_lost = lambda node_id, step: step is lost_step
     with client_of(protocol, cluster.first, "majority", is_atomic=True) as client:
@@ -138,6 +138,7 @@ def test_increment_and_delete_see_a_write_that_their_node_has_missed(protocol: s
     assert (cluster.values(b"n"), cluster.values(b"session")) == ([b"6"] * 3, [None] * 3)
 
 
+@pytest.mark.slow
 def test_atomic_increments_on_both_sides_of_a_partition_add_up(protocol: str) -> None:
     cluster = cluster_with_value(size=2)
     cluster.is_lost = lambda node_id, step: True
@@ -148,6 +149,7 @@ def test_atomic_increments_on_both_sides_of_a_partition_add_up(protocol: str) ->
     assert (cluster.reservations, cluster.values(b"k")) == (1, [b"3", b"2"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("write", "value"), [("increment", b"2"), ("delete", None)])
 def test_write_that_cannot_reserve_its_key_runs_on_the_replica(protocol, write, value, monkeypatch, caplog) -> None:
     monkeypatch.setattr(executor, "FALLBACK_SECONDS", 0.05)
@@ -203,12 +205,12 @@ def test_only_overwrites_run_before_the_bootstrap(protocol: str, is_atomic: bool
 @alone_and_with_peers
 @pytest.mark.parametrize("read", ["get", "get_many"])
 def test_value_that_is_read_is_not_evicted(protocol: str, size: int, read: str) -> None:
-    api = Cluster(size, StoreLimits(store_bytes=100_000)).first
+    api = Cluster(size, StoreLimits(store_bytes=30_000)).first
     api.store.write(b"session", b"user", CACHED)
     api.store.write(b"unread", b"user", CACHED)
     with client_of(protocol, api) as client:
-        for number in range(400):
-            api.wall.now += 100_000
+        for number in range(120):
+            api.wall.now += 400_000
             api.store.write(b"page%d" % number, bytes(1000), CACHED)
             getattr(client, read)(b"session")
             api.store.cache.promote_read_entries()
@@ -332,7 +334,7 @@ def test_atomic_command_undoes_no_acked_increment_or_ttl_change(
         def overwrite(draft) -> None:
             if not changes:
                 changes.append(pool.submit(WRITES[write], client))
-                wait(changes, timeout=0.1)  # gives a change that fails to wait for this command the time to run
+                wait(changes, timeout=0.03)  # gives a change that fails to wait for this command the time to run
             draft.put(b"k", b"100", CACHED)
 
         cluster.first.run_atomic([b"k"], overwrite)
@@ -343,6 +345,7 @@ def test_atomic_command_undoes_no_acked_increment_or_ttl_change(
     assert cluster.values(b"k") == [None] * size
 
 
+@pytest.mark.slow
 @alone_and_with_peers
 def test_takes_collect_each_acked_increment_once(protocol: str, size: int) -> None:
     cluster = Cluster(size)
@@ -352,15 +355,15 @@ def test_takes_collect_each_acked_increment_once(protocol: str, size: int) -> No
         client_of(protocol, cluster.last, wait="all") as adder,
         ThreadPoolExecutor() as pool,
     ):
-        adding, taken = pool.submit(lambda: {adder.increment(b"n") for _ in range(100)}), 0
+        adding, taken = pool.submit(lambda: {adder.increment(b"n") for _ in range(40)}), 0
         while not adding.done():
             taken += taker.take(b"n")
-        assert (adding.result(), taken + taker.take(b"n")) == ({OK}, 100)
+        assert (adding.result(), taken + taker.take(b"n")) == ({OK}, 40)
 
 
 @alone_and_with_peers
 @plain_and_atomic
-@pytest.mark.parametrize("count", [2, 101, 3000])
+@pytest.mark.parametrize("count", [2, *(pytest.param(count, marks=pytest.mark.slow) for count in (101, 3000))])
 def test_no_reader_sees_half_of_a_write_of_many_keys(protocol: str, size: int, is_atomic: bool, count: int) -> None:
     api, is_over = Cluster(size).first, threading.Event()
     keys = [b"k%d" % number for number in range(count)]

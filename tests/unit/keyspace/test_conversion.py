@@ -10,9 +10,9 @@ from gossip.keyspace import conversion
 from gossip.keyspace.attributes import make_attributes
 from gossip.keyspace.conversion import Converter
 from gossip.keyspace.policy import ALLKEYS_LRU, VOLATILE_LRU
-from gossip.store.collection import Fields
-from gossip.store.value_types import HASH
-from tests.unit.keyspace.cluster import Cluster
+from gossip.store.entries.collection import Fields
+from gossip.store.entries.value_types import HASH
+from tests.unit.keyspace.cluster import Cluster, give_up_soon
 
 
 class Nodes(Cluster):
@@ -50,6 +50,7 @@ def nodes() -> Nodes:
     return Nodes()
 
 
+@pytest.mark.slow
 def test_only_redis_values_without_a_ttl_convert_and_convert_back(nodes: Nodes) -> None:
     nodes.write(b"string", b"1", VOLATILE_LRU.without_ttl)
     nodes.write(b"hash", Fields.of({b"f": b"v"}).encoded, VOLATILE_LRU.make_attributes(0, HASH))
@@ -69,6 +70,7 @@ def test_only_redis_values_without_a_ttl_convert_and_convert_back(nodes: Nodes) 
     assert all(nodes.last.store.is_flushable(key) for key in keys[:5])
 
 
+@pytest.mark.slow
 def test_nodes_that_differ_convert_a_value_once(nodes: Nodes) -> None:
     nodes.write(b"k", b"1", VOLATILE_LRU.without_ttl)
     nodes.tick()
@@ -102,6 +104,7 @@ def test_conversion_undoes_no_change_that_its_node_has_not_received(nodes: Nodes
     assert nodes.values(b"deleted") == [None] * 3
 
 
+@pytest.mark.slow
 def test_scan_finds_the_values_that_were_too_many_to_note(monkeypatch: pytest.MonkeyPatch, nodes: Nodes) -> None:
     monkeypatch.setattr(conversion, "MAX_NOTED_KEYS", 10)
     for number in range(250):
@@ -110,8 +113,9 @@ def test_scan_finds_the_values_that_were_too_many_to_note(monkeypatch: pytest.Mo
     assert [node.store.cache.count for node in nodes.nodes] == [250] * 3
 
 
+@pytest.mark.slow
 def test_node_that_is_cut_off_converts_only_when_it_is_back(monkeypatch: pytest.MonkeyPatch, nodes: Nodes) -> None:
-    monkeypatch.setattr("gossip.keyspace.executor.RESERVE_SECONDS", 0.1)
+    give_up_soon(monkeypatch)
     nodes.write(b"k", b"1", VOLATILE_LRU.without_ttl)
     nodes.is_lost = lambda node_id, step: step is Step.RESERVE
     nodes.tick()

@@ -13,9 +13,9 @@ from gossip.keyspace.effect import ATOMIC
 from gossip.net.blocking import require_worker
 from gossip.store.errors import ConditionFailed
 from tests.support.nodes import wait_until
+from tests.unit.frontends.redis.serving import serving
 from tests.unit.keyspace.cluster import Cluster
 from tests.unit.keyspace.protocols import OK, PROTOCOLS, client_of
-from tests.unit.redis.serving import serving
 
 
 @pytest.fixture(autouse=True)
@@ -57,6 +57,7 @@ def test_clients_of_all_protocols_share_a_reservation() -> None:
     assert (cluster.reserved, cluster.values(b"n")) == (["n"], [b"6"] * 3)
 
 
+@pytest.mark.slow
 def test_waiting_clients_need_no_threads() -> None:
     cluster = Cluster(3)
     cluster.hold(b"h")
@@ -113,6 +114,7 @@ def test_group_that_has_used_up_its_time_defers_its_other_commands(monkeypatch) 
     assert (together(cluster, calls), cluster.reserved) == ([1, 1], ["a b", "b"])
 
 
+@pytest.mark.slow
 def test_group_of_a_throttled_node_is_not_cut_short(monkeypatch) -> None:
     monkeypatch.setattr(group, "MAX_RUN_SECONDS", 0.1)
     cluster = Cluster(3)
@@ -120,6 +122,7 @@ def test_group_of_a_throttled_node_is_not_cut_short(monkeypatch) -> None:
     assert (together(cluster, calls), cluster.reserved) == ([None, 1], ["a b"])
 
 
+@pytest.mark.slow
 def test_key_that_is_busy_at_one_peer_delays_no_command_on_another_key() -> None:
     cluster = Cluster(3)
     cluster.hold(b"busy", nodes=cluster.nodes[1:2])

@@ -1,6 +1,6 @@
 """A value that one protocol writes and another one changes."""
 
-from tests.unit.api.api import Api
+from tests.unit.frontends.http.api import Api
 from tests.unit.keyspace.protocols import client_of
 
 

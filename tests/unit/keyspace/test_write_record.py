@@ -1,7 +1,9 @@
 """The record of a client's writes, and what WAIT reports from it."""
 
+import pytest
+
 from gossip.keyspace.write_record import WriteRecord
-from gossip.sync.acks import Acks, PendingWrite
+from gossip.sync.push.acks import Acks, PendingWrite
 from tests.support.fakes import make_store
 
 
@@ -31,6 +33,7 @@ class Cluster:
 MANY = [b"k%05d" % number for number in range(5000)]
 
 
+@pytest.mark.slow
 def test_large_write_is_sent_in_batches() -> None:
     cluster = Cluster()
     cluster.write(*MANY)
@@ -83,6 +86,7 @@ def test_wait_does_not_count_a_peer_that_lacks_an_earlier_write() -> None:
     assert cluster.sent == [[b"first"], [b"second"], [b"first", b"second"]]
 
 
+@pytest.mark.slow
 def test_wait_counts_the_healthy_peer_although_a_hung_one_uses_up_its_time() -> None:
     cluster = Cluster(acks=1)
     cluster.write(*MANY)

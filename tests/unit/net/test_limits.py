@@ -68,6 +68,7 @@ def test_small_reservations_do_not_overtake_a_large_one() -> None:
     wait_until(lambda: large.status == 200)
 
 
+@pytest.mark.slow
 def test_reservation_that_times_out_lets_the_next_one_pass() -> None:
     budget = MemoryBudget(100)
     budget.acquire(50, 0)

@@ -15,7 +15,7 @@ from gossip.store.table import StoreLimits
 from tests.support.fakes import FakeWallClock, exchange_between, make_store, write_publications
 from tests.support.nodes import wait_until
 from tests.unit.logged import logged
-from tests.unit.pubsub.test_broker import SMALL, Node, make_nodes
+from tests.unit.pubsub.nodes import SMALL, Node, make_nodes
 
 
 @pytest.fixture
@@ -79,6 +79,7 @@ def test_waiting_publishers_are_refused_when_the_node_stops(node: Node) -> None:
     assert node.received == []
 
 
+@pytest.mark.slow
 def test_publishers_give_up_only_after_30_seconds_without_progress(node: Node, wall: FakeWallClock) -> None:
     results = [start_waiting(node, b"w" * 9000) for _ in range(5)]
     for result in results[:3]:
@@ -89,6 +90,7 @@ def test_publishers_give_up_only_after_30_seconds_without_progress(node: Node, w
     assert [type(result.exception(30)) for result in results[3:]] == [PublishBufferFull] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("store_bytes", [16_000, 160_000, 1_600_000])
 def test_longest_messages_arrive_while_all_nodes_publish_at_full_speed(wall: FakeWallClock, store_bytes: int) -> None:
     nodes = [Node(number, wall, StoreLimits(store_bytes=store_bytes)) for number in (1, 2, 3)]
@@ -112,6 +114,7 @@ def test_longest_messages_arrive_while_all_nodes_publish_at_full_speed(wall: Fak
         assert [[data[0] for data in node.received].count(number) for number in range(3)] == published
 
 
+@pytest.mark.slow
 def test_messages_beyond_the_capacity_arrive_in_order_even_if_keys_run_out() -> None:
     wall, here, there = make_nodes(StoreLimits(value_bytes=1024))
     there.broker.subscribe(b"news", there.receive)

@@ -6,47 +6,12 @@ from gossip.clock import MICROS
 from gossip.pubsub.batches import BATCH, Batch, Publication
 from gossip.pubsub.broker import Broker
 from gossip.pubsub.errors import PublicationTooLong
-from gossip.store.entry import Entry
+from gossip.store.counters.pn_counter import shard_key_of
+from gossip.store.entries.entry import Entry
 from gossip.store.errors import StoreDraining
-from gossip.store.pn_counter import shard_key_of
 from gossip.store.table import StoreLimits
-from tests.support.fakes import FakeWallClock, exchange_between, make_store, write_publications
-
-SMALL = StoreLimits(store_bytes=160_000)
-"""Store limits that give pub/sub a capacity of 10,000 bytes."""
-
-
-class Node:
-    """A store with its broker, and the publications that one subscriber has received."""
-
-    def __init__(self, node_id: int, wall: FakeWallClock, limits: StoreLimits | None = None) -> None:
-        self.store = make_store(node_id, limits, wall)
-        self.broker = Broker(self.store)
-        self.received: list[bytes] = []
-
-    def receive(self, messages: tuple[Publication, ...], pattern: bytes | None) -> None:
-        self.received += [message.data for message in messages]
-
-    def publish(self, *messages: bytes) -> None:
-        """Publishes messages, and writes them as one batch."""
-        for data in messages:
-            self.broker.publish(b"news", data)
-        write_publications(self.broker)
-
-    def tick(self) -> None:
-        """Does the work of the sweeper and the replicator in one second."""
-        self.broker.tick()
-        write_publications(self.broker)
-
-    def batches(self) -> list[tuple[bytes, Entry]]:
-        """The stored batches, the oldest first."""
-        found = [(key, entry) for key, entry in self.store.items() if key[1:2] == BATCH]
-        return sorted(found, key=lambda item: item[1].stamp)
-
-
-def make_nodes(limits: StoreLimits | None = None) -> tuple[FakeWallClock, Node, Node]:
-    wall = FakeWallClock()
-    return wall, Node(1, wall, limits), Node(2, wall, limits)
+from tests.support.fakes import exchange_between, make_store, write_publications
+from tests.unit.pubsub.nodes import SMALL, make_nodes
 
 
 def test_message_reaches_the_subscribers_at_all_nodes() -> None:
@@ -160,6 +125,7 @@ def test_first_message_after_a_pause_waits_for_nothing() -> None:
     assert there.received == [b"new"]
 
 
+@pytest.mark.slow
 def test_messages_are_no_keys_and_take_no_capacity_from_the_map() -> None:
     wall, here, there = make_nodes(SMALL)
     here.publish(b"v" * 5000)
@@ -185,6 +151,7 @@ def test_more_messages_than_there_is_capacity_for_wait_for_two_seconds() -> None
     assert [len(entry.value or b"") > 5000 for _, entry in here.batches()].count(True) == 1
 
 
+@pytest.mark.slow
 def test_there_is_capacity_for_9000_messages_per_second() -> None:
     wall, here, _ = make_nodes()
     for _ in range(3 * 50):
@@ -239,6 +206,7 @@ def test_messages_of_one_push_are_one_entry_unless_they_are_many() -> None:
     assert len(here.batches()) == 3
 
 
+@pytest.mark.slow
 def test_long_series_of_batches_takes_a_few_keys() -> None:
     wall, here, there = make_nodes()
     there.broker.subscribe(b"news", there.receive)

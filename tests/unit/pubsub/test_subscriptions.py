@@ -9,10 +9,10 @@ import pytest
 
 from gossip.pubsub.batches import NOTICE
 from gossip.pubsub.broker import SUBSCRIPTION_BYTES, TooManyChannels, TooManySubscriptions
-from gossip.store.entry import Entry
-from gossip.store.pn_counter import shard_key_of
+from gossip.store.counters.pn_counter import shard_key_of
+from gossip.store.entries.entry import Entry
 from tests.support.fakes import FakeWallClock, exchange_between, write_publications
-from tests.unit.pubsub.test_broker import Node
+from tests.unit.pubsub.nodes import Node
 
 
 class Cluster:
@@ -49,6 +49,7 @@ def subscribe(node: Node, channels: list[bytes], is_pattern: bool = False) -> No
         node.broker.subscribe(name, node.receive, is_pattern)
 
 
+@pytest.mark.slow
 def test_all_accepted_channels_are_counted_while_other_nodes_ask_too(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(3, monkeypatch)
     first, second, third = cluster.nodes
@@ -88,6 +89,7 @@ def test_count_that_a_truncated_notice_lacks_is_refused(monkeypatch: pytest.Monk
         here.broker.subscribers(names(2000)[-1])
 
 
+@pytest.mark.slow
 def test_subscriptions_take_constant_time_after_a_count(monkeypatch: pytest.MonkeyPatch) -> None:
     (node,) = Cluster(1, monkeypatch).nodes
     node.broker.subscribers(*names(1000))
@@ -118,6 +120,7 @@ def test_subscriber_may_end_subscriptions_while_it_gets_a_message() -> None:
     assert (len(calls), node.received, node.broker.subscriptions, node.broker.pattern_count) == (1, [], 0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "leavers"), [(1366, 0), (5462, 0), (100, 100)])
 def test_subscription_takes_no_more_than_the_exported_size(count: int, leavers: int) -> None:
     """The first two counts are just above those at which a dict grows."""
@@ -135,6 +138,7 @@ def test_subscription_takes_no_more_than_the_exported_size(count: int, leavers: 
         tracemalloc.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("template", "accepted", "limit"),
     [

@@ -93,3 +93,12 @@ def test_open_client_port_without_tokens_is_warned_about(tmp_path: Path, caplog:
     environ["CLIENT_TOKEN_FILE"] = str(tmp_path / "tokens")
     assert warnings(caplog, environ) == []
     assert load_credentials(load_settings({}, environ)).tokens() == (b"one", b"two")
+
+
+def test_token_that_is_removed_from_the_file_is_no_longer_valid(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("gossip.security.credentials.CHECK_SECONDS", 0)
+    (file := tmp_path / "tokens").write_text("old\nnew\n")
+    tokens = load_credentials(load_settings({}, {"CLIENT_TOKEN_FILE": str(file)})).tokens
+    assert tokens() == (b"old", b"new")
+    file.write_text("new\n")
+    assert tokens() == (b"new",)

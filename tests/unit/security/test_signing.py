@@ -2,9 +2,7 @@
 
 import hashlib
 import hmac
-import os
 from collections.abc import Callable
-from contextlib import suppress
 
 import pytest
 from hypothesis import given
@@ -12,6 +10,7 @@ from hypothesis import strategies as st
 
 from gossip.security.signing import Challenge, NonceSequence, ReplayCache, SignatureError, Signer, signed_bytes
 from tests.support.fakes import NOON, FakeWallClock
+from tests.unit.security.replays import accepted, size
 
 SECRET, OTHER_SECRET = b"a secret of 25 bytes here", b"another secret of 30 bytes now"
 SECOND = 1_000_000
@@ -229,20 +228,6 @@ def test_no_two_messages_have_the_same_bytes(one: tuple[str, ...], other: tuple[
     assert one == other or not signed(one).startswith(signed(other))
 
 
-def size(cache: ReplayCache) -> int:
-    return sum(len(nonces) for nonces in cache._slots.values())
-
-
-def accepted(cache: ReplayCache, count: int, time: int, now: int) -> int:
-    """Sends new messages of this time, and returns how many are accepted."""
-    total = 0
-    for _ in range(count):
-        with suppress(SignatureError):
-            cache.add(time, os.urandom(16), now)
-            total += 1
-    return total
-
-
 def test_only_valid_messages_fill_the_replay_cache() -> None:
     receiver = signer()
     signature = sign(signer())
@@ -253,6 +238,7 @@ def test_only_valid_messages_fill_the_replay_cache() -> None:
     assert size(receiver._replay_cache) == 1
 
 
+@pytest.mark.slow
 def test_messages_of_distant_times_leave_capacity_for_later() -> None:
     cache = ReplayCache()
     for second in (*range(-60, -6), *range(7, 61)):
@@ -276,6 +262,7 @@ def sign_on(link: NonceSequence, sender: Signer) -> str:
     return sender.sign_request("POST", "/exchange", "", b"body", link)[1]
 
 
+@pytest.mark.slow
 def test_link_carries_any_number_of_requests_per_second() -> None:
     sender, receiver, link = signer(), signer(), NonceSequence()
     signatures = [sign_on(link, sender) for _ in range(6000)]

@@ -1,9 +1,11 @@
 """The change log, from which watchers read."""
 
+import pytest
+
 from gossip.clock import MICROS
-from gossip.store.attributes import encode_attributes
 from gossip.store.changes import Change
-from gossip.store.entry import Entry
+from gossip.store.entries.attributes import encode_attributes
+from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, filled, make_store
@@ -76,6 +78,7 @@ def test_changes_are_read_in_pages() -> None:
     assert changes_of(store, 6) is None
 
 
+@pytest.mark.slow
 def test_log_keeps_ten_thousand_changes() -> None:
     store, _ = recording_store()
     for _ in range(10_002):

@@ -4,7 +4,7 @@ from itertools import combinations
 
 import pytest
 
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.store.merkle import (
     FIRST_LEAF,
     ROOT,

@@ -1,6 +1,8 @@
 """The outbox: which keys wait to be sent to peers, and in which order."""
 
-from gossip.store.entry import Entry
+import pytest
+
+from gossip.store.entries.entry import Entry
 from gossip.store.outbox import BATCH_KEYS
 from tests.support.fakes import NOON, make_store
 
@@ -51,6 +53,7 @@ def test_single_writes_overtake_large_ones() -> None:
     assert store.outbox.take() == [*many]
 
 
+@pytest.mark.slow
 def test_thousands_of_keys_written_together_are_sent_once() -> None:
     store = make_store()
     store.outbox.start(lambda: None)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.store.entry import Entry
+from gossip.store.entries.entry import Entry
 from gossip.store.merkle import fingerprint
 from tests.support.fakes import make_store
 

@@ -8,13 +8,13 @@ from unittest.mock import MagicMock
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.attributes import encode_attributes
-from gossip.store.entry import Entry
+from gossip.store.counters.pn_counter import COUNTER, shard_key_of
+from gossip.store.entries.attributes import encode_attributes
+from gossip.store.entries.entry import Entry
 from gossip.store.errors import StoreDraining, StoreFull
-from gossip.store.key_index import KeyIndex
+from gossip.store.keys.key_index import KeyIndex
 from gossip.store.merge import MergeResult
 from gossip.store.merkle import FIRST_LEAF, LEAVES, ROOT, leaf_of
-from gossip.store.pn_counter import COUNTER, shard_key_of
 from gossip.store.table import LOCK_BATCH_SIZE, StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
 from tests.support.nodes import wait_until
@@ -310,6 +310,7 @@ def test_number_of_entries_is_limited_too(monkeypatch: pytest.MonkeyPatch) -> No
     assert store.merge([(b"%d" % n, Entry(NOON, 2, b"")) for n in range(6)]).refused == {"full": 3}
 
 
+@pytest.mark.slow
 def test_first_listing_does_not_wait_for_busy_writers(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first listing takes the lock only a few times, because each acquisition may wait for writers."""
     store = make_store()

@@ -4,9 +4,9 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store import merkle
-from gossip.store.attributes import encode_attributes
-from gossip.store.entry import Entry
-from gossip.store.time_index import ExpiryQueue
+from gossip.store.entries.attributes import encode_attributes
+from gossip.store.entries.entry import Entry
+from gossip.store.retention.time_index import ExpiryQueue
 from tests.support.fakes import NOON, make_store
 
 SECOND = MICROS

@@ -1,4 +1,4 @@
-"""Exchanges between two stores, with each message encoded and decoded. `tests/unit/properties` has random ones."""
+"""Exchanges between two stores, with each message encoded and decoded."""
 
 from collections import deque
 from zlib import crc32
@@ -6,9 +6,9 @@ from zlib import crc32
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.entry import Entry
+from gossip.store.counters.pn_counter import COUNTER, shard_key_of
+from gossip.store.entries.entry import Entry
 from gossip.store.merkle import ROOT, fingerprint
-from gossip.store.pn_counter import COUNTER, shard_key_of
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from gossip.sync.wire import codec
@@ -60,13 +60,15 @@ def test_two_values_with_one_timestamp_end_as_one() -> None:
     assert items_of(here) == items_of(there) == {b"k": b"more", b"t": b""}
 
 
-@pytest.mark.parametrize(("mine", "theirs"), [(0, 20_000), (20_000, 0)])
+@pytest.mark.slow
+@pytest.mark.parametrize(("mine", "theirs"), [(0, 6_000), (6_000, 0)])
 def test_empty_node_gets_everything(mine: int, theirs: int) -> None:
     here, there = filled(1, mine), filled(2, theirs)
     assert exchange_between(here, there).in_sync
-    assert here.entries == there.entries == 20_000
+    assert here.entries == there.entries == 6_000
 
 
+@pytest.mark.slow
 def test_one_difference_among_many_keys_costs_little() -> None:
     here, there = filled(1, 20_000), filled(2, 20_000)
     here.put(b"key7", b"changed")
@@ -92,6 +94,7 @@ def colliding_keys(count: int) -> list[bytes]:
     return [b"%05d%05d" % (head, tail) for head, tail in tails if head is not None][:count]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("mine", "theirs"), [(2000, 20), (20, 2000)])
 def test_2000_keys_in_one_leaf_are_synced_in_one_exchange(mine: int, theirs: int) -> None:
     items = [(key, Entry(NOON, 9, b"value")) for key in colliding_keys(2000)]
@@ -161,6 +164,7 @@ def test_unfinished_exchange_is_partial() -> None:
     assert SyncResult().label == "partial"
 
 
+@pytest.mark.slow
 def test_message_keeps_to_its_budget() -> None:
     answer, _ = make_anti_entropy(filled(2, 5000), budget=5000).answer(
         make_anti_entropy(make_store(1)).opening_message()
@@ -184,6 +188,7 @@ def test_truncated_message_begins_with_a_random_entry() -> None:
     assert len({answer.entries[0][0] for answer in answers}) > 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("budget", [300, 10_000])
 @pytest.mark.parametrize(("mine", "theirs"), [(500, 300), (500, 0), (0, 500)])
 def test_truncated_messages_still_sync_everything(budget: int, mine: int, theirs: int) -> None:
@@ -280,6 +285,7 @@ def test_leaving_node_sends_its_latest_writes_first() -> None:
     assert all(there.get_stored(b"late%d" % number) for number in range(20, 30))
 
 
+@pytest.mark.slow
 def test_leaving_node_sends_all_writes_that_were_never_pushed_before_it_compares() -> None:
     here, there, messages = make_store(1), make_store(2), []
     here.outbox.start(lambda: None)

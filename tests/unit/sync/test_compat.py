@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.store.entry import NEVER
+from gossip.store.entries.entry import NEVER
 from gossip.sync import compat
 from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, Message, NodeMeta, SyncWindow
 

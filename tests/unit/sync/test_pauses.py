@@ -2,6 +2,8 @@
 
 import threading
 
+import pytest
+
 from gossip.clock import MICROS
 from gossip.sync.pauses import HEARTBEAT_SECONDS, PauseDetector
 from tests.support.fakes import FakeMonotonicClock, FakeWallClock
@@ -64,6 +66,7 @@ def test_wall_clock_that_is_set_back_is_no_pause_and_hides_none() -> None:
     assert process.pauses == [3]
 
 
+@pytest.mark.slow
 def test_no_thread_goes_on_before_the_pause_is_reported() -> None:
     clock, order = FakeMonotonicClock(), []
 

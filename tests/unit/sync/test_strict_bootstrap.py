@@ -7,8 +7,8 @@ import pytest
 from gossip.address import Address
 from gossip.store.merge import MergeResult
 from gossip.sync.bootstrap import Bootstrap
-from gossip.sync.discovery import DnsDiscovery
-from gossip.sync.membership import Membership
+from gossip.sync.peers.discovery import DnsDiscovery
+from gossip.sync.peers.membership import Membership
 from gossip.sync.wire.messages import (
     NodeMeta,
     NotAdmitted,

@@ -4,7 +4,7 @@ A command's name is in lower case. From Redis 7 on, it includes the subcommand: 
 """
 
 from gossip.frontends.redis.command_table import COMMANDS
-from gossip.frontends.redis.unsupported import CLIENT_CACHING, NO_CLIENT_CACHING, PROBES, UNSUPPORTED
+from gossip.frontends.redis.commands.unsupported import CLIENT_CACHING, NO_CLIENT_CACHING, PROBES, UNSUPPORTED
 
 _OF_OPERATORS = {name.decode().lower() for name in PROBES} | {
     *("bgrewriteaof", "bgsave", "lastsave", "save", "shutdown"),

@@ -4,8 +4,8 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 
 from gossip.cli.redis_import.keys import Key, Obstacle
+from gossip.store.entries.value_types import ValueType
 from gossip.store.table import StoreLimits
-from gossip.store.value_types import ValueType
 
 LARGEST_VALUE_BYTES = StoreLimits().peer_value_bytes
 """The most that MAX_VALUE_BYTES can be set to."""

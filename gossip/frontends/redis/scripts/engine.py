@@ -17,7 +17,7 @@ from gossip import near_limit
 from gossip.allocator import release_free_memory
 from gossip.bounded import BoundedDict
 from gossip.clock import MonotonicSeconds
-from gossip.frontends.redis.replies import OK, CommandError, OverLimit, Reply, Unsupported
+from gossip.frontends.redis.resp.replies import OK, CommandError, OverLimit, Reply, Unsupported
 from gossip.frontends.redis.scripts.cache import MAX_CACHED_SCRIPTS, Script, ScriptCache, parse_script, sha1hex
 from gossip.frontends.redis.scripts.limits import (
     MAX_BRIEF_SECONDS,

@@ -18,8 +18,8 @@ from typing import Any
 from lupa.lua51 import LuaError, LuaRuntime
 
 from gossip import near_limit
-from gossip.frontends.redis.info import VERSION
-from gossip.frontends.redis.replies import CommandError, Reply, encode, size_of
+from gossip.frontends.redis.commands.info import VERSION
+from gossip.frontends.redis.resp.replies import CommandError, Reply, encode, size_of
 from gossip.frontends.redis.scripts.cache import Script, sha1hex
 from gossip.frontends.redis.scripts.limits import MAX_SCRIPT_MEMORY_BYTES, Budget, OutOfMemory
 from gossip.near_limit import Limit

@@ -9,7 +9,7 @@ import time
 from gossip import near_limit
 from gossip.atomic.reservations import MAX_HOLD_SECONDS
 from gossip.clock import MonotonicSeconds
-from gossip.frontends.redis.replies import CommandError
+from gossip.frontends.redis.resp.replies import CommandError
 from gossip.near_limit import Limit
 from gossip.net.blocking import may_block, require_worker
 from gossip.net.errors import NeedsThread

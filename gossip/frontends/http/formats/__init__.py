@@ -1,0 +1,1 @@
+"""Parses the parts of HTTP requests, and encodes responses: parameters, conditions, JSON and events."""

@@ -1,0 +1,49 @@
+"""Shows the hashes and sets of Redis clients as JSON. HTTP clients never see their stored encoding, except in exports.
+
+- No edits: HTTP can overwrite, renew or delete a hash or set. Only an import can create one.
+- Off the event loop: decoding takes time for each field, so a worker thread converts large collections.
+"""
+
+from collections.abc import Iterable
+
+from gossip.net.http.response import HttpError
+from gossip.store.entries.collection import SPAN_BYTES
+from gossip.store.entries.entry import Entry
+from gossip.store.entries.value_types import MAX_JSON_GROWTH, STRING, TYPES_BY_CONTENT_TYPE, ValueType
+
+_MAX_KEPT_BYTES = 4 * 2**20
+"""The most bytes of `_latest`."""
+
+_latest: tuple[bytes | None, ValueType, bytes | None] = (None, STRING, None)
+"""The large collection that was last converted, its type and its JSON. A crowd of its readers shares one conversion,
+so that none of them waits until its request times out."""
+
+
+def refuse_marker(content_type: bytes) -> None:
+    """Raises HttpError 422 if a client's content type would mark its value as a hash or a set."""
+    if content_type in TYPES_BY_CONTENT_TYPE:
+        raise HttpError(
+            422, f"the content type {content_type.decode()} is reserved; write hashes and sets on the Redis port"
+        )
+
+
+def collection_json(entry: Entry) -> bytes | None:
+    """Returns a hash as a JSON object and a set as a JSON array, in one line; None for any other value."""
+    global _latest
+    value, value_type = entry.value or b"", entry.value_type
+    latest_value, latest_type, content = _latest
+    if value is not latest_value or value_type is not latest_type:
+        content = value_type.to_json(value)
+        if content and SPAN_BYTES < len(value) <= _MAX_KEPT_BYTES - len(content):
+            _latest = value, value_type, content
+    return content
+
+
+def shown_value(entry: Entry) -> bytes:
+    """Returns the bytes that an HTTP client reads for an entry: its value, or the JSON of a hash or set."""
+    return collection_json(entry) or entry.value or b""
+
+
+def max_collection_bytes(entries: Iterable[Entry]) -> int:
+    """Returns an upper bound in bytes for the JSON of the hashes and sets among the entries."""
+    return MAX_JSON_GROWTH * sum(len(entry.value or b"") for entry in entries if entry.value_type is not STRING)

@@ -1,0 +1,182 @@
+"""Encodes the store's change log as server-sent events for watchers.
+
+- Encode once: each change is encoded once for all watchers, and each page of changes once for all watchers with the
+  same key filter.
+- Same cut-off: in each pass of the streaming thread, all watchers are served up to the same change, so that they can
+  share pages.
+- Single thread: only the streaming thread uses `EventEncoder`, except for the method `parse_id`.
+"""
+
+import io
+import json
+import re
+from typing import NamedTuple
+
+from gossip.bounded import BoundedDict
+from gossip.frontends.http.formats.encoding import write_entry
+from gossip.store.changes import MAX_CHANGE_BYTES, Change
+from gossip.store.counters.pn_counter import client_key
+from gossip.store.entries.entry import Entry, write_of
+from gossip.store.store import Store
+
+PAGE_BYTES = 64 * 1024
+"""Maximum bytes of events in one chunk for a watcher that is catching up. A single event may be larger."""
+
+_PAGE_CHANGES = 500
+_CACHED_PAGES = 128
+_CACHED_EVENT_BYTES = 2 * MAX_CHANGE_BYTES
+"""Size limit in bytes of the cache of encoded events.
+
+The whole change log fits, unless its JSON takes more than twice the size of the changes.
+"""
+
+_EVENT_ID = re.compile(r"([0-9a-f]{16})-([0-9]{1,18})")
+
+
+class WatchFilter(NamedTuple):
+    """The exact keys and the key prefixes that a client watches. An empty filter includes all keys."""
+
+    keys: frozenset[bytes] = frozenset()
+    prefixes: tuple[bytes, ...] = ()
+
+    def includes(self, key: bytes) -> bool:
+        """Returns whether the client watches `key`."""
+        return key in self.keys or key.startswith(self.prefixes) or self == _ALL_KEYS
+
+
+_ALL_KEYS = WatchFilter()
+
+
+class EventEncoder:
+    """Encodes the changes in a store as server-sent events, and caches the result for all watchers."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._changes = store.changes
+        self._until = 0
+        """The sequence number of the newest map change that watchers may be sent. It stays fixed during each pass of
+        the streaming thread over the watchers, so that they can share the encoded events."""
+        self._pages: BoundedDict[tuple[int, WatchFilter], tuple[bytes, int] | None] = BoundedDict(_CACHED_PAGES)
+        """Cached batches of events for watchers.
+
+        Maps (sequence number before the batch, key filter) to (encoded events, last sequence number covered), or to
+        None if the store's change log no longer reaches back that far.
+        """
+        self._encoded: dict[int, bytes] = {}
+        """Cached encoded events, by the sequence number of their change."""
+        self._encoded_bytes = 0
+
+    def start_turn(self) -> None:
+        """Makes all map changes so far available to watchers, and clears the caches of encoded events.
+
+        The streaming thread calls this method before each pass over its clients.
+        """
+        self._store.flush_counters()
+        self._until = self._changes.wake_after_latest()
+        self._clear_cache()
+
+    def parse_id(self, id: str) -> int | None:
+        """Returns the change's sequence number in an event ID; None if the ID is malformed or from another process."""
+        match = _EVENT_ID.fullmatch(id)
+        return int(match[2]) if match and match[1] == f"{self._store.node_id:016x}" else None
+
+    def since(self, number: int | None, filter: WatchFilter) -> tuple[bytes, int]:
+        """Returns the next server-sent events for the keys in `filter`, and the last sequence number that they cover.
+
+        `number` is the sequence number of the last change that the client has seen. The bytes are empty if nothing has
+        changed. If `number` is None or too old for the change log, they are a `reset` event, which tells the client to
+        read its keys again.
+        """
+        while number is not None:
+            if (number, filter) not in self._pages:
+                self._pages[number, filter] = self._encode_page(number, filter)
+            page = self._pages[number, filter]
+            if page is None:
+                break
+            encoded, reached = page
+            if encoded or reached == number:
+                return page
+            number = reached
+        return self.encode(self._until, "reset", {}), self._until
+
+    def keepalive(self, number: int | None) -> bytes:
+        """Returns a server-sent events comment that keeps an idle stream open.
+
+        Unless `number` is None, it includes an event ID from which a client resumes after the change with that sequence
+        number.
+        """
+        return b": connected\n" + (b"" if number is None else b"id: %b\n" % self._id(number)) + b"\n"
+
+    def _encode_page(self, number: int, filter: WatchFilter) -> tuple[bytes, int] | None:
+        """Encodes a batch of server-sent events for the changes after sequence number `number` that match `filter`.
+
+        Returns the events and the last sequence number that they cover; None if the change log no longer reaches back
+        to `number`. Of several changes of one key in a batch, only the last becomes an event.
+        """
+        changes = self._changes.since(number, self._until, _PAGE_CHANGES)
+        if changes is None:
+            return None
+        last = {client_key(change.key): change.number for change in changes}
+        events: list[bytes] = []
+        size = 0
+        for change in changes:
+            key = client_key(change.key)
+            if last[key] == change.number and filter.includes(key):
+                # Checked before encoding, too, so that only one large event is in memory at a time.
+                if events and size + len(change.entry.value or b"") > PAGE_BYTES:
+                    break
+                event = self._encode_event(key, change)
+                size += len(event)
+                if events and size > PAGE_BYTES:
+                    break
+                events.append(event)
+            number = change.number
+        # A large server-sent event is alone in its batch, so `join` returns the event without copying it.
+        return b"".join(events), number
+
+    def _visible(self, key: bytes, change: Change) -> Entry:
+        """Returns the entry that clients see for a key after a change. For a counter, the entry has the current
+        total.
+        """
+        if key == change.key and key not in self._store.counter_keys:
+            return change.entry
+        return self._store.get(key) or change.entry._replace(value=None)
+
+    def _encode_event(self, key: bytes, change: Change) -> bytes:
+        number = change.number
+        if number not in self._encoded:
+            if self._encoded_bytes >= _CACHED_EVENT_BYTES:
+                self._clear_cache()
+            entry = self._visible(key, change)
+            data: dict[str, object] = {"key": key.decode(errors="replace")}
+            if entry.value is None:
+                stamp, origin = write_of(entry)
+                data |= {"stamp": stamp, "origin": f"{origin:016x}"}
+                encoded = self.encode(number, "delete", data)
+            else:
+                event = io.BytesIO()
+                event.write(self._head(number, "put"))
+                write_entry(event, entry, data)
+                event.write(b"\n\n")
+                encoded = event.getvalue()
+            self._encoded[number] = encoded
+            self._encoded_bytes += len(encoded)
+        return self._encoded[number]
+
+    def encode(self, number: int, event: str, data: dict[str, object]) -> bytes:
+        """Returns one server-sent event of the type `event`, with `data` as JSON.
+
+        A client that resumes with the event's ID continues after the change with the sequence number `number`.
+        """
+        return b"%b%b\n\n" % (self._head(number, event), json.dumps(data).encode())
+
+    def _head(self, number: int, event: str) -> bytes:
+        return b"id: %b\nevent: %b\ndata: " % (self._id(number), event.encode())
+
+    def _id(self, number: int) -> bytes:
+        return b"%016x-%d" % (self._store.node_id, number)
+
+    def _clear_cache(self) -> None:
+        self._pages.clear()
+        self._encoded.clear()
+        self._encoded_bytes = 0

@@ -1,0 +1,254 @@
+"""Parses JSON from clients and from the seed file, in particular the object of entries in a bulk write.
+
+- Bounded parsing: nesting depth and the length of numbers are limited, and in a bulk write also the number of strings
+  and brackets. Small input can therefore neither overflow the stack nor take much CPU or memory.
+"""
+
+import base64
+import json
+import logging
+import math
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from itertools import accumulate
+from typing import Any, TypeGuard
+
+from gossip.frontends.http.formats.collections_json import refuse_marker
+from gossip.frontends.http.formats.encoding import validate_content_type
+from gossip.frontends.http.formats.parameters import validate_key
+from gossip.frontends.http.formats.text import ONE_OBJECT, explain_json_error
+from gossip.json_fields import AmbiguousField, FieldNames
+from gossip.keyspace.attributes import (
+    Item,
+    make_attributes,
+)
+from gossip.net.http.response import HttpError
+
+MAX_ITEMS = 1_000
+"""Maximum number of keys in one bulk write. A write of this size blocks other writes for about 10 ms."""
+
+_QUOTES_PER_ITEM, _BRACKETS_PER_ITEM = 64, 32
+"""Limits on the JSON of a bulk write: quote characters and brackets per allowed key, several times the usual need."""
+
+MAX_JSON_ELEMENTS = 2**20
+"""The most elements of arrays and objects that are parsed at once, besides those of a bulk write's keys. Each takes up
+to 30 bytes of memory, so without this limit, memory would grow by many times MAX_VALUE_BYTES."""
+
+_MAX_DEPTH = 20
+
+_MAX_DIGITS = 4300
+"""Maximum number of digits of an integer in JSON, as in Python by default. Longer ones take seconds to convert."""
+
+_ALL_BYTES_BUT_BRACKETS = bytes(set(range(256)) - set(b"[]{}"))
+_WHITESPACE = bytes(byte for byte in range(128) if chr(byte).isspace())
+
+_ITEM = '{"value": "text"} or {"base64": "dGV4dA=="}'
+_FORM = 'a JSON object is needed, such as {"key": {"value": "text"}}'
+
+_ENTRY_FIELDS = FieldNames("value", "base64", "ttl", "expiry", "contentType", exact_wins=True)
+_KNOWN_FIELDS = _ENTRY_FIELDS.names | {"type", "stamp", "origin", "etag", "key", "event", "id"}
+"""The JSON fields of an entry that cause no warning: those of a write, and those that the node itself outputs."""
+
+MIN_EXPIRY, MAX_EXPIRY = 10**15, 10**17
+"""The range of a write's `expiry` field, in microseconds since the Unix epoch: the years 2001 to 5138.
+
+A time that a client gives in seconds, milliseconds or nanoseconds by mistake is outside this range.
+"""
+
+parse_lock = threading.Lock()
+"""Lets one thread at a time parse the JSON of a bulk write.
+
+Parsing 1 MB may take 30 MB of memory, and because of the GIL two threads would not be faster than one.
+"""
+
+log = logging.getLogger("gossipcar.json")
+
+
+def parse_items(
+    body: bytes,
+    max_value_bytes: int,
+    expiry_after: Callable[[float | None], int],
+    default_expiry: int = 0,
+    max_items: int = MAX_ITEMS,
+) -> dict[bytes, Item]:
+    """Parses the JSON object of a bulk write. Returns the items by key.
+
+    `expiry_after` converts an entry's `ttl` in seconds to an expiry time, in microseconds since the Unix epoch. Entries
+    without a `ttl` get `default_expiry`. If `default_expiry` is 0, they keep their own `expiry` field, even if that
+    time has passed. Raises HttpError, also for a value over `max_value_bytes`, or for too much JSON for `max_items`
+    keys.
+    """
+    check_structure(body, max_items)
+    try:
+        items = json.loads(body.decode("utf-8-sig"), parse_int=_parse_int)
+    except ValueError as error:
+        raise HttpError(422, f"this is not valid JSON in UTF-8: {explain_json_error(body, error)}") from None
+    _check_form(items)
+    items = {key: _respell(key, item) for key, item in items.items()}
+    parsed = {
+        validate_key(key.encode(errors="surrogatepass")): parse_item(
+            key, item, max_value_bytes, expiry_after, default_expiry
+        )
+        for key, item in items.items()
+    }
+    for item in parsed.values():
+        refuse_marker(item.content_type)
+    # Unknown fields cause only a warning, because the API promises to ignore them.
+    if unknown := {name for item in items.values() for name in item} - _KNOWN_FIELDS:
+        log.warning("unknown JSON fields ignored", extra={"fields": ",".join(sorted(unknown))[:100]})
+    return parsed
+
+
+def _respell(key: str, item: object) -> Mapping[str, Any]:
+    """Returns an entry's fields under their documented names; none if it is no JSON object. Raises HttpError 422."""
+    if not isinstance(item, dict):
+        return {}
+    # `value` and `base64` are one field in two forms, so either one wins over other spellings of the other.
+    if (item.get("value") is None) != (item.get("base64") is None):
+        item = {"value": None, "base64": None, **item}
+    try:
+        return _ENTRY_FIELDS.respell(item)
+    except AmbiguousField as error:
+        raise HttpError(422, f"in the entry of {key[:100]!r}, {error}") from None
+
+
+def parse_json(text: bytes) -> Any:
+    """Parses any JSON that is not nested too deeply. Raises ValueError."""
+    if _is_deep(_brackets(text)):
+        raise ValueError(f"it has over {_MAX_DEPTH} levels")
+    return json.loads(
+        text.decode("utf-8-sig"), parse_int=_parse_int, parse_float=_parse_float, parse_constant=_parse_float
+    )
+
+
+def _parse_int(text: str) -> int:
+    if len(text) > _MAX_DIGITS:
+        raise ValueError(f"a number has {len(text)} digits (limit {_MAX_DIGITS})")
+    return int(text)
+
+
+def _parse_float(text: str) -> float:
+    number = float(text)
+    if not math.isfinite(number):
+        raise ValueError(f"{text} is not a number in JSON")
+    return number
+
+
+def _brackets(text: bytes, limit: int | None = None) -> bytes:
+    """Returns the square and curly brackets of a JSON text that are outside strings, at most the first `limit`
+    of them.
+    """
+    return _outside_strings(text).translate(None, _ALL_BYTES_BUT_BRACKETS)[:limit]
+
+
+def _outside_strings(text: bytes) -> bytes:
+    return b"".join(_unescape(text).split(b'"')[::2])
+
+
+def _unescape(text: bytes) -> bytes:
+    """Removes escaped backslashes and escaped quotes from a JSON text, so that each remaining quote delimits a
+    string.
+    """
+    return text.replace(b"\\\\", b"").replace(b'\\"', b"")
+
+
+def _is_deep(brackets: bytes) -> bool:
+    """Returns whether the brackets of a JSON text nest so deeply that parsing could overflow the stack."""
+    depths = accumulate(1 if bracket in b"[{" else -1 for bracket in brackets)
+    return max(depths, default=0) > _MAX_DEPTH
+
+
+def check_structure(body: bytes, max_items: int) -> None:
+    """Raises HttpError if a JSON text is nested too deeply, or has too many strings or brackets for `max_items` keys.
+
+    Does not parse the text.
+    """
+    too_many = HttpError(413, f"the JSON has too many values; write up to {max_items} keys in one request")
+    if _unescape(body).count(b'"') > _QUOTES_PER_ITEM * max_items:
+        raise too_many
+    max_commas = MAX_JSON_ELEMENTS + _QUOTES_PER_ITEM * max_items
+    if body.count(b",") > max_commas and _outside_strings(body).count(b",") > max_commas:
+        raise too_many
+    brackets = _brackets(body, _BRACKETS_PER_ITEM * max_items + 1)
+    if _is_deep(brackets):
+        raise HttpError(422, _FORM)
+    if len(brackets) > _BRACKETS_PER_ITEM * max_items:
+        raise too_many
+
+
+def _check_form(items: object) -> None:
+    """Raises HttpError 422 unless the parsed JSON of a bulk write is an object of entries by key.
+
+    A response of `/keys` and an event from `/watch`, which users paste by mistake, get error messages of their own.
+    """
+    if not isinstance(items, dict):
+        raise HttpError(422, _FORM)
+    if isinstance(items.get("keys"), list) and "next" in items:
+        raise HttpError(422, 'this is a page of /keys; use only its "entries", which it has with values=1')
+    if any(isinstance(content, str) and name.lower() == "key" for name, content in items.items()):
+        raise HttpError(422, f"this is a single entry or event; {ONE_OBJECT}")
+
+
+def parse_item(
+    key: str,
+    item: Mapping[str, Any],
+    max_value_bytes: int,
+    expiry_after: Callable[[float | None], int],
+    default_expiry: int,
+) -> Item:
+    """Returns the value and attributes in `item`, the JSON object of one key. Raises HttpError.
+
+    `expiry_after` converts the object's `ttl` in seconds to an expiry time, in microseconds since the Unix epoch.
+    `default_expiry` is the expiry time that the request sets for all its keys without a `ttl`, or 0 for none. It
+    overrides the object's `expiry` field, which may be left over from an earlier read of the key.
+    """
+    if (item.get("value") is None) == (item.get("base64") is None):
+        raise HttpError(422, f"the value of {key[:100]!r} must be an object such as {_ITEM}")
+    value = _parse_base64(key, item["base64"]) if item.get("value") is None else _parse_text(key, item["value"])
+    if len(value) > max_value_bytes:
+        raise HttpError(413, f"the value of {key!r} is too long: {len(value)} bytes (limit {max_value_bytes})")
+    ttl, content_type = item.get("ttl"), item.get("contentType")
+    if content_type is None:
+        content_type = ""
+    # A content type that is no string is replaced by an unprintable byte, which the validation then refuses.
+    encoded_type = content_type.encode(errors="replace") if isinstance(content_type, str) else b"\0"
+    validate_content_type(encoded_type)
+    if ttl is None:
+        expires_at = default_expiry or _parse_expiry(key, item.get("expiry"))
+    else:
+        expires_at = expiry_after(float(ttl) if _is_number(ttl) and 0 < ttl < 10**15 else None)
+    return Item(value, make_attributes(expires_at, content_type=encoded_type))
+
+
+def _is_number(value: object) -> TypeGuard[int | float]:
+    return isinstance(value, (int, float)) and not isinstance(value, bool)
+
+
+def _parse_text(key: str, text: object) -> bytes:
+    if not isinstance(text, str):
+        typed = json.dumps(text)
+        example = json.dumps({"value": typed if len(typed) <= 40 else "text"})
+        raise HttpError(422, f"the value of {key[:100]!r} must be a string; put it in quotes: {example}")
+    try:
+        return text.encode()
+    except UnicodeEncodeError:
+        raise HttpError(422, f"the value of {key[:100]!r} has an unpaired surrogate; for bytes, use base64") from None
+
+
+def _parse_base64(key: str, encoded: object) -> bytes:
+    if isinstance(encoded, str):
+        with suppress(ValueError):
+            # Whitespace is removed first, because tools such as `base64` wrap long lines.
+            return base64.b64decode(encoded.encode().translate(None, _WHITESPACE), validate=True)
+    raise HttpError(422, f"the base64 of {key[:100]!r} is not valid; use the standard alphabet, with padding")
+
+
+def _parse_expiry(key: str, expiry: object) -> int:
+    """Returns an entry's `expiry` field in microseconds since the Unix epoch, or 0 for none. Raises HttpError 422."""
+    if expiry is None:
+        return 0
+    if _is_number(expiry) and (expiry == 0 or MIN_EXPIRY <= expiry <= MAX_EXPIRY):
+        return int(expiry)
+    allowed = "a number of microseconds since 1970, or null"
+    raise HttpError(422, f"the expiry of {key[:100]!r} must be {allowed}; for seconds from now, use ttl")

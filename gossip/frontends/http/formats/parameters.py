@@ -1,0 +1,130 @@
+"""Parses keys and parameters from the path and the query of a request.
+
+Parsed queries are cached by their raw bytes, because clients repeat queries such as `ttl=60` or the name of a hot key.
+Callers share the cached results, and must not modify them.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from typing import NamedTuple, TypeVar
+from urllib.parse import unquote_to_bytes
+
+from gossip.keyspace.keys import InvalidKey, KeyProblem, check_key
+from gossip.net.http.response import HttpError
+from gossip.store.entries.entry import MAX_KEY_BYTES
+
+T = TypeVar("T")
+
+_CACHED_BYTES = 128 * 1024
+"""Maximum total bytes of the URL query strings in the parse cache. Their parsed forms take up to 100 times as much."""
+
+_PERCENT = ord("%")
+"""The percent sign as an integer, for which `in` searches bytes several times as fast as for `b"%"`."""
+
+_BAD_PERCENT = re.compile(rb"%(?![0-9A-Fa-f]{2})")
+_SECONDS = re.compile(r"([0-9]{1,20}(\.[0-9]{0,20})?|\.[0-9]{1,20})([eE][+-]?[0-9]{1,3})?")
+_SWITCHES = {"": False, "0": False, "false": False, "1": True, "true": True}
+
+_KEY_PROBLEMS = {
+    KeyProblem.EMPTY: "a key is empty; name it with k=<key>",
+    KeyProblem.TOO_LONG: f"a key is too long (limit {MAX_KEY_BYTES} bytes)",
+    KeyProblem.INTERNAL: "a key must not begin with U+0000, because nodes use such keys themselves",
+    KeyProblem.NOT_UTF8: "a key is not valid UTF-8; encode it as UTF-8, then percent-encode the bytes",
+}
+
+
+class Query(NamedTuple):
+    """A parsed query string: the keys that it names, and its other parameters."""
+
+    keys: tuple[bytes, ...]
+    """The map keys that the URL names: all values of the query parameter `k`, in order, as UTF-8 bytes."""
+    parameters: dict[str, str]
+    """All URL query parameters except `k` (the map keys), decoded, by name. A repeated name has its last value."""
+
+
+class ParseCache(dict[bytes, T]):
+    """A dict that computes a missing value by calling `parse` on the key. It is cleared when its keys exceed a total
+    size.
+
+    `functools.lru_cache` would bound only the number of entries, not their size.
+    """
+
+    def __init__(self, parse: Callable[[bytes], T]) -> None:
+        self._parse = parse
+        self._bytes = 0
+
+    def __missing__(self, text: bytes) -> T:
+        parsed = self._parse(text)
+        self._bytes += len(text)
+        if self._bytes > _CACHED_BYTES:
+            self.clear()
+            self._bytes = len(text)
+        self[text] = parsed
+        return parsed
+
+
+def _parse_query(query: bytes) -> Query:
+    keys: list[bytes] = []
+    others: dict[str, str] = {}
+    for parameter in query.split(b"&"):
+        name, _, value = parameter.partition(b"=")
+        if name == b"k" or (_PERCENT in name and unquote_to_bytes(name) == b"k"):
+            keys.append(parse_path_key(value.replace(b"+", b" ")))
+        elif name:
+            others[_decode(name)] = _decode(value)
+    return Query(tuple(keys), others)
+
+
+def parse_path_key(text: bytes) -> bytes:
+    """Returns the key for the percent-encoded `text` from a URL. Raises HttpError 422 if the key is invalid."""
+    if _PERCENT in text:
+        if _BAD_PERCENT.search(text):
+            raise HttpError(422, "a key has a % without two hexadecimal digits after it; write % itself as %25")
+        text = unquote_to_bytes(text)
+    return validate_key(text)
+
+
+parse_query: Callable[[bytes], Query] = ParseCache(_parse_query).__getitem__
+"""Parses a query string, with caching. Raises HttpError 422 for an invalid key, but not for other parameters."""
+
+
+def validate_key(key: bytes) -> bytes:
+    """Returns a key unchanged if clients may use it. Raises HttpError 422 with the reason otherwise."""
+    try:
+        check_key(key)
+    except InvalidKey as error:
+        raise HttpError(422, _KEY_PROBLEMS[error.problem]) from None
+    return key
+
+
+def all_values(query: bytes, name: str) -> tuple[str, ...]:
+    """Returns the decoded values of all parameters in a query that are called `name`, in order."""
+    parameters = (parameter.partition(b"=") for parameter in query.split(b"&"))
+    return tuple(_decode(value) for encoded, _, value in parameters if _decode(encoded) == name)
+
+
+def has_parameter(query: bytes, name: str) -> bool:
+    """Returns whether a query has a parameter called `name`. Never raises, even if the query is invalid."""
+    # A query with a percent sign is decoded first, because the parameter's name may be percent-encoded.
+    if _PERCENT in query:
+        return bool(all_values(query, name))
+    if query.find(name.encode()) < 0:
+        return False
+    return name.encode() in [parameter.partition(b"=")[0] for parameter in query.split(b"&")]
+
+
+def parse_seconds(text: str) -> float | None:
+    """Parses a non-negative decimal number of seconds. Returns None if the text is no such number."""
+    return float(text) if _SECONDS.fullmatch(text) else None
+
+
+def parse_switch(parameters: Mapping[str, str], name: str, effect: str) -> bool:
+    """Returns whether the query parameter `name` is on. Raises HttpError 422, which explains its `effect`."""
+    is_on = _SWITCHES.get(parameters.get(name, "").lower())
+    if is_on is None:
+        raise HttpError(422, f"{name} must be 1 or 0: with 1, {effect}")
+    return is_on
+
+
+def _decode(encoded: bytes) -> str:
+    return unquote_to_bytes(encoded.replace(b"+", b" ")).decode(errors="replace")

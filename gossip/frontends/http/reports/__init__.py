@@ -1,0 +1,1 @@
+"""The endpoints that report on a node: its status, its metrics, and what fills its map."""

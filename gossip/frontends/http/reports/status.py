@@ -1,0 +1,216 @@
+"""The endpoints that report on a node: statistics, peers, liveness, readiness, and the status page."""
+
+import json
+import os
+import re
+import threading
+from base64 import b64encode
+from datetime import datetime, timezone
+from functools import cache
+from hashlib import sha256
+from typing import Any
+
+from gossip import __version__, near_limit
+from gossip.clock import MICROS
+from gossip.frontends.http.formats.encoding import JSON
+from gossip.frontends.http.services import ApiServices
+from gossip.net.http.request import Request
+from gossip.net.http.response import TEXT, HttpError, Response, text_response
+from gossip.sync.peers.admission import STRANGER_REFUSED
+from gossip.sync.peers.peer_stats import PeerStats
+from gossip.sync.peers.readiness import STOPPING
+
+HTML = "text/html; charset=UTF-8"
+
+_PEER_BYTES = 500
+"""Upper bound in bytes for the JSON that describes one peer."""
+
+_build_lock = threading.Lock()
+"""Lets one thread at a time build the response of `/peers`.
+
+A thousand peers take megabytes, and because of the GIL two threads would not be faster than one.
+"""
+
+_MINOR_RELEASE = re.compile(r"<?([0-9]{1,9})\.([0-9]{1,9})")
+"""Matches the first two numbers of a version. A peer whose release sends no version is recorded as `<0.5`."""
+
+_PAGE_FOLDER = os.path.join(os.path.dirname(__file__), "..", "..", "..", "page")
+_REFERENCE = re.compile(r'<link rel="stylesheet" href="([a-z]+\.css)">|<script src="([a-z]+\.js)"></script>')
+
+
+def stats(services: ApiServices, request: Request) -> Response:
+    """Returns one `name=value` line for each statistic. The first six lines keep Gossipcar's original format."""
+    store, metrics, last = services.store, services.metrics, services.gossiper.last_exchange
+    started_at = datetime.fromtimestamp(services.started_at // MICROS, timezone.utc)
+    lines = {
+        "upTimeSecs": int(services.uptime),
+        "upSince": started_at.strftime("%Y-%m-%dT%H:%M:%SZ"),
+        "nOutSyncs": metrics.exchanges_started.total,
+        "nInSyncs": metrics.exchanges_answered.total,
+        "nBadHttpReqs": metrics.requests.failed,
+        "nGoodHttpReqs": metrics.requests.succeeded,
+        "name": services.name,
+        "origin": f"{store.node_id:016x}",
+        "entries": store.key_count,
+        "bytes": store.total_bytes,
+        "fingerprint": f"{store.fingerprint():016x}",
+        "peers": len(services.peers.known()),
+        "lastExchangeSecsAgo": "never" if last is None else f"{services.monotonic() - last:.1f}",
+        "nPeerFaults": sum(services.faults.counts.values()),
+        "nEntriesIn": metrics.entries_received.total,
+        "nEntriesOut": metrics.entries_sent.total,
+        "nNewsOut": metrics.pushes_sent.total,
+        "nNewsDropped": metrics.pushes_dropped.total,
+        "travelSecsP50": f"{store.replication_lag.percentile(0.5):g}",
+        "travelSecsP99": f"{store.replication_lag.percentile(0.99):g}",
+        "nMemcachedReqs": metrics.commands.total,
+        "nRedisReqs": metrics.redis_commands.total,
+        "nCacheHits": metrics.cache_hits.total,
+        "nCacheMisses": metrics.cache_misses.total,
+        "nEvictions": store.cache.evictions,
+        "evictionPolicy": store.eviction_policy,
+        "maxValueBytes": store.limits.value_bytes,
+        "fill": f"{store.capacity.fill():.4f}",
+        "cacheEntries": store.cache.count,
+        "cacheBytes": store.cache.size,
+        "tombstoneBytes": store.tombstones.size,
+        "subscriptions": services.broker.subscriptions,
+        "nMessagesPublished": services.broker.published,
+        "nAtomicCommands": metrics.atomic_commands.total,
+        "failedAtomicCommands": ",".join(
+            f"{outcome}:{count}"
+            for outcome, count in metrics.atomic_commands.totals.items()
+            if count and outcome != "ok"
+        ),
+        "atomicFallbacks": ",".join(
+            f"{reason}:{count}" for reason, count in metrics.atomic_fallbacks.totals.items() if count
+        ),
+        "nUnackedWrites": metrics.unacked_writes.total,
+        "refusedCommands": ",".join(
+            f"{protocol} {command}:{count}" for (protocol, command), count in metrics.refused_commands.totals.items()
+        ),
+        "nearLimits": ",".join(f"{label}:{ratio:g}" for label, ratio in near_limit.ratios().items() if ratio),
+        "nStrangerReqs": services.faults.counts.get(STRANGER_REFUSED, 0),
+        "peerPortWarning": services.peer_port_warning,
+        "notReadyBecause": services.bootstrap.not_ready_reason() or "",
+        "incompleteBecause": services.bootstrap.incomplete_reason or "",
+        "version": __version__,
+        "cluster": services.cluster,
+    }
+    return Response(200, ["".join(f"{name}={value}\n" for name, value in lines.items()).encode()], TEXT)
+
+
+def peers(services: ApiServices, request: Request) -> Response:
+    """Returns JSON that describes this node, each peer with recent contact, and the known addresses without contact."""
+    store, addresses = services.store, services.peers.known()
+    overview = services.peers.stats.overview(addresses)
+    states = overview.peers
+    request.acquire_memory(_PEER_BYTES * (len(states) + len(addresses)))
+    with _build_lock:
+        content = {
+            "origin": f"{store.node_id:016x}",
+            "fingerprint": f"{store.fingerprint():016x}",
+            "latestStamp": store.clock.latest,
+            "agreeing": sum(state.in_sync and not state.sender.leaving for state in states),
+            "inSync": overview.in_sync,
+            "outOfSync": overview.out_of_sync,
+            "peers": [_peer_to_json(state, services.monotonic()) for state in states],
+            "notHeard": [str(address) for address in overview.not_heard],
+            "noAnswer": [str(address) for address in overview.no_answer],
+        }
+        return Response(200, [json.dumps(content, indent=1).encode() + b"\n"], JSON)
+
+
+def _peer_to_json(state: PeerStats, now: float) -> dict[str, Any]:
+    sender = state.sender
+    return {
+        "origin": f"{state.node_id:016x}",
+        "name": sender.name,
+        "version": sender.version,
+        "older": _is_older(sender.version),
+        "address": state.address and str(state.address),
+        "syncState": state.sync_state.value,
+        "syncSinceSecs": state.streak and round(now - state.streak.first, 1),
+        "agrees": state.in_sync,
+        "agreesSinceSecs": round(now - state.since, 1),
+        "lastExchangeSecsAgo": round(now - state.last_heard, 1),
+        "roundTripMs": None if state.round_trip is None else round(state.round_trip * 1000, 1),
+        "clockOffsetMs": None if state.offset is None else round(state.offset / 1000, 1),
+        "fingerprint": f"{sender.fingerprint:016x}",
+        "latestStamp": sender.latest_time,
+        "leaving": sender.leaving,
+    }
+
+
+def _is_older(version: str) -> bool:
+    """Returns whether a peer's version is of an earlier minor release than this node's; False if it is unknown."""
+    theirs, ours = _MINOR_RELEASE.match(version), _MINOR_RELEASE.match(__version__)
+    return bool(theirs and ours and [*map(int, theirs.groups())] < [*map(int, ours.groups())])
+
+
+def alive(services: ApiServices, request: Request) -> Response:
+    """Returns 200 while all threads of the node are running, 503 otherwise."""
+    dead = services.dead_threads()
+    if dead:
+        raise HttpError(503, f"these threads have ended: {', '.join(dead)}")
+    return text_response(200, "alive")
+
+
+def ready(services: ApiServices, request: Request) -> Response:
+    """Returns 200 from the end of the bootstrap until the node begins to stop, and 503 otherwise.
+
+    The node stays ready while it catches up after a pause of its process.
+    """
+    reason = STOPPING if services.store.draining else services.bootstrap.not_ready_reason()
+    if reason:
+        raise HttpError(503, reason)
+    return text_response(200, "ready")
+
+
+def status_page(services: ApiServices, request: Request) -> Response:
+    """Returns the status page from `gossip/page/` as one HTML document, with its styles and scripts inlined.
+
+    The Content-Security-Policy allows only the inlined scripts, by their hashes, so no key or value can run as code.
+    """
+    return _page()
+
+
+def _read(file_name: str) -> str:
+    """Returns the text of a file of the status page. Avoids `pathlib`, whose import takes 250 kB in each node."""
+    with open(os.path.join(_PAGE_FOLDER, file_name), encoding="utf-8") as file:
+        return file.read()
+
+
+@cache
+def _page() -> Response:
+    hashes: dict[str, list[str]] = {"style": [], "script": []}
+
+    def inline(reference: re.Match[str]) -> str:
+        """Returns a `<style>` or `<script>` element with the content of a file that the status page links to, and
+        records the content's hash for the Content-Security-Policy header.
+        """
+        element = "style" if reference[1] else "script"
+        text = "\n" + _read(reference[1] or reference[2])
+        hashes[element].append(f"'sha256-{b64encode(sha256(text.encode()).digest()).decode()}'")
+        return f"<{element}>{text}</{element}>"
+
+    page = _REFERENCE.sub(inline, _read("index.html"))
+    policy = (
+        "default-src 'none'",
+        f"script-src {' '.join(hashes['script'])}",
+        f"style-src {' '.join(hashes['style'])}",
+        "connect-src 'self'",
+        "img-src data:",
+        "base-uri 'none'",
+        "form-action 'none'",
+        "frame-ancestors 'none'",
+        "require-trusted-types-for 'script'",
+        "trusted-types 'none'",
+    )
+    headers = (
+        ("Content-Security-Policy", "; ".join(policy)),
+        ("X-Content-Type-Options", "nosniff"),
+        ("Referrer-Policy", "no-referrer"),
+        ("Cache-Control", "no-cache"),
+    )
+    return Response(200, (page.encode(),), HTML, headers)

@@ -1,0 +1,121 @@
+"""The parts that the Redis commands for hashes and for sets share: reading, changing, scanning and sampling.
+
+Invariants:
+
+- One value: a collection is one entry (`gossip.store.entries.collection`), so it has one TTL, and at most
+  MAX_VALUE_BYTES.
+- No idle writes: a command that changes nothing writes nothing, and so replicates nothing.
+- Large collections don't stall other clients: the command table calls a command on them slow (`is_large`).
+"""
+
+import random
+from collections.abc import Sequence
+
+from gossip.frontends.redis.commands.arguments import parse_cursor, parse_scan_options
+from gossip.frontends.redis.commands.database import Database
+from gossip.frontends.redis.commands.expiry import stored_expiry
+from gossip.frontends.redis.resp.replies import OverLimit, WrongType
+from gossip.keyspace.keyspace import MAX_SHORT_READS
+from gossip.store.entries.collection import MAX_SEARCHES, Fields
+from gossip.store.entries.entry import Entry
+from gossip.store.entries.value_types import STRING, ValueType
+
+MAX_SAMPLES = 100_000
+"""The most elements that HRANDFIELD and SRANDMEMBER return for a negative count, which allows repetitions."""
+
+MAX_DECODED_FIELDS = 250_000
+"""The most fields that a command keeps decoded at once, as a union does."""
+
+_MAX_SHORT_BYTES = 256 * 1024
+"""A walk over more bytes of collections is slow, even if they have few fields."""
+
+
+def is_large(database: Database, names: Sequence[bytes], named_fields: int | None = None) -> bool:
+    """Whether a command on these keys handles too many fields, or too many bytes, for the event loop.
+
+    `named_fields` is the number of fields that the command names; None if it uses all fields.
+    """
+    if named_fields is not None and named_fields <= MAX_SEARCHES:
+        return False
+    if len(names) > MAX_SHORT_READS:
+        return True
+    entries = database.keyspace.peek_many([*map(database.key, names)])
+    collections = [Fields(entry.value) for _, entry in entries if entry.value_type is not STRING]
+    has_many_fields = sum(map(len, collections)) + (named_fields or 0) > MAX_SHORT_READS
+    return has_many_fields or sum(len(fields.encoded) for fields in collections) > _MAX_SHORT_BYTES
+
+
+def fields_of(entry: Entry | None, value_type: ValueType) -> Fields:
+    """Returns an entry's collection, which is empty for a missing key. Raises WrongType."""
+    if entry is None:
+        return Fields()
+    if entry.value_type is not value_type:
+        raise WrongType
+    return Fields(entry.value)
+
+
+def read(database: Database, name: bytes, value_type: ValueType) -> Fields:
+    """Returns a key's collection, which is empty for a missing key, and counts a cache hit or miss."""
+    return fields_of(database.read_many([name])[0], value_type)
+
+
+class Edit:
+    """A change of one key's collection."""
+
+    def __init__(self, database: Database, name: bytes, value_type: ValueType) -> None:
+        """Reads the collection. Raises WrongType."""
+        self._database, self._name, self._value_type = database, name, value_type
+        self._entry = database.peek(name)
+        self.old = fields_of(self._entry, value_type)
+        """The collection before the change; empty for a missing key."""
+
+    def save(self, fields: Fields) -> int:
+        """Stores the changed collection with the key's TTL. Returns by how many fields it has grown or shrunk."""
+        if fields.encoded != self.old.encoded:
+            store(self._database, self._name, self._value_type, fields, stored_expiry(self._entry))
+        return abs(len(fields) - len(self.old))
+
+
+def store(database: Database, name: bytes, value_type: ValueType, fields: Fields, expires_at: int) -> None:
+    """Replaces a key's value by a collection, or deletes the key if the collection is empty. Raises OverLimit.
+
+    `expires_at` is in microseconds since the Unix epoch; 0 for no TTL.
+    """
+    keyspace, key = database.keyspace, database.key(name)
+    if not fields:
+        keyspace.delete([key])
+        return
+    # A collection that was written before MAX_VALUE_BYTES was lowered, or at a node with a higher one, may shrink.
+    if len(fields.encoded) > keyspace.max_value_bytes and len(fields.encoded) > database.stored_bytes(key):
+        raise OverLimit(
+            f"the {value_type.name} would be too large (limit {keyspace.max_value_bytes} bytes); split it over "
+            "several keys, or raise MAX_VALUE_BYTES"
+        )
+    keyspace.put(key, fields.encoded, keyspace.policy.make_attributes(expires_at, value_type))
+
+
+def scan(database: Database, name: bytes, value_type: ValueType, cursor: bytes, args: Sequence[bytes]) -> Fields:
+    """Returns all fields that match the options of HSCAN or SSCAN, as Redis does for a small collection.
+
+    One batch is enough, because a collection is no larger than a string, and COUNT is only a hint.
+    """
+    parse_cursor(cursor)
+    fields = read(database, name, value_type)
+    if not fields:
+        return fields
+    matching = fields.select(map(parse_scan_options(args).matches, fields.names()))
+    return fields if len(matching) == len(fields) else matching  # the readers of the stored value share it
+
+
+def choices(fields: Fields, count: int) -> list[tuple[bytes, bytes]]:
+    """Returns exactly `count` random (field, value) pairs, with repetitions; none for an empty collection."""
+    if count > MAX_SAMPLES:
+        raise OverLimit(f"value is out of range; ask for up to {MAX_SAMPLES} random elements at once")
+    if not fields:
+        return []
+    # The random indexes only say which results are the same field. So no field has to be found by its index.
+    indexes = random.choices(range(len(fields)), k=count)
+    distinct = {*indexes}
+    pairs = [*fields.sample(len(distinct)).items()]
+    random.shuffle(pairs)
+    return [*map(dict(zip(distinct, pairs, strict=True)).__getitem__, indexes)]

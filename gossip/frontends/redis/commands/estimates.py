@@ -1,0 +1,65 @@
+"""Estimates how many bytes a command will build for its client, from the stored values, before it runs.
+
+The command table names each command's estimate (`CommandSpec.memory`), and the client acquires that much memory
+(`gossip.frontends.connection.admission`). An estimate counts no cache hit, and is no promise: a value may still change.
+"""
+
+from collections.abc import Sequence
+
+from gossip.frontends.redis.commands.arguments import is_integer
+from gossip.frontends.redis.commands.collection import MAX_DECODED_FIELDS, MAX_SAMPLES
+from gossip.frontends.redis.commands.database import Database
+from gossip.keyspace.keyspace import MAX_SHORT_READS
+from gossip.store.entries.collection import MAX_SEARCHES, Fields
+from gossip.store.entries.entry import Entry
+from gossip.store.entries.value_types import STRING
+
+_OBJECT_BYTES = 100
+"""Bytes that a decoded field, or an element of a reply, takes besides its string."""
+
+_LISTING_BYTES = 16 * 2**20
+
+
+def whole_values(database: Database, names: Sequence[bytes]) -> int:
+    """Estimates a command such as MGET or SUNION, which uses the whole value of each key. Samples a long list."""
+    sampled = names[:: len(names) // MAX_SHORT_READS + 1]
+    size = sum(_bytes_to_use(entry) for _, entry in database.keyspace.peek_many([*map(database.key, sampled)]))
+    return size * len(names) // len(sampled) if size else 0
+
+
+def named_fields(database: Database, args: Sequence[bytes]) -> int:
+    """Estimates a command such as HMGET, whose arguments are a key and some of its fields."""
+    if len(args) - 1 > MAX_SEARCHES:
+        return whole_values(database, args[:1]) + _OBJECT_BYTES * len(args)
+    return sum(map(_fields(database, args[0]).stored_bytes, args[1:]))
+
+
+def random_fields(database: Database, args: Sequence[bytes]) -> int:
+    """Estimates a command such as SRANDMEMBER, whose arguments are a key and perhaps a count."""
+    fields, count = _fields(database, args[0]), random_count(args)
+    if not fields:
+        return 0
+    average = 2 * len(fields.encoded) // len(fields) + _OBJECT_BYTES
+    return average * (min(-count, MAX_SAMPLES) * 2 if count < 0 else min(count, len(fields)))
+
+
+def random_count(args: Sequence[bytes]) -> int:
+    """Returns the count among the arguments of a command such as SRANDMEMBER; 1 if it has no valid one."""
+    return int(args[1]) if len(args) > 1 and is_integer(args[1]) else 1
+
+
+def listing(_database: Database, _args: Sequence[bytes]) -> int:
+    """Estimates KEYS, whose matches are unknown before it runs, as a long listing."""
+    return _LISTING_BYTES
+
+
+def _fields(database: Database, name: bytes) -> Fields:
+    entry = database.peek(name)
+    return Fields(entry.value if entry and entry.value_type is not STRING else None)
+
+
+def _bytes_to_use(entry: Entry) -> int:
+    size = len(entry.value or b"")
+    if entry.value_type is STRING:
+        return size + _OBJECT_BYTES
+    return 2 * size + _OBJECT_BYTES * min(len(Fields(entry.value)), MAX_DECODED_FIELDS)

@@ -1,0 +1,276 @@
+"""The Redis command table's rows for the commands that read and write keys."""
+
+from collections.abc import Callable
+from functools import partial
+
+from gossip.frontends.redis.commands import collection, estimates, expiry, hashes, keys, many_keys, sets, strings
+from gossip.frontends.redis.commands.arguments import MAX_FLOAT_BYTES, is_integer
+from gossip.frontends.redis.commands.database import Database
+from gossip.frontends.redis.commands.spec import (
+    ALL_ARGS,
+    ANY_NUMBER,
+    EVERY_OTHER_ARG,
+    FIRST_ARG,
+    NO_KEYS,
+    Args,
+    CommandSpec,
+    IsSlow,
+    Sizes,
+    always,
+    having,
+    more_args_than,
+    no_sizes,
+)
+from gossip.frontends.redis.resp.replies import Reply
+from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, OVERWRITE, READ, Effect
+from gossip.keyspace.keyspace import MAX_SHORT_READS
+from gossip.store.entries.collection import encoded_bytes
+
+Handler = Callable[..., Reply]
+
+_SECOND_ARG, _FIRST_TWO_ARGS, _LATER_ARGS = slice(1, 2), slice(2), slice(1, None)
+_MAX_INTEGER_BYTES = 20
+_OPTIONS_THAT_READ = frozenset((b"NX", b"XX", b"GET", b"KEEPTTL"))
+"""The options of SET that make it depend on the key's current value."""
+
+# Kinds of rows. Each takes the command's handler, and the least and the most arguments of the command.
+
+
+def _read(run: Handler, min_args: int, max_args: int, names: slice = FIRST_ARG) -> CommandSpec:
+    """Returns the row of a command such as GET, which reads the keys that `names` selects from its arguments."""
+    return CommandSpec(
+        run,
+        min_args,
+        max_args,
+        is_on_database=True,
+        keys=names,
+        effect=having(READ),
+        is_slow=more_args_than(MAX_SHORT_READS),
+    )
+
+
+def _all_keys(run: Handler, min_args: int, max_args: int, writes: bool = False) -> CommandSpec:
+    """Returns the row of a command such as KEYS, which iterates over the whole database."""
+    return _read(run, min_args, max_args, NO_KEYS)._replace(uses_all_keys=True, is_slow=always, writes=writes)
+
+
+def _write(
+    run: Handler, min_args: int, max_args: int, sizes: Sizes = no_sizes, names: slice = FIRST_ARG
+) -> CommandSpec:
+    """Returns the row of a command such as DEL or PERSIST, whose reply tells what it has found."""
+    return CommandSpec(
+        run, min_args, max_args, is_on_database=True, keys=names, sizes=sizes, effect=having(CHECKED), writes=True
+    )
+
+
+def _increment(run: Handler, args: int) -> CommandSpec:
+    """Returns the row of a command such as INCR, which takes exactly so many arguments."""
+    return _write(run, args, args, _shard)._replace(effect=having(INCREMENT))
+
+
+def _overwrite(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
+    """Returns the row of a command such as SETEX, which does not depend on existing values."""
+    return _write(run, min_args, max_args, sizes, names)._replace(effect=having(OVERWRITE))
+
+
+def _conditional(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
+    """Returns the row of a command such as SETNX, whose write depends on the existing value."""
+    return _write(run, min_args, max_args, sizes, names)._replace(effect=having(CONDITIONAL))
+
+
+def _atomic(
+    run: Handler, min_args: int, max_args: int, sizes: Sizes = no_sizes, names: slice = FIRST_ARG
+) -> CommandSpec:
+    """Returns the row of a command such as HSET, which is always atomic."""
+    return _write(run, min_args, max_args, sizes, names)._replace(effect=having(ATOMIC))
+
+
+def _also_slow(row: CommandSpec, is_slow: IsSlow) -> CommandSpec:
+    return row._replace(is_slow=lambda database, args: row.is_slow(database, args) or is_slow(database, args))
+
+
+def _whole_values(row: CommandSpec) -> CommandSpec:
+    """Marks a command such as MGET, which needs memory for the whole value of each of its keys."""
+    return row._replace(memory=lambda database, args: estimates.whole_values(database, args[row.keys]))
+
+
+def _all_fields(row: CommandSpec) -> CommandSpec:
+    """Marks a command such as HGETALL, which decodes the whole collection of each of its keys."""
+    return _also_slow(_whole_values(row), lambda database, args: collection.is_large(database, args[row.keys]))
+
+
+def _named_fields(row: CommandSpec) -> CommandSpec:
+    """Marks a command such as HMGET, which decodes its whole collection if it names many fields."""
+    row = row._replace(memory=estimates.named_fields)
+    return _also_slow(row, lambda database, args: collection.is_large(database, args[:1], len(args) - 1))
+
+
+def _random_fields(row: CommandSpec) -> CommandSpec:
+    """Marks a command such as SRANDMEMBER, whose reply may be long even for a small collection."""
+
+    def is_slow(database: Database, args: Args) -> bool:
+        return collection.is_large(database, args[:1], abs(estimates.random_count(args)))
+
+    return _also_slow(row._replace(memory=estimates.random_fields), is_slow)
+
+
+def _combine(operation: sets.Operation) -> CommandSpec:
+    """Returns the row of SUNION, SINTER or SDIFF."""
+    return _all_fields(_read(partial(sets.combine, operation=operation), 1, ANY_NUMBER, ALL_ARGS))
+
+
+def _combine_and_store(operation: sets.Operation) -> CommandSpec:
+    """Returns the row of SUNIONSTORE, SINTERSTORE or SDIFFSTORE."""
+    run = partial(sets.combine_and_store, operation=operation)
+    return _all_fields(_atomic(run, 2, ANY_NUMBER, _sum_of_sources, ALL_ARGS))
+
+
+def _effect_of_set(args: Args) -> Effect:
+    return OVERWRITE if _OPTIONS_THAT_READ.isdisjoint(map(bytes.upper, args[2:])) else CONDITIONAL
+
+
+def _effect_of_expire(args: Args) -> Effect:
+    """EXPIRE and PEXPIRE are conditional with an option such as NX, and delete the key unless the TTL is positive."""
+    return IN_PLACE if len(args) == 2 and b"1" <= args[1][:1] <= b"9" else CHECKED
+
+
+def _effect_of_getex(args: Args) -> Effect:
+    """GETEX with PERSIST, or with a Unix time that may have passed, has the effect of PERSIST or of EXPIREAT."""
+    if len(args) == 1:
+        return READ
+    return IN_PLACE if args[1].upper() in (b"EX", b"PX") else CHECKED
+
+
+# Upper bounds for the sizes of written values. `stored` returns the bytes of a key's value before the command.
+
+
+def _argument(index: int) -> Sizes:
+    return lambda args, _: [(args[0], len(args[index]))]
+
+
+def _shard(args: Args, _: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [(args[0], len(args[0]))]  # a node's share of a counter is an entry of its own, which repeats the key
+
+
+def _at_most(size: int) -> Sizes:
+    return lambda args, _: [(args[0], size)]
+
+
+def _pairs(args: Args, _: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [*zip(args[::2], map(len, args[1::2]), strict=False)]
+
+
+def _appended(args: Args, stored: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [(args[0], stored(args[0]) + len(args[1]))]
+
+
+def _overwritten_range(args: Args, stored: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [(args[0], max(stored(args[0]), int(args[1]) + len(args[2])))] if is_integer(args[1]) else []
+
+
+def _copied(args: Args, stored: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [(args[1], stored(args[0]))]
+
+
+def _more_fields(number_bytes: int = 0) -> Sizes:
+    """Returns the size bound of a command such as HSET, which adds its arguments to a collection.
+
+    `number_bytes` is the length of the longest number that the command may compute as a field's value.
+    """
+    return lambda args, stored: [(args[0], stored(args[0]) + encoded_bytes(args[1:]) + number_bytes)]
+
+
+def _moved_member(args: Args, stored: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [(args[1], stored(args[1]) + encoded_bytes(args[2:]))]
+
+
+def _sum_of_sources(args: Args, stored: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
+    return [(args[0], sum(map(stored, {*args[1:]})))]
+
+
+KEY_COMMANDS: dict[bytes, CommandSpec] = {
+    # Keys of any type
+    b"EXISTS": _read(many_keys.exists, 1, ANY_NUMBER, ALL_ARGS),
+    b"TOUCH": _read(many_keys.touch, 1, ANY_NUMBER, ALL_ARGS),
+    b"TYPE": _read(keys.type_, 1, 1),
+    b"MEMORY": _read(keys.memory, 1, ANY_NUMBER, _SECOND_ARG),
+    b"DEL": _write(keys.delete, 1, ANY_NUMBER, names=ALL_ARGS),
+    b"UNLINK": _write(keys.delete, 1, ANY_NUMBER, names=ALL_ARGS),
+    b"RENAME": _atomic(keys.rename, 2, 2, _copied, _FIRST_TWO_ARGS),
+    b"RENAMENX": _atomic(keys.renamenx, 2, 2, _copied, _FIRST_TWO_ARGS),
+    b"COPY": _atomic(keys.copy, 2, ANY_NUMBER, _copied, _FIRST_TWO_ARGS),
+    b"KEYS": _all_keys(keys.keys, 1, 1)._replace(memory=estimates.listing),
+    b"SCAN": _all_keys(keys.scan, 1, 7),
+    b"DBSIZE": _all_keys(keys.dbsize, 0, 0),
+    b"RANDOMKEY": _all_keys(keys.randomkey, 0, 0),
+    b"FLUSHDB": _all_keys(keys.flushdb, 0, ANY_NUMBER, writes=True),
+    b"FLUSHALL": _all_keys(keys.flushall, 0, ANY_NUMBER, writes=True),
+    # Expiry
+    b"TTL": _read(expiry.ttl, 1, 1),
+    b"PTTL": _read(expiry.pttl, 1, 1),
+    b"EXPIRETIME": _read(expiry.expiretime, 1, 1),
+    b"PEXPIRETIME": _read(expiry.pexpiretime, 1, 1),
+    b"EXPIRE": _write(expiry.expire, 2, ANY_NUMBER)._replace(effect=_effect_of_expire),
+    b"PEXPIRE": _write(partial(expiry.expire, unit=b"PX"), 2, ANY_NUMBER)._replace(effect=_effect_of_expire),
+    b"EXPIREAT": _write(partial(expiry.expire, unit=b"EXAT"), 2, ANY_NUMBER),
+    b"PEXPIREAT": _write(partial(expiry.expire, unit=b"PXAT"), 2, ANY_NUMBER),
+    b"PERSIST": _write(expiry.persist, 1, 1),
+    b"TIME": CommandSpec(expiry.time, 0, 0, is_on_database=True),
+    # Strings
+    b"GET": _whole_values(_read(strings.get, 1, 1)),
+    b"MGET": _whole_values(_read(many_keys.mget, 1, ANY_NUMBER, ALL_ARGS)),
+    b"STRLEN": _read(strings.strlen, 1, 1),
+    b"GETRANGE": _whole_values(_read(strings.getrange, 3, 3)),
+    b"GETEX": _whole_values(_write(strings.getex, 1, ANY_NUMBER)._replace(effect=_effect_of_getex)),
+    b"GETDEL": _whole_values(_atomic(strings.getdel, 1, 1)),
+    b"SET": _write(strings.set_, 2, ANY_NUMBER, _argument(1))._replace(effect=_effect_of_set),
+    b"SETEX": _overwrite(strings.setex, 3, 3, _argument(2)),
+    b"PSETEX": _overwrite(partial(strings.setex, unit=b"PX", command="psetex"), 3, 3, _argument(2)),
+    b"MSET": _overwrite(strings.mset, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG),
+    b"MSETNX": _conditional(strings.msetnx, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG),
+    b"SETNX": _conditional(strings.setnx, 2, 2, _argument(1)),
+    b"GETSET": _whole_values(_conditional(strings.getset, 2, 2, _argument(1))),
+    b"APPEND": _conditional(strings.append, 2, 2, _appended),
+    b"SETRANGE": _atomic(strings.setrange, 3, 3, _overwritten_range),
+    b"INCR": _increment(partial(strings.add, amount=1), 1),
+    b"DECR": _increment(partial(strings.add, amount=-1), 1),
+    b"INCRBY": _increment(strings.incrby, 2),
+    b"DECRBY": _increment(strings.decrby, 2),
+    b"INCRBYFLOAT": _atomic(strings.incrbyfloat, 2, 2, _at_most(MAX_FLOAT_BYTES)),
+    # Hashes
+    b"HGET": _named_fields(_read(hashes.hget, 2, 2)),
+    b"HMGET": _named_fields(_read(hashes.hmget, 2, ANY_NUMBER)),
+    b"HEXISTS": _read(hashes.hexists, 2, 2),
+    b"HSTRLEN": _read(hashes.hstrlen, 2, 2),
+    b"HLEN": _read(hashes.hlen, 1, 1),
+    b"HGETALL": _all_fields(_read(hashes.hgetall, 1, 1)),
+    b"HKEYS": _all_fields(_read(hashes.hkeys, 1, 1)),
+    b"HVALS": _all_fields(_read(hashes.hvals, 1, 1)),
+    b"HSCAN": _all_fields(_read(hashes.hscan, 2, ANY_NUMBER)),
+    b"HRANDFIELD": _random_fields(_read(hashes.hrandfield, 1, ANY_NUMBER)),
+    b"HSET": _named_fields(_atomic(hashes.hset, 3, ANY_NUMBER, _more_fields())),
+    b"HMSET": _named_fields(_atomic(hashes.hmset, 3, ANY_NUMBER, _more_fields())),
+    b"HSETNX": _atomic(hashes.hsetnx, 3, 3, _more_fields()),
+    b"HDEL": _named_fields(_atomic(hashes.hdel, 2, ANY_NUMBER)),
+    b"HINCRBY": _atomic(hashes.hincrby, 3, 3, _more_fields(_MAX_INTEGER_BYTES)),
+    b"HINCRBYFLOAT": _atomic(hashes.hincrbyfloat, 3, 3, _more_fields(MAX_FLOAT_BYTES)),
+    # Sets
+    b"SISMEMBER": _read(sets.sismember, 2, 2),
+    b"SMISMEMBER": _named_fields(_read(sets.smismember, 2, ANY_NUMBER)),
+    b"SCARD": _read(sets.scard, 1, 1),
+    b"SMEMBERS": _all_fields(_read(sets.smembers, 1, 1)),
+    b"SSCAN": _all_fields(_read(sets.sscan, 2, ANY_NUMBER)),
+    b"SRANDMEMBER": _random_fields(_read(sets.srandmember, 1, ANY_NUMBER)),
+    b"SADD": _named_fields(_atomic(sets.sadd, 2, ANY_NUMBER, _more_fields())),
+    b"SREM": _named_fields(_atomic(sets.srem, 2, ANY_NUMBER)),
+    b"SPOP": _random_fields(_atomic(sets.spop, 1, ANY_NUMBER)),
+    b"SMOVE": _atomic(sets.smove, 3, 3, _moved_member, _FIRST_TWO_ARGS),
+    b"SUNION": _combine(sets.union),
+    b"SINTER": _combine(sets.intersection),
+    b"SDIFF": _combine(sets.difference),
+    # The option LIMIT and its number count as keys too, which only locks more than needed.
+    b"SINTERCARD": _all_fields(_read(sets.sintercard, 2, ANY_NUMBER, _LATER_ARGS)),
+    b"SUNIONSTORE": _combine_and_store(sets.union),
+    b"SINTERSTORE": _combine_and_store(sets.intersection),
+    b"SDIFFSTORE": _combine_and_store(sets.difference),
+}

@@ -1,0 +1,272 @@
+"""The Redis commands for strings, including the numbers that are stored as strings.
+
+Invariants:
+
+- Counters: INCR, DECR, INCRBY and DECRBY change a PN-counter CRDT, so that increments at several nodes add up.
+  INCRBYFLOAT instead replaces the value, as APPEND does.
+"""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from gossip.frontends.redis.commands.arguments import (
+    MAX_INT64,
+    NOT_INTEGER,
+    OVERFLOW,
+    SYNTAX_ERROR,
+    is_int64,
+    is_integer,
+    parse_integer,
+    parse_pairs,
+)
+from gossip.frontends.redis.commands.database import Database
+from gossip.frontends.redis.commands.expiry import UNITS, parse_expiry, set_expiry, stored_expiry
+from gossip.frontends.redis.resp.replies import OK, CommandError, OverLimit, Reply, WrongType
+from gossip.keyspace.attributes import Item
+from gossip.keyspace.keyspace import is_absent, is_present
+from gossip.keyspace.policy import VOLATILE_LRU
+from gossip.store.entries.entry import Entry
+from gossip.store.entries.value_types import STRING
+from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreDraining
+
+_SET_OPTIONS = {b"NX": "condition", b"XX": "condition", b"GET": "result", b"KEEPTTL": "expiry"}
+_SET_OPTIONS |= dict.fromkeys(UNITS, "expiry")
+"""For each option of Redis' SET, its group: condition, result or expiry. Different options of one group, such as NX and
+XX, exclude each other."""
+
+# Reading
+
+
+def get(database: Database, name: bytes) -> bytes | None:
+    """GET: returns the value, or None, and counts a cache hit or miss."""
+    entry = database.keyspace.get(database.key(name))
+    if entry is None:
+        database.metrics.cache_misses.add()
+        return None
+    database.metrics.cache_hits.add()
+    return entry.value if entry.value_type is STRING else _string(entry)
+
+
+def strlen(database: Database, name: bytes) -> int:
+    """STRLEN: returns the value's length in bytes; 0 for a missing key."""
+    return len(get(database, name) or b"")
+
+
+def getrange(database: Database, name: bytes, first: bytes, last: bytes) -> bytes:
+    """GETRANGE: returns the value's bytes from `first` to `last` inclusive. Negative offsets count from the end."""
+    start, end = parse_integer(first), parse_integer(last)
+    value = get(database, name) or b""
+    if start < 0 and start > end:
+        return b""
+    start, end = (max(0, offset + len(value)) if offset < 0 else offset for offset in (start, end))
+    return value[start : end + 1]
+
+
+def getex(database: Database, name: bytes, *args: bytes) -> bytes | None:
+    """GETEX: returns the value or None, and sets or removes the key's TTL as the options say."""
+    option = args[0].upper() if args else b""
+    if args and not (option == b"PERSIST" and len(args) == 1) and not (option in UNITS and len(args) == 2):
+        raise CommandError(SYNTAX_ERROR)
+    value = get(database, name)
+    if value is not None and args:
+        expires_at = 0 if option == b"PERSIST" else parse_expiry(database, args[1], option, "getex")
+        set_expiry(database, name, expires_at, is_present)
+    return value
+
+
+def getdel(database: Database, name: bytes) -> bytes | None:
+    """GETDEL: returns the value or None, and deletes the key."""
+    value = get(database, name)
+    if value is not None:
+        database.keyspace.delete([database.key(name)])
+    return value
+
+
+def _string(entry: Entry | None) -> bytes | None:
+    """Returns an entry's value; None for a missing key. Raises WrongType for a hash or a set."""
+    if entry and entry.value_type is not STRING:
+        raise WrongType
+    return entry.value if entry else None
+
+
+# Writing
+
+
+def set_(database: Database, name: bytes, value: bytes, *args: bytes) -> Reply:
+    """SET: stores a value. Returns OK, None if NX or XX prevented the write, or with GET the old value."""
+    keyspace = database.keyspace
+    if not args:
+        keyspace.put(database.key(name), value, keyspace.policy.without_ttl)
+        return OK
+    options, expires_at = _parse_set(database, args)
+    condition, returns_old = options.get("condition"), "result" in options
+    keeps_ttl = options.get("expiry") == b"KEEPTTL"
+    if not (condition or returns_old or keeps_ttl):
+        keyspace.put(database.key(name), value, keyspace.policy.make_attributes(expires_at))
+        return OK
+
+    def change(old: Entry | None) -> Item | None:
+        if returns_old and old and old.value_type is not STRING:
+            raise WrongType
+        if (condition == b"NX" and old) or (condition == b"XX" and not old):
+            return None
+        return Item(value, keyspace.policy.make_attributes(stored_expiry(old) if keeps_ttl else expires_at))
+
+    old, new = keyspace.update(database.key(name), change)
+    if returns_old:
+        return old.value if old else None
+    return OK if new else None
+
+
+def _parse_set(database: Database, args: Sequence[bytes]) -> tuple[dict[str, bytes], int]:
+    """Returns the options of SET by their group (condition, result, expiry), and the value's expiry.
+
+    The expiry is in microseconds since the Unix epoch; 0 for none.
+    """
+    options: dict[str, bytes] = {}
+    rest, number = iter(args), b""
+    for arg in map(bytes.upper, rest):
+        group = _SET_OPTIONS.get(arg)
+        if group is None or options.setdefault(group, arg) != arg:
+            raise CommandError(SYNTAX_ERROR)
+        if arg in UNITS and not (number := next(rest, b"")):
+            raise CommandError(SYNTAX_ERROR)
+    return options, parse_expiry(database, number, options["expiry"], "set") if number else 0
+
+
+def setex(
+    database: Database, name: bytes, ttl: bytes, value: bytes, unit: bytes = b"EX", command: str = "setex"
+) -> Reply:
+    """SETEX, or with the unit `PX` PSETEX: stores a value with a TTL. `command` is the name for error messages."""
+    expires_at = parse_expiry(database, ttl, unit, command)
+    database.keyspace.put(database.key(name), value, database.keyspace.policy.make_attributes(expires_at))
+    return OK
+
+
+def setnx(database: Database, name: bytes, value: bytes) -> int:
+    """SETNX: stores a value if the key has none. Returns 1 if the value was stored, or else 0."""
+    return int(set_(database, name, value, b"NX") is OK)
+
+
+def getset(database: Database, name: bytes, value: bytes) -> Reply:
+    """GETSET: stores a value without a TTL, and returns the old value or None."""
+    return set_(database, name, value, b"GET")
+
+
+def mset(database: Database, *args: bytes) -> Reply:
+    """MSET: atomically stores the values of alternating keys and values, without a TTL."""
+    database.keyspace.put_all(_items(database, args, "mset"))
+    return OK
+
+
+def msetnx(database: Database, *args: bytes) -> int:
+    """MSETNX: stores all the key-value pairs and returns 1 if none of the keys has a value; or else returns 0."""
+    try:
+        database.keyspace.put_all(_items(database, args, "msetnx"), condition=is_absent)
+    except ConditionFailed:
+        return 0
+    return 1
+
+
+def _items(database: Database, args: Sequence[bytes], command: str) -> dict[bytes, tuple[bytes, bytes]]:
+    attributes = database.keyspace.policy.without_ttl
+    return {database.key(name): (value, attributes) for name, value in parse_pairs(args, command).items()}
+
+
+# Editing
+
+
+def append(database: Database, name: bytes, added: bytes) -> int:
+    """APPEND: appends to a value, or creates it. Returns the new length in bytes."""
+
+    def edit(old: bytes | None) -> bytes:
+        _check_length(database, len(old or b"") + len(added))
+        return (old or b"") + added
+
+    return len(_edit(database, name, edit))
+
+
+def setrange(database: Database, name: bytes, offset: bytes, part: bytes) -> int:
+    """SETRANGE: overwrites a value from `offset` on, padding it with zero bytes. Returns the new length in bytes."""
+    start = parse_integer(offset)
+    if start < 0:
+        raise CommandError("ERR offset is out of range")
+
+    def edit(old: bytes | None) -> bytes | None:
+        if not part:
+            return old
+        _check_length(database, start + len(part))
+        padded = (old or b"").ljust(start, b"\0")
+        return padded[:start] + part + padded[start + len(part) :]
+
+    return len(_edit(database, name, edit))
+
+
+def incrbyfloat(database: Database, name: bytes, amount: bytes) -> bytes:
+    """INCRBYFLOAT: adds a decimal number to the value, and returns the sum. A missing key counts as 0."""
+    from gossip.frontends.redis.commands.floats import add_floats, parse_float
+
+    return _edit(database, name, lambda old: add_floats(parse_float(b"0" if old is None else old), parse_float(amount)))
+
+
+def _edit(database: Database, name: bytes, edit: Callable[[bytes | None], bytes | None]) -> bytes:
+    """Replaces a string, None for a missing key, by the result of `edit`, and keeps its TTL.
+
+    Returns the key's value afterwards; empty if the key is still missing.
+    """
+
+    def change(old: Entry | None) -> Item | None:
+        before = _string(old)
+        after = edit(before)
+        if after is None or after == before:
+            return None
+        return Item(after, database.keyspace.policy.make_attributes(stored_expiry(old)))
+
+    old, new = database.keyspace.update(database.key(name), change)
+    return _string(new or old) or b""
+
+
+def _check_length(database: Database, length: int) -> None:
+    limit = database.keyspace.max_value_bytes
+    if length > limit:
+        raise OverLimit(f"the value would be too long (limit {limit} bytes); raise MAX_VALUE_BYTES")
+
+
+# Counters
+
+
+def incrby(database: Database, name: bytes, amount: bytes) -> int:
+    """INCRBY: adds to a counter, and returns the new total."""
+    return add(database, name, parse_integer(amount))
+
+
+def decrby(database: Database, name: bytes, amount: bytes) -> int:
+    """DECRBY: subtracts from a counter, and returns the new total."""
+    subtracted = parse_integer(amount)
+    if subtracted < -MAX_INT64:
+        raise CommandError("ERR decrement would overflow")
+    return add(database, name, -subtracted)
+
+
+def add(database: Database, name: bytes, amount: int) -> int:
+    """Adds to a counter for INCR, DECR, INCRBY and DECRBY, and returns the new total. A missing key counts as 0."""
+    keyspace, key = database.keyspace, database.key(name)
+    condition = None if keyspace.is_counter(key) else _is_absent_or_integer
+    needs_anchor = keyspace.policy.evicts_all and keyspace.peek(key) is None
+    try:
+        total = keyspace.add(key, amount, VOLATILE_LRU.without_ttl, condition, accepts=is_int64)
+    except (NotAnInteger, ConditionFailed):
+        entry = keyspace.peek(key)
+        raise (WrongType() if entry and entry.value_type is not STRING else CommandError(NOT_INTEGER)) from None
+    except OutOfRange:
+        raise CommandError(OVERFLOW) from None
+    # Shards are evicted only with their base, so a new counter becomes evictable as it does by EXPIRE.
+    if needs_anchor:
+        with suppress(StoreDraining):  # the increment is made, and another node converts the counter
+            keyspace.change_attributes(key, keyspace.policy.converted)
+    return total
+
+
+def _is_absent_or_integer(entry: Entry | None) -> bool:
+    """Whether Redis would let INCR change this entry. The store alone is more lenient: it accepts `007`, too."""
+    return entry is None or is_integer(entry.value or b"")

@@ -1,0 +1,1 @@
+"""Queries over many keys: listings, prefixes, glob patterns, numbered databases, and usage by prefix."""

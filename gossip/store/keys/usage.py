@@ -1,0 +1,131 @@
+"""Measures the map's usage: bytes by key prefix, the largest keys, and the bytes that can't be evicted.
+
+Bytes are those that count against the store's limit: of keys, values and attributes, without tombstones and pub/sub.
+
+A key's *prefix* is its first one or two words with their separators, such as `wp:posts:` or `session:`, after the
+prefix of its Redis database. The key's last word is never part of it, nor is a word that looks like an ID.
+
+Invariants:
+
+- No whole IDs: a key may be a session ID, so a prefix holds only short words of letters, or very short numbers. The
+  largest keys are named in full, so only clients that may read the map should see them.
+- Bounded: the walk keeps at most `MAX_GROUPS` prefixes, however many there are, and takes no lock.
+"""
+
+import heapq
+import re
+import time
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from gossip.store.entries.entry import Entry, entry_size
+from gossip.store.keys.databases import database_prefix
+from gossip.store.store import Store
+
+MAX_GROUPS = 2_000
+"""Number of prefixes that are counted at a time. Beyond it, the smaller half is forgotten. So the figures of small
+prefixes may be too low in a map with more prefixes than this."""
+
+_BATCH_KEYS = 250
+"""Number of keys that are measured between two releases of the GIL, in about a millisecond."""
+
+_WORD = rb"(?![A-Za-z0-9]{17})(?:[A-Z]?[a-z]+(?:[A-Z][a-z]{2,})*[0-9]{0,2}|[A-Z]+|[0-9]{1,2})"
+"""Matches a word that doesn't look like an ID: up to 16 letters in one case or in camel case, or a tiny number."""
+_SEPARATORS = rb":/|._{}#-"
+_PREFIX = re.compile(
+    rb"(:[0-9]{1,2}:|[%(gap)b]{0,3})"  # Django's version, as in `:1:`, doesn't count as a word
+    rb"(?:%(word)b[%(gap)b]{1,3}(?=[^%(gap)b])){1,2}" % {b"word": _WORD, b"gap": _SEPARATORS}
+)
+"""Matches the first one or two words of a key, each with its separators, if another word follows."""
+
+
+@dataclass(slots=True)
+class Group:
+    """The totals of some keys: of one prefix, or of the whole map."""
+
+    prefix: bytes = b""
+    """The keys' prefix; empty for the keys of database 0 that have none."""
+    keys: int = 0
+    size: int = 0
+    """Bytes that the keys count against the store's limit."""
+    unevictable_size: int = 0
+    """The part of `size` that LRU eviction can't free."""
+
+    def add(self, size: int, is_evictable: bool) -> None:
+        """Counts one more key."""
+        self.keys += 1
+        self.size += size
+        if not is_evictable:
+            self.unevictable_size += size
+
+
+class LargeKey(NamedTuple):
+    """One of the keys with the largest values."""
+
+    value_bytes: int
+    key: bytes
+    is_evictable: bool
+
+
+class Usage(NamedTuple):
+    """The result of `measure_usage`. It is not a snapshot: keys may change during the walk."""
+
+    total: Group
+    prefixes: list[Group]
+    """The prefixes with the most bytes, the largest first."""
+    largest: list[LargeKey]
+    """The keys with the largest values, the largest first."""
+
+
+def measure_usage(store: Store, top: int = 20) -> Usage:
+    """Walks the store, and returns its usage with the `top` largest prefixes and keys.
+
+    Takes a few seconds per million keys, so it must run on a worker thread.
+    """
+    total, groups, largest = Group(), dict[bytes, Group](), list[LargeKey]()
+    cursor = 0
+    while True:
+        keys, cursor = store.scan(cursor, _BATCH_KEYS)
+        for key, entry, size in _measure(store, keys):
+            prefix, is_evictable = key_prefix(key), entry.is_evictable
+            if prefix not in groups:
+                if len(groups) >= MAX_GROUPS:
+                    groups = {group.prefix: group for group in _largest_groups(groups, MAX_GROUPS // 2)}
+                groups[prefix] = Group(prefix)
+            groups[prefix].add(size, is_evictable)
+            total.add(size, is_evictable)
+            value_bytes = len(entry.value or b"")
+            if len(largest) < top:
+                heapq.heappush(largest, LargeKey(value_bytes, key, is_evictable))
+            elif value_bytes > largest[0].value_bytes:
+                heapq.heapreplace(largest, LargeKey(value_bytes, key, is_evictable))
+        if not cursor:
+            return Usage(total, _largest_groups(groups, top), sorted(largest, reverse=True))
+        time.sleep(0)
+
+
+def _measure(store: Store, keys: list[bytes]) -> list[tuple[bytes, Entry, int]]:
+    """Returns (key, entry, bytes) for each of the keys that has a value."""
+    return [(key, entry, stored_bytes(store, key, entry)) for key in keys if (entry := store.get(key))]
+
+
+def _largest_groups(groups: dict[bytes, Group], count: int) -> list[Group]:
+    return heapq.nlargest(count, groups.values(), key=lambda group: (group.size, group.prefix))
+
+
+def stored_bytes(store: Store, key: bytes, entry: Entry) -> int:
+    """Returns the bytes that a key counts against the store's limit. `entry` is the key's entry as clients see it."""
+    if key not in store.counter_keys:
+        return entry_size(key, entry)
+    parts = store.get_all_stored(store.entry_keys(key))
+    return sum(entry_size(part_key, part) for part_key, part in parts if part.value is not None)
+
+
+def key_prefix(key: bytes) -> bytes:
+    """Returns the prefix under which a key is counted; only that of its database if the key has none."""
+    start = len(database_prefix(key))
+    match = _PREFIX.match(key, start)
+    if not match:
+        return key[:start]
+    # In a key with colons, a word that ends in another separator may be the beginning of an ID, as in `sess:Ab-x9`.
+    return key[: key.rfind(b":", match.end(1), match.end()) + 1 or match.end()]

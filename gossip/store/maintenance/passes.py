@@ -1,0 +1,124 @@
+"""Passes over the whole store: removing expired and evicted entries, iteration, and dropping stale entries.
+
+Invariants:
+
+- Short critical sections: every method takes the store's lock itself, for one batch of entries at a time.
+- Fresh comparisons: before the store is compared with a peer's, buffered counters are written and expired values are
+  removed. Otherwise two nodes with the same map would have different Merkle trees.
+"""
+
+import itertools
+import math
+import time
+from collections.abc import Iterator
+
+from gossip.clock import UnixMicros
+from gossip.store.counters.counter_buffer import CounterBuffer
+from gossip.store.counters.pn_counter import is_orphan
+from gossip.store.entries.entry import Entry, write_of
+from gossip.store.merkle import ROOT
+from gossip.store.retention.eviction import LruEvictor
+from gossip.store.retention.expiry import Expiry
+from gossip.store.table import LOCK_BATCH_SIZE, Table
+
+MAX_FLUSHED = 1_000
+"""Maximum number of flushed entries that a node removes before it compares its Merkle tree with a peer's. That takes a
+few milliseconds. Any that remain make the trees differ although clients see the same data, which only wastes some
+work."""
+
+
+class Maintenance:
+    """Removes a store's expired and evicted entries, and iterates over its entries."""
+
+    def __init__(self, table: Table, counters: CounterBuffer, expiry: Expiry, evictor: LruEvictor) -> None:
+        self._table = table
+        self._counters = counters
+        self._expiry = expiry
+        self._evictor = evictor
+
+    @property
+    def needs_sweep(self) -> bool:
+        """Whether the store may still hold entries that have expired or were evicted. Needs no lock."""
+        return self._expiry.is_due(self._table.clock.wall()) or self._evictor.is_due()
+
+    def sweep(self, max_flushed: float = math.inf) -> None:
+        """Expires values, drops tombstones that are no longer needed, and removes evicted and flushed cache entries.
+
+        While the whole cache is being flushed, stops after about `max_flushed` entries. Also updates the Merkle tree,
+        which frees the replaced values that were waiting to be hashed.
+        """
+        table, expiry, evictor, now = self._table, self._expiry, self._evictor, self._table.clock.wall()
+        for batches in itertools.count(1):
+            with table.lock:
+                # Write the dirty shards first, because they may extend a counter's TTL.
+                self._counters.flush()
+                if not expiry.is_due(now) and not evictor.is_due() and not expiry.tombstones.advance_gc_watermark(now):
+                    break
+                if evictor.is_due():
+                    evictor.remove_due(LOCK_BATCH_SIZE)
+                expiry.remove_due(now)
+            table.after_change()
+            time.sleep(0)
+            if evictor.is_flushing and batches * LOCK_BATCH_SIZE >= max_flushed:
+                break
+        for name in [*self._counters.unreconciled]:
+            with table.lock:
+                self._counters.reconcile(name)
+            time.sleep(0)
+        table.sync_merkle_tree()
+        with table.lock:
+            table.clock.check(2 * table.limits.skew_micros)
+        table.after_change()
+
+    def refresh(self) -> None:
+        """Updates the Merkle tree, after writing dirty shards and expiring values."""
+        self._counters.lock_and_flush()
+        if self.needs_sweep:
+            self.sweep(MAX_FLUSHED)
+        self._table.sync_merkle_tree()
+
+    def items(self, subtree: int = ROOT, first: int = 0) -> Iterator[tuple[bytes, Entry]]:
+        """Removes expired values, then yields (key, entry) for a Merkle subtree, leaving out flushed cache entries.
+
+        The walk begins `first` / 65,536 of the way through the subtree. Each leaf is a snapshot; the whole is not.
+        """
+        table, evictor = self._table, self._evictor
+        self.refresh()
+        for index in table.occupied_leaves(subtree, first):
+            with table.lock:
+                items = table.leaf_items(index)
+                if evictor.is_flushing:
+                    items = [(key, entry) for key, entry in items if not evictor.is_flushed(entry)]
+            yield from items
+
+    def drop_before(self, time_limit: UnixMicros, own_time_limit: UnixMicros) -> int:
+        """Drops the entries with a timestamp up to `time_limit`, without tombstones. Returns their number.
+
+        For entries that this node wrote, `own_time_limit` applies instead.
+        """
+        table, shards, dropped = self._table, self._counters.shards, 0
+
+        def drop(items: list[tuple[bytes, Entry]]) -> None:
+            nonlocal dropped
+            # The entries were listed without the lock and may have changed since, so look them up again.
+            for key, entry in table.find_all(key for key, _ in items):
+                _, writer = write_of(entry)
+                if entry.stamp <= (own_time_limit if writer == table.node_id else time_limit):
+                    table.set(key, None)
+                    dropped += 1
+
+        def drop_orphans(names: list[bytes]) -> None:
+            """Drops these counters' shards whose evictable base is gone. Peers refuse them, so stores would differ."""
+            for name in names:
+                for key, shard in [*shards.shards_of(name).items()]:
+                    if is_orphan(shard, table.find(name)) and table.find(key):
+                        table.set(key, None)
+
+        with table.lock:
+            self._counters.flush()
+            # This node's shards may be dropped below, and peers may later resend them. So store further increments
+            # under a new ID, or a shard that restarts at 0 would overwrite the earlier increments.
+            shards.renew_own_id()
+        table.in_batches(self.items(), drop)
+        table.in_batches([*shards.counter_keys], drop_orphans)
+        return dropped

@@ -1,0 +1,1 @@
+"""How long the store keeps an entry: TTL and expiry, capacity and LRU eviction, and tombstone GC."""

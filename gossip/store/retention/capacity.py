@@ -1,0 +1,139 @@
+"""Capacity: how full the store is, and whether it admits a client's write.
+
+Invariants:
+
+- Only live values count: tombstones and pub/sub's internal entries never cause a write to be refused.
+- Evict after the write: a write is refused only if values that can't be evicted leave no space for it. Cache entries
+  are evicted, and tombstones are shed, once the write is stored.
+- Freeing room always works: a delete, a TTL change, and a write that enlarges no value are admitted although
+  their attributes may take a few more bytes. This can't add up, because a key's attributes have a bounded size.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from threading import get_ident
+
+from gossip.store.entries.attributes import content_type_of
+from gossip.store.entries.entry import INTERNAL, entry_size, last_use
+from gossip.store.errors import StoreFull
+from gossip.store.retention.lru_index import LruIndex
+from gossip.store.retention.tombstones import Tombstones
+from gossip.store.table import CACHE_OVERHEAD, COUNTER_OVERHEAD, ENTRY_OVERHEAD, Table
+
+TOMBSTONE_ALLOWANCE = 1.5
+"""Values and tombstones may take this multiple of the store's limits. Beyond it, tombstones are shed."""
+
+
+class Capacity:
+    """Measures a store against its limits. Methods are called with the store's lock held, unless they say otherwise."""
+
+    def __init__(self, table: Table, tombstones: Tombstones, lru: LruIndex, counter_keys: Collection[bytes]) -> None:
+        self._table = table
+        self._tombstones = tombstones
+        self._lru = lru
+        self._counter_keys = counter_keys
+        self.max_memory = table.limits.memory_bytes
+        """Bytes of estimated memory above which cache entries are evicted and tombstones are shed."""
+        self._admitted_threads: set[int] = set()
+        """IDs of the threads inside `admit`, whose writes skip the capacity check."""
+
+    # Usage
+
+    def live_usage(self) -> tuple[int, int]:
+        """Returns the (bytes, entries) of the map's values, without tombstones and pub/sub's internal entries."""
+        table, tombstones = self._table, self._tombstones
+        return (
+            table.total_bytes - tombstones.size - table.extension_bytes,
+            table.entries - tombstones.count - table.extension_entries,
+        )
+
+    def fill(self) -> float:
+        """Returns the fraction of the store that values take, by the tightest limit: bytes, entries or memory.
+
+        Needs no lock.
+        """
+        size, entries = self.live_usage()
+        memory = self._estimate_memory(size, entries)
+        return max(size / self._table.max_bytes, entries / self._table.max_entries, memory / self.max_memory)
+
+    def tombstones_fit(self) -> bool:
+        """Returns whether the store can keep all of its tombstones in addition to its values."""
+        table = self._table
+        if not table.fits(new_bytes=1, new_entries=1, allowance=TOMBSTONE_ALLOWANCE):
+            return False
+        return self._estimate_memory(table.total_bytes, table.entries) <= self.max_memory
+
+    def _estimate_memory(self, size: int, entries: int) -> int:
+        """Returns the bytes of memory for `entries` entries of `size` bytes in total, plus the store's indexes."""
+        indexes = CACHE_OVERHEAD * self._lru.count + COUNTER_OVERHEAD * len(self._counter_keys)
+        return size + ENTRY_OVERHEAD * entries + indexes
+
+    # Admission control
+
+    def check(self, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
+        """Raises StoreFull unless the store can take all of these writes, given as key -> (value, attributes)."""
+        new_bytes = new_entries = 0
+        for key, (value, attributes) in items.items():
+            size, count = self._table.growth(key, value, attributes)
+            new_bytes += 0 if size > 0 and not count and self._does_not_enlarge(key, value, attributes) else size
+            new_entries += count
+        self.check_growth(new_bytes, new_entries, items)
+
+    def size_of(self, key: bytes, value: bytes | None, attributes: bytes) -> int:
+        """Returns the bytes to name to `check_sizes` or `admit` for a write of this key. Needs no lock."""
+        size = len(value or b"") + len(attributes)
+        growth, _ = self._table.growth(key, value, attributes)
+        return size - growth if growth > 0 and self._does_not_enlarge(key, value, attributes) else size
+
+    def _does_not_enlarge(self, key: bytes, value: bytes | None, attributes: bytes) -> bool:
+        """Returns whether a write replaces a value that is at least as long, counting the content types."""
+        old = self._table.find(key)
+        if old is None or old.value is None:
+            return False
+        return len(value or b"") + len(content_type_of(attributes)) <= len(old.value) + len(old.content_type)
+
+    def check_growth(self, new_bytes: int, new_entries: int, keys: Collection[bytes] = ()) -> None:
+        """Raises StoreFull unless the store may grow by these bytes and entries through writes to `keys`."""
+        table = self._table
+        if table.fits(new_bytes, new_entries) or get_ident() in self._admitted_threads:
+            return
+        may_evict = self._lru.may_evict
+        if may_evict:
+            new_bytes -= self._lru.size
+            new_entries -= self._lru.count
+        for key, old in table.find_all(keys):
+            # The bytes of a tombstone or of an evictable entry count as free already, so replacing it frees nothing.
+            if old.value is None or (may_evict and key[0] != INTERNAL and last_use(old)):
+                new_bytes += entry_size(key, old)
+                new_entries += 1
+        size, entries = self.live_usage()
+        if new_entries > 0 and entries + new_entries > table.max_entries:
+            raise StoreFull
+        if new_bytes > 0 and size + new_bytes > table.max_bytes:
+            raise StoreFull
+
+    def check_sizes(self, sizes: Mapping[bytes, int]) -> None:
+        """Raises StoreFull unless each key may get this many bytes of value and attributes. Takes the lock itself."""
+        growths = [self._table.growth(key, value=None, attributes=b"") for key in sizes]
+        if growths:
+            with self._table.lock:
+                new_bytes = sum(sizes.values()) + sum(size for size, _ in growths)
+                self.check_growth(new_bytes, sum(count for _, count in growths), sizes)
+
+    @contextmanager
+    def admit(self, sizes: Mapping[bytes, int]) -> Iterator[None]:
+        """Checks the capacity for a whole transaction, so that none of this thread's writes in the block is refused.
+
+        `sizes` maps each key to the most bytes of value and attributes that the key may get. It must have each value
+        that the block makes larger. Raises StoreFull. Takes the lock itself.
+        """
+        thread = get_ident()
+        if thread in self._admitted_threads:  # an outer transaction has checked for this one
+            yield
+            return
+        self.check_sizes(sizes)
+        self._admitted_threads.add(thread)
+        try:
+            yield
+        finally:
+            self._admitted_threads.discard(thread)

@@ -1,0 +1,491 @@
+"""LRU eviction of cache entries when values fill the store, and flushing the cache.
+
+Nodes that evicted different entries would send them to each other in every gossip round. So all nodes evict the same
+entries.
+
+Invariants:
+
+- Eviction watermark: cache entries whose last use is at or before the watermark are gone. They leave no tombstone, and
+  are ignored if a peer sends them.
+- Shared watermark: a full node raises the watermark entry by entry. Nodes exchange their watermarks, and all adopt the
+  highest. Expired values are removed before any entry is evicted, and tombstones are dropped early instead of
+  displacing values.
+- Promotion: an entry's last use is its write, or a later time in its attributes. Only the node that served a read knows
+  of the read (see `gossip.store.retention.lru_index`). When the entry nears eviction, that node *promotes* it: it sets
+  the last use to the time of the read, keeps the timestamp, and replicates the entry. So a hot key costs about two
+  messages each time the cache turns over, not one per read.
+- No lost reads: a node also promotes a read entry instead of evicting it, and before it adopts a watermark that has
+  passed the entry. A peer that has already evicted the entry then gets it back.
+- Partitioned nodes hold back: a node without contact to its peers promotes only entries that it would evict itself.
+  Peers may have overwritten its values, and a promoted old value would return if the newer value was evicted.
+- Flush: flushing the cache sets the watermark to the present. Readers miss the flushed entries at once, but removing
+  them takes seconds per million, in batches. A node that has promoted an entry before it learns of the flush deletes
+  the entry.
+- Legacy peers: nodes of releases without the watermark would bring evicted entries back. So no node evicts for some
+  time after contact with such a node.
+"""
+
+import math
+import time
+from collections import deque
+from collections.abc import Iterable
+
+from gossip.clock import MICROS, MonotonicMicros, UnixMicros
+from gossip.store.counters.pn_counter import CounterShards, client_key, decode_shard, is_orphan
+from gossip.store.entries.attributes import encode_attributes, replace_last_use
+from gossip.store.entries.entry import INTERNAL, NEVER, Entry, apply_expiry
+from gossip.store.entries.tombstone_rules import PROPAGATION_MICROS, encode_deleted, eviction_tombstone, last_expiry
+from gossip.store.retention.capacity import Capacity
+from gossip.store.retention.expiry import Expiry
+from gossip.store.retention.lru_index import LruIndex, lru_time
+from gossip.store.table import LOCK_BATCH_SIZE, MAX_DIRTY_BYTES, Table
+
+LEGACY_MICROS = 120 * MICROS
+"""How long eviction stays off after contact with a legacy peer."""
+
+PROMOTION_MARGIN = 1 / 2
+"""An entry is near eviction if new values that fill this fraction of the store would displace it. A smaller fraction
+costs fewer promotions, but these might arrive too late if the whole cache turns over within seconds."""
+
+PROMOTION_PASSES = 16
+"""Number of promotion passes during the time that the cache takes to turn over. Each pass promotes the entries near
+eviction that clients have read here."""
+
+MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.05, 1.0
+"""Bounds on the interval between two background promotion passes."""
+
+MAX_EVICTED_AT_ONCE = 10
+"""A write to a full cache evicts 1 % of the entries, up to this number, so that the next writes need not evict."""
+
+FLUSH_MICROS = 100
+"""Tells a peer's flush from its eviction, which both raise the watermark. A watermark this close to the peer's latest
+timestamp means a flush, because eviction never reaches such fresh entries. A flush that is reported later is recognized
+by its entry under `FLUSH_KEY`."""
+
+REMEMBERED_PROMOTIONS = 30_000
+"""Number of recent promotions that a node remembers, to undo them if it learns of a peer's flush. They take 4 MiB."""
+
+FLUSH_KEY = b"\0!"
+"""The internal key under which a node writes a tombstone to announce that it has flushed the cache."""
+
+_EXPIRED_LONG_AGO = encode_attributes(expiry=1)
+"""Attributes that make nodes keep a tombstone as briefly as possible."""
+
+_Cursor = tuple[UnixMicros, bytes]
+"""A position in the LRU order: (last use, key)."""
+
+_START: _Cursor = (0, b"")
+
+
+class LruEvictor:
+    """Evicts cache entries in LRU order, promotes those that clients have read, and flushes the cache.
+
+    Methods need the store's lock held, unless they say otherwise.
+    """
+
+    def __init__(self, table: Table, lru: LruIndex, capacity: Capacity, expiry: Expiry, shards: CounterShards) -> None:
+        self._table = table
+        self._lru = lru
+        self._capacity = capacity
+        self._expiry = expiry
+        self._shards = shards
+        self.reads = lru.reads
+        """Keys that clients have read recently. Adding a key needs no lock, and delays the eviction of its entry."""
+        self.evictions = 0
+        """Number of entries evicted since the start, not counting flushed entries."""
+        self.evicted_idle_seconds = math.inf
+        """Seconds from the last use of the most recently evicted entry to its eviction; infinite before the first."""
+        self.watermark: UnixMicros = 0
+        """The eviction watermark."""
+        self.flushed_until: UnixMicros = 0
+        """Cache entries last used at or before this time are flushed, so clients can't read them. Unlike with eviction,
+        a read that peers don't know of yet doesn't save an entry."""
+        self.is_flushing = False
+        """Whether flushed entries may still be stored, so that reads must filter them out."""
+        self._watermark_heard_at: MonotonicMicros = 0
+        """When a peer last reported its watermark; 0 without peers."""
+        self._peer_flush: Entry | None = None
+        """The entry that announced a peer's flush, until `_undo_promotions` has handled it."""
+        self._promotions: deque[tuple[bytes, UnixMicros, UnixMicros]] = deque(
+            maxlen=min(REMEMBERED_PROMOTIONS, table.max_entries)
+        )
+        """This node's recent promotions, as (key, old last use, new last use)."""
+        self._near_eviction_until: UnixMicros = 0
+        """Cache entries last used at or before this time are near eviction."""
+        self._removals = 0
+        """Number of cache entries that were evicted or flushed since the node started."""
+        self._measured_turnover = 0
+        """The sum of added and removed cache entries when this node last computed which ones are near eviction."""
+        self._measured_fill = 0.0
+        """The fraction of the store that was in use when this node last computed which entries are near eviction."""
+        self._promotion_cursor: _Cursor | None = None
+        """The position of the running promotion pass; None between passes."""
+
+    @property
+    def count(self) -> int:
+        """Number of cache entries."""
+        return self._lru.count
+
+    @property
+    def size(self) -> int:
+        """Bytes of the keys, values and attributes of all cache entries."""
+        return self._lru.size
+
+    @property
+    def legacy_until(self) -> UnixMicros:
+        """The time until which eviction is off, because a legacy peer was seen."""
+        return self._lru.legacy_until
+
+    # Evicting
+
+    def enforce_limits(self) -> None:
+        """Evicts entries and drops tombstones early until one more entry fits. Call this after each change.
+
+        Takes the lock itself, for one batch at a time.
+        """
+        table = self._table
+        if self._peer_flush:
+            self._undo_promotions()
+        if table.entries <= table.max_entries // 2 and table.total_bytes <= table.max_bytes // 2:
+            # At most half of the entry and byte limits is used, so the limit on estimated memory isn't reached.
+            return
+        if self._lru.count:
+            fill = self._capacity.fill()
+            if self._promotion_cursor or self._has_turned_over(fill):
+                with table.lock:
+                    self._continue_promotion_pass(fill)
+                fill = self._capacity.fill()  # an entry's first promotion makes it a few bytes longer
+            while fill >= 1 and self._must_evict():
+                with table.lock:
+                    if not self._expiry.expire_early():
+                        self._evict_oldest()
+        self._expiry.shed_tombstones()
+
+    def _must_evict(self) -> bool:
+        if not self._lru.count or not self._lru.may_evict:
+            return False
+        if self._lru.count > 1:
+            return self._capacity.fill() >= 1
+        # A write must not evict itself, and the only cache entry may be the one just written. So evict it only if the
+        # store is over its byte or entry limit, not if it is merely full.
+        size, entries = self._capacity.live_usage()
+        return size > self._table.max_bytes or entries > self._table.max_entries
+
+    def _evict_oldest(self) -> None:
+        """Evicts a few least recently used entries. Promotes those that a client has read here instead."""
+        self._date_reads()
+        limit = min(MAX_EVICTED_AT_ONCE, 1 + self._lru.count // 100)
+        oldest = self._table.find_all(self._lru.by_use.until(NEVER, limit))
+        unread = [entry for key, entry in oldest if not self._promote(key, entry)]
+        if unread:
+            self.watermark = max(self.watermark, lru_time(unread[-1]))
+            self.remove_due(len(unread))
+
+    @property
+    def _remove_until(self) -> UnixMicros:
+        """The last use up to which cache entries must be removed now; 0 for none.
+
+        While a legacy peer keeps eviction off, the entries of a flush that has already begun are still removed, though
+        that peer may resend them.
+        """
+        if self._lru.may_evict:
+            return self.watermark
+        return self.flushed_until if self.is_flushing else 0
+
+    def has_passed(self, used: UnixMicros) -> bool:
+        """Returns whether cache entries with the last use `used` are evicted or flushed; False for 0, no last use."""
+        return 0 < used <= self._remove_until
+
+    def is_due(self) -> bool:
+        """Returns whether evicted or flushed cache entries may still await removal. Needs no lock."""
+        return self.is_flushing or self._lru.by_use.has_until(self._remove_until)
+
+    def remove_due(self, limit: int) -> None:
+        """Removes up to `limit` cache entries that the watermark has passed.
+
+        Promotes an entry instead if a client has read it here after the watermark, unless it is flushed.
+        """
+        self._date_reads()
+        now = self._table.clock.wall()
+        for key, entry in self._table.find_all(self._lru.by_use.until(self._remove_until, limit)):
+            if not self._promote(key, entry):
+                if (used := lru_time(entry)) > self.flushed_until:
+                    self.evictions += 1
+                    self.evicted_idle_seconds = max(0, now - used) / MICROS
+                self._removals += 1
+                self._remove(key, entry)
+        self._update_is_flushing()
+
+    def _remove(self, key: bytes, entry: Entry) -> None:
+        """Removes an evicted or flushed entry, and the shards whose base it is."""
+        table = self._table
+        if key in self._shards.counter_keys:
+            for shard_key, shard in [*self._shards.shards_of(key).items()]:
+                if shard.is_cached and shard.base.write_id == entry.write_id and table.find(shard_key):
+                    table.set(shard_key, None)
+        now = table.clock.wall()
+        # If the value has expired, peers may hold a tombstone for it, which no flush or eviction removes. Make the same
+        # tombstone here, so that the stores stay equal.
+        expired = apply_expiry(entry, now)
+        tombstone = eviction_tombstone(entry) if expired is entry else expired
+        # Store no tombstone that is old enough for GC. A peer may have dropped it and begun a counter on the key since,
+        # and would take the returning tombstone for a delete of that counter.
+        if tombstone and not self._expiry.tombstones.is_collectable(tombstone, now):
+            table.set(key, tombstone)
+        else:
+            table.drop(key, entry)
+
+    # Flushing
+
+    def flush(self, until: UnixMicros) -> bool:
+        """Deletes the cache entries last used up to `until`, on all nodes.
+
+        A flush works by eviction. So it returns False and does nothing while a legacy peer keeps eviction off.
+        """
+        if not self._lru.may_evict:
+            return False
+        self.watermark = self.flushed_until = until
+        self._update_is_flushing()
+        # Peers learn the time of a cache flush with a replication message, and such a message needs an entry to carry.
+        self._table.write(FLUSH_KEY, value=None, attributes=_EXPIRED_LONG_AGO)
+        return True
+
+    def on_internal_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
+        """Notes a peer's cache flush when the internal entry that announces the flush is stored."""
+        if key == FLUSH_KEY and new and new.origin != self._table.node_id:
+            self._peer_flush = new
+
+    def _undo_promotions(self) -> None:
+        """Deletes the entries that survived a peer's flush because this node promoted them before it learned of it.
+
+        The entries get tombstones, because peers may have received the promotion already. Takes the lock itself, in
+        batches.
+        """
+        table = self._table
+        with table.lock:
+            flush, self._peer_flush = self._peer_flush, None
+            if flush is None or not self._lru.may_evict:
+                return
+            flushed_at = min(flush.stamp - 1, self.watermark)
+            self.flushed_until = max(self.flushed_until, flushed_at)
+            self._update_is_flushing()
+            promotions = [*self._promotions]
+
+        def delete(keys: list[bytes]) -> None:
+            for key, entry in table.find_all(keys):
+                if entry.stamp <= flushed_at < lru_time(entry):
+                    table.set_and_replicate(key, flush._replace(attributes=encode_deleted(entry, last_expiry(entry))))
+
+        table.in_batches({key for key, before, after in promotions if before <= flushed_at < after}, delete)
+
+    def is_flushed(self, entry: Entry) -> bool:
+        """Returns whether a cache flush has deleted the entry, so that it must not be read even if still stored."""
+        return 0 < lru_time(entry) <= self.flushed_until
+
+    def remove_if_flushed(self, key: bytes) -> None:
+        """Removes the key's entry now if it was flushed, ahead of the background pass that removes flushed entries."""
+        entry = self._table.find(key)
+        if entry and self.is_flushed(entry):
+            self._remove(key, entry)
+
+    def _update_is_flushing(self) -> None:
+        """Updates `is_flushing`, and lists the flush among the table's running passes while it lasts."""
+        self.is_flushing = self._lru.by_use.has_until(self.flushed_until)
+        if self.is_flushing:
+            self._table.running_passes.add(self)
+        else:
+            self._table.running_passes.discard(self)
+
+    # Input from peers
+
+    def adopt_watermark(
+        self,
+        watermark: UnixMicros,
+        legacy_until: UnixMicros,
+        latest_time: UnixMicros,
+        entries: Iterable[tuple[bytes, Entry]] = (),
+    ) -> None:
+        """Adopts a peer's `watermark`, and its `legacy_until`, the time until which eviction stays off.
+
+        `latest_time` is the greatest timestamp that the peer knows. If it is too far in the future, the peer's clock is
+        wrong and its watermark is ignored. `entries` are those of the peer's message, which may announce a flush. Takes
+        the lock itself.
+        """
+        table, clock, lru = self._table, self._table.clock, self._lru
+        was_partitioned, self._watermark_heard_at = self._is_partitioned, clock.monotonic()
+        if watermark <= self.watermark and legacy_until <= lru.legacy_until:
+            return
+        with table.lock:
+            if legacy_until > lru.legacy_until:
+                lru.suspend_eviction(min(legacy_until, clock.wall() + LEGACY_MICROS))
+            if latest_time > table.max_time:
+                return
+            # Advance the clock, or a new write could fall below the watermark and be evicted.
+            clock.observe(latest_time)
+            watermark = min(watermark, latest_time)
+            if watermark <= self.watermark:
+                return
+            # Eviction always sets the watermark to some entry's last use, so any other time may be a flush, unless a
+            # legacy peer has turned eviction off.
+            may_be_flush = clock.latest >= lru.legacy_until and not lru.by_use.has(watermark)
+        is_announced = any(key == FLUSH_KEY and entry.stamp > watermark for key, entry in entries)
+        is_flush = may_be_flush and (is_announced or latest_time - watermark < FLUSH_MICROS)
+        if not was_partitioned and not is_flush:
+            self._promote_until(watermark)
+        with table.lock:
+            self.watermark = max(self.watermark, watermark)
+            if may_be_flush or (was_partitioned and lru.may_evict):
+                self.flushed_until = max(self.flushed_until, watermark)
+                self._update_is_flushing()
+
+    def admit(self, key: bytes, entry: Entry, used: UnixMicros, old: Entry | None) -> Entry | None:
+        """Returns the entry to store for a peer's cache entry, whose last use is `used`; None to store nothing.
+
+        If the watermark has passed the entry, it is evicted on arrival: the result is its tombstone if it needs one.
+        Otherwise the result is None, and the key's stored entry `old` is removed as well.
+        """
+        if entry.value is None:
+            return entry
+        # An internal key here holds a shard, which is useless if its base, a cache entry, is missing.
+        if key[0] == INTERNAL:
+            shard = decode_shard(key, entry)
+            return None if shard and is_orphan(shard, self._table.find(client_key(key))) else entry
+        if used > self.watermark or not self._lru.may_evict:
+            return entry
+        tombstone = eviction_tombstone(entry)
+        if tombstone is None and old is not None:
+            self._remove(key, old)
+        return tombstone
+
+    # Promoting
+
+    def was_read(self, key: bytes) -> bool:
+        """Returns whether a client has read the key here since its entry's last use. Takes the store's lock."""
+        with self._table.lock:
+            return key in self.reads or self._lru.read_at(key, self._lru.last_use_of(key)) > 0
+
+    def promote_read_entries(self) -> float:
+        """Promotes the entries near eviction that clients have read here.
+
+        Returns the seconds until the next call is due. Takes the lock itself, in batches.
+        """
+        table = self._table
+        with table.lock:
+            if self._has_turned_over(fill := self._capacity.fill()):
+                self._find_near_eviction(fill)
+            until = 0 if self._is_partitioned else self._near_eviction_until
+        self._promote_until(until)
+        table.after_change()
+        if not until:
+            return MAX_PAUSE_SECONDS
+        with table.lock:
+            turnover_seconds = (table.clock.wall() - self._lru.by_use.first) / MICROS
+        return min(max(turnover_seconds / PROMOTION_PASSES, MIN_PAUSE_SECONDS), MAX_PAUSE_SECONDS)
+
+    def on_no_peers(self) -> None:
+        """Notes that there is no peer to report its watermark, so that the silence is not taken for a partition."""
+        self._watermark_heard_at = 0
+
+    def on_clock_set_back(self) -> None:
+        """Forgets the watermark and the last flush, whose times may come from the wrong clock. Peers resend them."""
+        self.watermark = self.flushed_until = 0
+
+    @property
+    def _is_partitioned(self) -> bool:
+        """Whether this node seems partitioned: peers report their watermark whenever they gossip, but none has for
+        30 s. False if none ever has."""
+        return 0 < self._watermark_heard_at < self._table.clock.monotonic() - PROPAGATION_MICROS
+
+    def _has_turned_over(self, fill: float) -> bool:
+        """Returns whether the cache has changed so much that this node must recompute which entries are near eviction.
+
+        `fill` is the fraction of the store that values take. Reads don't count as a change, or every read would end up
+        as a promotion.
+        """
+        # `_near_eviction_until` is in the future, so the clock was set back.
+        if self._near_eviction_until > self._table.clock.latest:
+            return True
+        turnover = self._lru.additions + self._removals - self._measured_turnover
+        if turnover * PROMOTION_PASSES > self._lru.count:
+            return True
+        return abs(fill - self._measured_fill) * PROMOTION_PASSES > 1
+
+    def _find_near_eviction(self, fill: float) -> None:
+        """Computes `_near_eviction_until`. `fill` is the fraction of the store that values take."""
+        table, lru = self._table, self._lru
+        cache_fill = max(lru.size / table.max_bytes, lru.count / table.max_entries)
+        # The fraction of the store that the cache can use: what it has now, plus what is free.
+        available = cache_fill + max(0.0, 1 - fill)
+        near_fraction = 1 - (1 - PROMOTION_MARGIN) * available / cache_fill if cache_fill else 0
+        self._near_eviction_until = lru.by_use.time_at(int(lru.count * near_fraction))
+        self._measured_fill, self._measured_turnover = fill, lru.additions + self._removals
+
+    def _continue_promotion_pass(self, fill: float) -> None:
+        """Continues the promotion pass by one batch, or starts a new pass if one is due.
+
+        `fill` is the fraction of the store that values take. Writes call this, so the pass keeps pace with writes
+        however fast the cache turns over.
+        """
+        if self._has_turned_over(fill):
+            self._find_near_eviction(fill)
+            self._date_reads()
+            self._promotion_cursor = self._promotion_cursor or _START
+        if self._is_partitioned:
+            self._promotion_cursor = None
+        elif self._promotion_cursor:
+            self._promotion_cursor = self._promote_batch(self._promotion_cursor, self._near_eviction_until)
+
+    def _promote_until(self, until: UnixMicros) -> None:
+        """Promotes each entry last used up to `until` that a client has since read here.
+
+        Takes the store's lock itself, in batches.
+        """
+        cursor: _Cursor | None = _START
+        with self._table.lock:
+            self._date_reads()
+            batches = len(self._lru.pending) // LOCK_BATCH_SIZE  # fixed now, as clients keep reading more keys
+        for _ in range(batches):
+            with self._table.lock:
+                self._lru.index_reads(LOCK_BATCH_SIZE)
+            time.sleep(0)
+        while cursor:
+            with self._table.lock:
+                cursor = self._promote_batch(cursor, until)
+            if cursor:
+                time.sleep(0)
+
+    def _promote_batch(self, after: _Cursor, until: UnixMicros) -> _Cursor | None:
+        """Promotes a batch of the entries that clients have read here, past `after` and last used up to `until`.
+
+        Returns the position to continue from; None if done.
+        """
+        self._lru.index_reads(LOCK_BATCH_SIZE)
+        read_items = self._lru.by_use.read_items(after, until, LOCK_BATCH_SIZE)
+        promoted_bytes = 0
+        for position in read_items:
+            _, key = position
+            if (entry := self._table.find(key)) and self._promote(key, entry):
+                promoted_bytes += len(entry.value or b"")
+                if promoted_bytes >= MAX_DIRTY_BYTES:  # promoted values are hashed again, under the lock
+                    return position
+        return read_items[-1] if len(read_items) == LOCK_BATCH_SIZE else None
+
+    def _date_reads(self) -> None:
+        if self.reads:
+            self._lru.date_reads(before=self._table.clock.issue())
+
+    def _promote(self, key: bytes, entry: Entry) -> bool:
+        """Promotes the entry if a client has read it here since its last use. Returns whether it did so."""
+        table, used = self._table, lru_time(entry)
+        read_at = self._lru.read_at(key, used)
+        if read_at <= max(used, self.watermark) or used <= self.flushed_until:
+            return False
+        # The time noted for the client's read of this key is in the future, so the clock was set back since.
+        if read_at > table.clock.latest:
+            read_at = table.clock.issue()
+        table.set(key, entry._replace(attributes=replace_last_use(entry.attributes, read_at)))
+        self._promotions.append((key, used, read_at))
+        # A peer that has evicted a counter has also removed its shards, so resend those with the entry.
+        for needed in (key, *self._shards.keys_of(key)):
+            table.outbox.add(needed)
+        return True

@@ -1,0 +1,176 @@
+"""Turns expired values into tombstones, and drops tombstones. `tombstones.py` decides which ones to drop.
+
+Invariants:
+
+- Local expiry: each node expires values by its own wall clock, and sends no message about it.
+- No lost deletes: a tombstone that this node wrote after its last complete sync is not dropped just because a peer has
+  dropped tombstones of that age. Its age is reset instead, so that it still reaches the peers.
+"""
+
+from gossip.clock import UnixMicros
+from gossip.store.counters.counter_buffer import CounterBuffer
+from gossip.store.entries.attributes import encode_attributes, expiry_of, inherits_nothing
+from gossip.store.entries.entry import NEVER, Entry, apply_expiry, entry_size
+from gossip.store.entries.tombstone_rules import absent_since, add_shadowed_expiry, inherit_expiry, last_expiry
+from gossip.store.retention.capacity import Capacity
+from gossip.store.retention.time_index import ExpiryQueue
+from gossip.store.retention.tombstones import Pool, Tombstones, encode_watermark
+from gossip.store.table import LOCK_BATCH_SIZE, Table
+
+
+class Expiry:
+    """Expires values and drops tombstones. Methods need the store's lock held, unless they say otherwise."""
+
+    def __init__(self, table: Table, tombstones: Tombstones, capacity: Capacity, counters: CounterBuffer) -> None:
+        self._table = table
+        self._capacity = capacity
+        self._counters = counters
+        self._counter_keys = counters.shards.counter_keys
+        self.tombstones = tombstones
+        self.queue = ExpiryQueue()
+        """The keys of all values with a TTL, ordered by expiry time."""
+        self._synced_until: UnixMicros = 0
+        """The timestamp up to which peers are known to have received this node's own writes."""
+
+    def last_expiry(self, key: bytes, old: Entry | None) -> UnixMicros:
+        """Returns when the last of all values ever written to the key expires; NEVER if that is unknown.
+
+        `old` is the key's stored entry. The time is unknown for a counter, because each shard has its own expiry.
+        """
+        return NEVER if old is None or key in self._counter_keys else last_expiry(old)
+
+    def inherit(self, key: bytes, old: Entry | None, attributes: bytes) -> bytes:
+        """Returns the attributes for a write that replaces `old`, with a shadowed expiry if `old` outlives it."""
+        if not attributes or (old is None and key not in self._counter_keys):
+            return attributes
+        if old and inherits_nothing(attributes, old.attributes):
+            return attributes
+        return inherit_expiry(attributes, old, self.last_expiry(key, old))
+
+    # Expiring values
+
+    def is_due(self, now: UnixMicros) -> bool:
+        """Returns whether there may be a value to expire or a tombstone to drop. Needs no lock."""
+        return self.queue.is_due(now) or self.tombstones.is_due(now)
+
+    def remove_due(self, now: UnixMicros) -> None:
+        """Expires one batch of values, or drops one batch of old tombstones. Also drops a batch of shed tombstones."""
+        self._expire(self.queue.take(now, LOCK_BATCH_SIZE) or self.tombstones.take(now, LOCK_BATCH_SIZE), now)
+        self._drop_shed()
+
+    def expire_early(self) -> bool:
+        """Frees one batch of expired values now, ahead of the background expiry. Returns whether there were any."""
+        now = self._table.clock.wall()
+        if not self.queue.has_until(now):
+            return False
+        # Write the dirty shards first, because they may extend a counter's TTL.
+        self._counters.flush()
+        keys = self.queue.take_until(now, LOCK_BATCH_SIZE)
+        self._expire(keys, now)
+        return bool(keys)
+
+    def _expire(self, keys: list[bytes], now: UnixMicros) -> None:
+        """Turns the keys' expired values into tombstones, and drops entries whose tombstone is no longer needed."""
+        for key in keys:
+            old = self._table.find(key)
+            if old is None:
+                continue
+            entry = apply_expiry(old, now)
+            if entry.value is None and self.tombstones.is_collectable(entry, now):
+                self._table.drop(key, old)
+            elif entry is not old:
+                self._table.set(key, entry)
+
+    # Dropping tombstones
+
+    def shed_tombstones(self) -> None:
+        """Sheds the oldest tombstones until the rest fit into the store, down to each pool's minimum.
+
+        Takes the lock itself.
+        """
+        for pool in self.tombstones.pools:
+            while pool.exceeds_minimum() and not self._capacity.tombstones_fit():
+                with self._table.lock:
+                    if not self._drop_shed() and not self._raise_watermark(pool):
+                        break
+                    self._drop_shed()
+
+    def _raise_watermark(self, pool: Pool) -> bool:
+        """Raises the pool's watermark over one more batch of its oldest tombstones. Returns whether it rose."""
+        table, watermark, size = self._table, 0, 0
+        # Only tombstones dated up to `now` may be dropped. This spares those of keys with an initial value, which must
+        # be kept forever and so are dated in the future.
+        now = max(table.clock.wall(), table.clock.latest)
+        for count, (key, tombstone) in enumerate(table.find_all(pool.by_age.until(now, LOCK_BATCH_SIZE))):
+            if not pool.exceeds_minimum(count, size):
+                break
+            watermark = absent_since(tombstone)
+            size += entry_size(key, tombstone)
+        if watermark <= pool.watermark:
+            return False
+        table.write(pool.watermark_key, value=None, attributes=encode_watermark(watermark))
+        return True
+
+    def _drop_shed(self) -> bool:
+        """Drops a batch of shed tombstones from each pool. Returns False if there were none."""
+        table, has_found = self._table, False
+        for pool in self.tombstones.pools:
+            if not pool.has_shed:
+                continue
+            for key, old in table.find_all(pool.by_age.until(pool.watermark, LOCK_BATCH_SIZE)):
+                has_found = True
+                if self._is_spared(pool, old):
+                    table.set_and_replicate(key, _reset_age(old, table.clock.wall()))
+                else:
+                    table.drop(key, old)
+        return has_found
+
+    def may_drop(self, key: bytes, tombstone: Entry, now: UnixMicros) -> bool:
+        """Returns whether the tombstone is due to be dropped at the time `now`, by tombstone GC or by shedding."""
+        if self.tombstones.is_collectable(tombstone, now):
+            return True
+        pool = self.tombstones.pool_of(key, tombstone)
+        return absent_since(tombstone) <= pool.watermark and not self._is_spared(pool, tombstone)
+
+    def _is_spared(self, pool: Pool, tombstone: Entry) -> bool:
+        """Returns whether a tombstone that a peer has shed stays here: this node made the delete, and the peer may
+        never have seen it."""
+        # A tombstone is exempt only once: its age is then reset by giving it an expiry, which this check sees.
+        if pool is not self.tombstones.deletes or not self._is_unsynced(tombstone) or expiry_of(tombstone.attributes):
+            return False
+        watermark = self._table.find(pool.watermark_key)
+        return watermark is not None and watermark.origin != self._table.node_id
+
+    def _is_unsynced(self, entry: Entry) -> bool:
+        """Returns whether this node wrote the entry after its last complete sync with a peer."""
+        return entry.origin == self._table.node_id and entry.stamp > self._synced_until
+
+    def adopt_gc_watermark(self, gc_watermark: UnixMicros, legacy_until: UnixMicros, synced_until: UnixMicros) -> None:
+        """Adopts a peer's GC watermark, so that both nodes drop the same tombstones, and its `legacy_until`.
+
+        Peers have received this node's writes only up to `synced_until`. So the age of its later tombstones is reset,
+        and they survive to reach the peers. `Tombstones.legacy_until` explains the other time. Takes the lock itself.
+        """
+        table, tombstones, now = self._table, self.tombstones, self._table.clock.wall()
+        self._synced_until = synced_until
+        if gc_watermark <= tombstones.gc_watermark and legacy_until <= tombstones.legacy_until:
+            return
+
+        def spare_unsynced(keys: list[bytes]) -> None:
+            for key, old in table.find_all(keys):
+                if old.value is None and self._is_unsynced(old):
+                    table.set(key, _reset_age(old, now))
+
+        with table.lock:
+            keys = tombstones.collected_early(gc_watermark, now)
+        table.in_batches(keys, spare_unsynced)
+        with table.lock:
+            tombstones.adopt(gc_watermark, legacy_until, now)
+
+
+def _reset_age(tombstone: Entry, now: UnixMicros) -> Entry:
+    """Returns the tombstone with its expiry set to `now`, from which tombstone GC then counts its age.
+
+    Its timestamp, which decides merges, stays the same.
+    """
+    return tombstone._replace(attributes=add_shadowed_expiry(encode_attributes(now), NEVER))

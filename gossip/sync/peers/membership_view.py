@@ -1,0 +1,133 @@
+"""A snapshot of the membership table, with the peer lists that gossip rounds, pushes and waiting writes need.
+
+Invariant: the peers of a snapshot never change. `Membership` invalidates the snapshot and builds another one, so that
+readers need no lock.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import cached_property
+from typing import TypeVar
+
+from gossip.address import Address
+from gossip.sync.peers.member import Member
+from gossip.sync.wire.messages import State
+
+T = TypeVar("T")
+
+
+class MembershipView:
+    """The membership table at one moment. Each derived list is computed on first use and cached, because the lists are
+    read for every push."""
+
+    def __init__(
+        self,
+        listed: Sequence[Address],
+        peers: dict[Address, Member],
+        removed: dict[Address, Member],
+        own: Collection[Address],
+        now: float,
+        valid_until: float,
+    ) -> None:
+        """`listed` has the addresses that discovery returned, `removed` the removed peers that still count for
+        majorities, and `own` the addresses of this node itself. The membership snapshot is taken at `now` and expires
+        at `valid_until`, both in monotonic seconds."""
+        self.listed = listed
+        """The addresses that discovery returned when this snapshot of the membership was built."""
+        self.valid_until = valid_until
+        """The monotonic time at which this snapshot of the membership expires, because a peer's backoff or another
+        timeout ends then."""
+        self.is_invalidated = valid_until == -math.inf
+        """Whether the membership table has changed since this snapshot was built."""
+        self.addresses = [*peers]
+        self.peers = peers.copy()
+        """The membership record of each peer address, except for the addresses that lead to this node itself."""
+        for address in own:
+            self.peers.pop(address, None)
+        self._removed = {address: peer for address, peer in removed.items() if address not in peers}
+        self._now = now
+
+    def invalidate(self) -> None:
+        """Marks this membership snapshot as outdated, so that `Membership` builds a new one at the next access."""
+        self.is_invalidated, self.valid_until = True, -math.inf
+
+    @cached_property
+    def probe_targets(self) -> list[Address]:
+        """The addresses that are unreachable or have left. They get no pushes, only an occasional attempt to sync."""
+        return [address for address, peer in self.peers.items() if peer.is_probe_only]
+
+    @cached_property
+    def gossip_targets(self) -> list[Address]:
+        """The candidates for a gossip round: the peers that are neither unreachable nor have left the cluster. If there
+        is no such peer, all peers."""
+        return [address for address, peer in self.peers.items() if not peer.is_probe_only] or self.probe_targets
+
+    @cached_property
+    def push_targets(self) -> dict[int | Address, Address]:
+        """One address of each node that is not in backoff, by node ID; by address if the ID is unknown."""
+        now = self._now
+        return _one_address_per_node(
+            {address: peer for address, peer in self.peers.items() if not peer.failures or peer.backoff_until <= now}
+        )
+
+    @cached_property
+    def awaited(self) -> dict[int | Address, Address]:
+        """One address of each node that `wait=all` writes wait for, by node ID; by address if the ID is unknown."""
+        return _one_address_per_node({address: peer for address, peer in self.peers.items() if peer.is_awaited})
+
+    @cached_property
+    def size(self) -> int:
+        """The number of peers that count for a majority.
+
+        One node may have an IPv4 and an IPv6 address and answer at only one of them. So the result is the number of
+        known node IDs or of addresses in one IP family, whichever is greater.
+        """
+        peers = {address: peer for address, peer in self.peers.items() if peer.state is not State.LEFT}
+        peers |= self._removed
+        nodes = {peer.node_id for peer in peers.values()} - {None}
+        families = Counter(":" in address.host for address in peers)
+        return max(len(nodes), *families.values(), 0)
+
+    @cached_property
+    def alive_node_ids(self) -> frozenset[int | None]:
+        return frozenset(peer.node_id for peer in self.peers.values() if peer.state is State.ALIVE)
+
+    @cached_property
+    def by_host(self) -> Mapping[str, list[Address]]:
+        return _group((address.host, address) for address in self.peers)
+
+    @cached_property
+    def verified_hosts(self) -> dict[str, Address]:
+        """By IP address, the addresses that discovery lists or at which a node of this cluster has answered."""
+        answered = (address for address, peer in self.peers.items() if peer.has_answered)
+        return {address.host: address for address in (*answered, *self.listed)}
+
+    @cached_property
+    def by_node(self) -> Mapping[int | None, list[Address]]:
+        return _group((peer.node_id, address) for address, peer in self.peers.items())
+
+    @cached_property
+    def removed_by_node(self) -> Mapping[int | None, list[Address]]:
+        """The addresses of removed peers that still count for majorities, by node ID."""
+        return _group((peer.node_id, address) for address, peer in self._removed.items())
+
+
+def _group(pairs: Iterable[tuple[T, Address]]) -> Mapping[T, list[Address]]:
+    groups: dict[T, list[Address]] = {}
+    for group, address in pairs:
+        groups.setdefault(group, []).append(address)
+    return groups
+
+
+def _one_address_per_node(peers: dict[Address, Member]) -> dict[int | Address, Address]:
+    """Returns one address of each node, by node ID; by address if the ID is unknown.
+
+    Of a node's addresses, the lowest one without failures is chosen, so that all nodes build the same broadcast tree.
+    """
+    nodes: dict[int | Address, Address] = {}
+    for address, peer in peers.items():
+        node = address if peer.node_id is None else peer.node_id
+        if (other := nodes.setdefault(node, address)) is not address:
+            nodes[node] = min(other, address, key=lambda at: (peers[at].failures > 0, at))
+    return nodes

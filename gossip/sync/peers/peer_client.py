@@ -1,0 +1,212 @@
+"""The client side of the peer protocol: sends messages, and records each outcome in membership, metrics and the log."""
+
+import logging
+import time
+from collections.abc import Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from random import getrandbits
+from typing import NamedTuple
+
+from gossip.address import Address
+from gossip.bounded import BoundedDict
+from gossip.clock import wall_micros
+from gossip.logs import FaultReporter, faults_log
+from gossip.metrics import Metrics
+from gossip.sync.peers.member import Member
+from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import (
+    Message,
+    NodeMeta,
+    NotAdmitted,
+    PeerDead,
+    PeerFault,
+    PeerIsSelf,
+    PeerUnreachable,
+    State,
+)
+from gossip.sync.wire.transport import Transport
+
+PING_TIMEOUT = 0.3
+"""Seconds that a peer has to answer a ping, unless the caller allows more."""
+
+PING_THREADS = 16
+"""Number of threads that ping peers concurrently, so that slow or dead peers don't delay the other pings."""
+
+_MAX_CACHED_ACKS = 10_000
+
+log = logging.getLogger("gossipcar.gossip")
+
+
+class Reply(NamedTuple):
+    """A peer's response, with the latency and the clock offset that its timing shows."""
+
+    message: Message
+    round_trip: float
+    """Seconds between sending the request and having the answer, including the peer's own work."""
+    offset: int
+    """Microseconds by which the peer's clock is ahead, if both directions took equally long (Cristian 1989)."""
+
+
+class PeerClient:
+    """Sends messages to peers. Safe to use from any thread."""
+
+    def __init__(
+        self,
+        peers: Membership,
+        transport: Transport,
+        faults: FaultReporter,
+        metrics: Metrics,
+        now: Callable[[], float] = time.monotonic,
+        wall: Callable[[], int] = wall_micros,
+    ) -> None:
+        self.peers = peers
+        self.faults = faults
+        self.metrics = metrics
+        self._transport = transport
+        self._now = now
+        self._wall = wall
+        self._last_acks: BoundedDict[Address, tuple[bytes, object, Message]] = BoundedDict(_MAX_CACHED_ACKS)
+        """Cache of each peer's last ack of a push: its bytes, the snapshot of the peer list at that time (a newer
+        snapshot invalidates it), and the decoded message."""
+
+    def send(self, address: Address, message: Message, timeout: float, fail_fast: bool = False) -> Reply:
+        """Sends a message to a peer, and returns its reply.
+
+        `timeout` is in seconds. With `fail_fast`, connecting gets only a few RTTs. Raises PeerFault. The caller reports
+        the fault with `failed` if the peer caused it.
+        """
+        self.verify(address, message.sender, timeout)
+        began, wall = self._now(), self._wall()
+        answer = self._transport.post(address, codec.encode(message), timeout, fail_fast=fail_fast)
+        round_trip = self._now() - began
+        reply = self._read(address, message, answer)
+        self.metrics.entries_sent.add(len(message.entries))
+        return Reply(reply, round_trip, reply.sender.time - wall - round(round_trip * 500_000))
+
+    def read_ack(self, address: Address, push: Message, encoded: bytes) -> Message:
+        """Returns a peer's ack of a push, and updates the membership with it. Raises PeerFault."""
+        version, last = self.peers.view, self._last_acks.get(address)
+        if last and last[0] == encoded and last[1] is version:
+            return last[2]  # fast path: a healthy peer's acks are byte-identical, so reuse the decoded one
+        ack = self._read(address, push, encoded)
+        # An ack found in `_last_acks` isn't recorded as an answer. A peer that discovery doesn't list needs each answer
+        # recorded to stay a trusted member, so its acks are not stored there.
+        if self.peers[address].unlisted_since is None and not ack.entries:
+            self._last_acks[address] = encoded, version, ack
+        return ack
+
+    def _read(self, address: Address, message: Message, answer: bytes) -> Message:
+        """Decodes a peer's answer to `message`, and updates the membership and the metrics. Raises PeerFault."""
+        reply = codec.decode(answer)
+        self.answered(address, message.sender, reply.sender)
+        if message.sender.joining:
+            for newcomer in reply.newcomers:
+                self.peers.introduce(newcomer)
+        if reply.entries:
+            self.metrics.entries_received.add(len(reply.entries))
+        return reply
+
+    def verify(self, address: Address, own: NodeMeta, timeout: float) -> None:
+        """Checks which node runs at an address, if the membership is unsure. Call this before sending any data there.
+
+        Raises PeerFault if a different node has taken over the address. The check reveals nothing about this node's
+        entries.
+        """
+        if not self.peers.needs_identity_check(address):
+            return
+        question = Message(
+            NodeMeta(
+                cluster=own.cluster,
+                node_id=own.node_id,
+                time=own.time,
+                latest_time=0,
+                fingerprint=getrandbits(64),
+                max_value_bytes=0,
+                leaving=False,
+            )
+        )
+        answer = codec.decode(self._transport.post(address, codec.encode(question), timeout, fail_fast=True))
+        self.answered(address, own, answer.sender)
+        if address not in self.peers:
+            raise PeerDead(f"the node at {address} has gone")
+
+    def answered(self, address: Address, own: NodeMeta, peer: NodeMeta) -> None:
+        """Updates the membership after a peer answered: LEFT if the peer is stopping, otherwise ALIVE.
+
+        Raises PeerIsSelf if the answer came from this node.
+        """
+        if peer.node_id == own.node_id:
+            self.peers.mark_self(address)
+            raise PeerIsSelf(f"{address} leads to this node itself")
+        if peer.leaving:
+            self.peers.leaving(address)
+        else:
+            self.peers.succeeded(address, peer.node_id)
+
+    def ping(self, address: Address, ping_message: Message, timeout: float = PING_TIMEOUT) -> bool:
+        """Pings a peer with a message that carries only this node's metadata. Returns whether the peer answered."""
+        try:
+            self.send(address, ping_message, timeout, fail_fast=True)
+        except PeerFault as fault:
+            self.failed(address, fault)
+            return False
+        return True
+
+    def ping_all(
+        self, addresses: Collection[Address], ping_message: Message, deadline: float, timeout: float = PING_TIMEOUT
+    ) -> list[Address]:
+        """Pings several peers concurrently, and returns the addresses that answered.
+
+        No ping is started after `deadline` (monotonic seconds).
+        """
+
+        def ping(address: Address) -> bool:
+            return self._now() < deadline and self.ping(address, ping_message, timeout)
+
+        with ThreadPoolExecutor(PING_THREADS, "greet") as pool:
+            try:
+                answers = [*pool.map(ping, addresses)]
+            except RuntimeError:  # the system allows no more threads, or the process ends
+                return []
+        return [address for address, answered in zip(addresses, answers, strict=True) if answered]
+
+    def failed(self, address: Address, fault: PeerFault) -> bool:
+        """Records a failed request in the membership. Returns whether it was also counted and logged as a fault.
+
+        A failure that is part of a normal start or rollout is no fault. PeerIsSelf is not even a failure.
+        """
+        if isinstance(fault, PeerIsSelf):
+            return False
+        peer = self.peers[address]
+        has_left = _has_left(peer, fault)
+        if has_left and peer.is_leaving and not isinstance(fault, PeerUnreachable):
+            self.peers.leaving(address)  # it may only be busy; it has gone once it accepts no connection
+        else:
+            self.peers.failed(address, State.LEFT if has_left else fault.state, fault.refusal)
+        if has_left or _may_be_starting(peer, fault):
+            if isinstance(fault, NotAdmitted):
+                faults_log.info("peer does not admit this node yet", extra={"error": str(fault)})
+            else:
+                log.debug("peer is starting or has left", extra={"error": str(fault)})
+            return False
+        self.faults.report(fault.kind, str(fault))
+        return True
+
+
+def _has_left(peer: Member, fault: PeerFault) -> bool:
+    """Returns whether a request failed because the peer has stopped, as it had announced: the connection broke or could
+    not be made. `peer` is the membership record from before the failure."""
+    return peer.state is State.LEFT and (isinstance(fault, PeerUnreachable) or type(fault) is PeerFault)
+
+
+def _may_be_starting(peer: Member, fault: PeerFault) -> bool:
+    """Returns whether a request may have failed only because discovery is ahead of the nodes, or behind them.
+
+    Discovery lists a pod before its node listens, and for a while after it has gone. A peer also may not find this node
+    in discovery yet. So an address from which no node was ever heard gets `DNS_LAG_SECONDS` before its failures count.
+    `peer` is the membership record from before the failure.
+    """
+    was_heard = peer.node_id is not None or peer.revivals > 0
+    is_recent = peer.last_failure - peer.first_failure < DNS_LAG_SECONDS
+    return is_recent and not was_heard and isinstance(fault, (PeerUnreachable, NotAdmitted))

@@ -1,0 +1,196 @@
+"""The latest metadata and measurements of each peer, which `/peers`, the status page and the metrics display.
+
+This module decides whether a peer is shown as in sync. Equal root hashes can't tell, because healthy nodes always
+differ by the writes that are on their way. So it goes by the exchanges that this node begins, as the alert
+GossipcarNotAgreeing does: one has *succeeded* if it left out no difference that it found.
+
+Invariant: the stats are for display only. `gossip.sync.peers.membership` decides which peers get traffic.
+"""
+
+import threading
+from collections.abc import Callable, Sequence
+from enum import Enum
+from typing import NamedTuple
+
+from gossip.address import Address
+from gossip.clock import MonotonicSeconds
+from gossip.sync.wire.messages import NodeMeta
+
+KEEP_SECONDS = 300.0
+"""How long a peer's stats are displayed after the last exchange with it."""
+
+KEEP_INBOUND_ONLY_SECONDS = 60.0
+"""How long stats are displayed for a peer that has sent requests, but never answered one. The time is short, because
+the peer's address is unknown, so no failed request can show that it has left."""
+
+MAX_INBOUND_ONLY = 1_000
+"""Limit on the peers with stats that have sent requests, but never answered one. Any client of the peer port can pose
+as many such peers, so they have their own limit and evict only each other."""
+
+LASTING_SECONDS = 10.0
+"""A difference is lasting if exchanges that were this far apart have not succeeded, nor has any between them. Time
+alone doesn't make it so, because the next exchange with a peer of a large cluster may be minutes away."""
+
+
+class SyncState(Enum):
+    """Whether a peer is in sync with this node. The values appear in `/peers`."""
+
+    IN_SYNC = "in sync"
+    """The latest exchange succeeded."""
+    DIFFERENT = "different"
+    """The difference is lasting. This is the only state that is a problem."""
+    UNKNOWN = "unknown"
+    """There was no exchange yet, or none since a bulk load, or the difference is not lasting yet."""
+    STARTING = "starting"
+    LEAVING = "leaving"
+
+
+class Streak(NamedTuple):
+    """The latest exchanges with a peer that all succeeded, or all didn't."""
+
+    succeeded: bool
+    first: MonotonicSeconds
+    last: MonotonicSeconds
+
+
+class PeerStats(NamedTuple):
+    """A peer's latest metadata, and this node's measurements of it. `last_heard` and `since` are on the monotonic
+    clock."""
+
+    node_id: int
+    """ID of the peer's process. A restarted peer has a new ID, and so separate stats."""
+    sender: NodeMeta
+    last_heard: float
+    in_sync: bool
+    """Whether the peer stored the same entries as this node in their last exchange."""
+    since: float
+    """When `in_sync` last changed, or when the peer was first heard from, in monotonic seconds."""
+    address: Address | None = None
+    """The address at which the peer answered; None if it has only sent requests."""
+    round_trip: float | None = None
+    """Round-trip time in seconds of the fastest request in the last exchange that this node began with the peer."""
+    offset: int | None = None
+    """Microseconds by which the peer's clock was ahead of this node's, measured in the last exchange that this node
+    began."""
+    streak: Streak | None = None
+    """None before the first exchange that this node began with the peer, and after `forget_successes`."""
+
+    @property
+    def sync_state(self) -> SyncState:
+        """Whether the peer is in sync, apart from writes that are on their way."""
+        if self.sender.leaving:
+            return SyncState.LEAVING
+        if self.sender.starting or self.sender.joining:
+            return SyncState.STARTING
+        if self.streak is None:
+            return SyncState.UNKNOWN
+        if self.streak.succeeded:
+            return SyncState.IN_SYNC
+        return SyncState.DIFFERENT if self.streak.last - self.streak.first >= LASTING_SECONDS else SyncState.UNKNOWN
+
+
+class Overview(NamedTuple):
+    """All peers of a node at one moment."""
+
+    peers: list[PeerStats]
+    """The peers that are probably running, the most recently heard peer first."""
+    not_heard: list[Address]
+    """The known addresses of none of the `peers`. A large cluster has some that this node just has not picked."""
+    no_answer: list[Address]
+    """The addresses in `not_heard` to which the latest request failed."""
+
+    @property
+    def in_sync(self) -> int:
+        """Number of peers that are in sync."""
+        return sum(peer.sync_state is SyncState.IN_SYNC for peer in self.peers)
+
+    @property
+    def out_of_sync(self) -> int:
+        """Number of peers with a lasting difference, and of addresses that don't answer."""
+        return sum(peer.sync_state is SyncState.DIFFERENT for peer in self.peers) + len(self.no_answer)
+
+
+class PeerStatsTable:
+    """The latest `PeerStats` of each peer. Safe to use from any thread."""
+
+    def __init__(self, now: Callable[[], float], last_failure: Callable[[Address], float]) -> None:
+        """`last_failure` returns the monotonic time of the last failed request to an address; 0 if none has failed
+        since its last answer, and infinity if the address is no longer a peer's."""
+        self._now = now
+        self._last_failure = last_failure
+        self._lock = threading.Lock()
+        self._latest: dict[int, PeerStats] = {}
+        """Stats by node ID, ordered from the least to the most recently heard peer."""
+
+    def answered(self, sender: NodeMeta, in_sync: bool, address: Address, round_trip: float, offset: int) -> None:
+        """Records an exchange that this node began. Drops expired records of peers, and the record of an earlier
+        process at the address.
+
+        `in_sync` says whether both nodes had the same entries, `round_trip` is in seconds, and `offset` is the
+        microseconds by which the peer's clock is ahead.
+        """
+        with self._lock:
+            stats = self._update(sender, in_sync)
+            for other in [*self._latest.values()]:
+                if other.address == address or stats.last_heard - other.last_heard > KEEP_SECONDS:
+                    del self._latest[other.node_id]
+            self._latest[sender.node_id] = stats._replace(address=address, round_trip=round_trip, offset=offset)
+
+    def exchanged(self, address: Address, succeeded: bool) -> None:
+        """Records whether an exchange that this node began has succeeded. Does nothing if no peer has `answered` at the
+        address."""
+        with self._lock:
+            now = self._now()
+            if stats := next((stats for stats in self._latest.values() if stats.address == address), None):
+                # A peer that is still copying the map is expected to differ, so that time doesn't count.
+                streak = None if stats.sender.starting else stats.streak
+                first = streak.first if streak and streak.succeeded == succeeded else now
+                self._latest[stats.node_id] = stats._replace(streak=Streak(succeeded, first, now))
+
+    def forget_successes(self) -> None:
+        """Makes the state of the peers that are in sync unknown, until the next exchange with each."""
+        with self._lock:
+            for stats in [*self._latest.values()]:
+                if stats.streak and stats.streak.succeeded:
+                    self._latest[stats.node_id] = stats._replace(streak=None)
+
+    def called(self, sender: NodeMeta, in_sync: bool) -> None:
+        """Records an exchange that a peer began with this node."""
+        with self._lock:
+            self._latest[sender.node_id] = self._update(sender, in_sync)
+            inbound_only = [stats.node_id for stats in self._latest.values() if stats.address is None]
+            if len(inbound_only) > MAX_INBOUND_ONLY:
+                del self._latest[inbound_only[0]]
+
+    def latest(self) -> list[PeerStats]:
+        """Returns the stats of the peers that are probably running, the most recently heard peer first."""
+        with self._lock:
+            all_stats = [*self._latest.values()]
+        return sorted(filter(self._is_current, all_stats), key=lambda stats: stats.last_heard, reverse=True)
+
+    def overview(self, known: Sequence[Address]) -> Overview:
+        """Returns the latest stats, and the addresses among `known` that have none."""
+        peers = self.latest()
+        heard = {peer.address for peer in peers}
+        not_heard = [address for address in known if address not in heard]
+        return Overview(peers, not_heard, [address for address in not_heard if self._last_failure(address)])
+
+    def _is_current(self, stats: PeerStats) -> bool:
+        silence = self._now() - stats.last_heard
+        if stats.address is None:
+            return silence <= KEEP_INBOUND_ONLY_SECONDS
+        return silence <= KEEP_SECONDS and self._last_failure(stats.address) <= stats.last_heard
+
+    def _update(self, sender: NodeMeta, in_sync: bool) -> PeerStats:
+        """Pops a peer's stats from `_latest`, and returns them with the current time, the `sender` metadata and
+        `in_sync` (whether its map equals this node's). The caller inserts them again, as the most recently heard
+        peer."""
+        now, before = self._now(), self._latest.pop(sender.node_id, None)
+        if before is None:
+            return PeerStats(node_id=sender.node_id, sender=sender, last_heard=now, in_sync=in_sync, since=now)
+        since = before.since if before.in_sync == in_sync else now
+        # Only the first message of a Merkle tree comparison carries the sender's name and version, so the earlier
+        # values are kept.
+        if not sender.version:
+            sender = sender._replace(name=before.sender.name, version=before.sender.version)
+        return before._replace(sender=sender, last_heard=now, in_sync=in_sync, since=since)

@@ -1,0 +1,260 @@
+"""Group commit: sends the writes that wait for acks (`wait=`, REDIS_WAIT) straight to the peers, several per message.
+
+Invariants:
+
+- Batching: while one group waits for its acks, the next writes queue up, and then form one group.
+- Once per peer: a group that goes to all peers takes its keys out of the outbox, so they are not pushed again.
+- No head-of-line blocking: a slow peer delays no write that other peers can ack, and a write that a peer refuses
+  delays no other write of its group.
+- Current membership: the required acks are computed again after each ack. So a write for `all` also waits for a node
+  that joins meanwhile. A node that joins later copies the write in its bootstrap.
+- `all` doesn't wait for unreachable peers, but needs at least one ack unless the node has no peers.
+- Retries: peers that have not acked are asked again until the deadline, because they may be restarting.
+- Bounded memory: a group holds keys, and no values. Each attempt sends the current entries, and `Links` limits them.
+"""
+
+import logging
+import math
+import random
+from collections import deque
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from functools import partial
+
+from gossip.address import Address
+from gossip.store.outbox import BATCH_KEYS, Outbox
+from gossip.sync.anti_entropy import AntiEntropy
+from gossip.sync.peers.membership import Membership
+from gossip.sync.push.acks import PendingWrite
+from gossip.sync.push.links import MAX_LINKS, Links
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import NO_RELAY, Message
+
+ACK_SECONDS = 1.0
+"""Seconds that a peer has to ack a small group of writes. After that, the peer counts as suspect, and atomic commands
+skip it. No request to a healthy peer may time out sooner, because the peer notices only pauses of nearly this length
+(`gossip.sync.pauses`)."""
+
+GATHER_SECONDS = 0.01
+"""Maximum seconds that writes queue behind an earlier group of writes whose acks are slow, as from a distant peer."""
+
+RETRY_SECONDS = 0.05
+"""Seconds between two attempts to send a group of writes to the peers that have failed or refused it."""
+
+log = logging.getLogger("gossipcar.push")
+
+
+@dataclass(eq=False)
+class _Group:
+    """Writes that want the same number of acks, and travel in the same messages."""
+
+    writes: list[PendingWrite]
+    """The writes in this batch, which is replicated as a unit, whose clients still wait for acks."""
+    wanted: str
+    keys: Collection[bytes]
+    acked_by: set[int] = field(default_factory=set)
+    """Node IDs of the peers that have stored all entries of this group of writes."""
+    missing_acks: dict[Address, int] = field(default_factory=dict)
+    """For each peer that this group of writes is being sent to: the number of messages not yet acked or failed."""
+    incomplete: set[Address] = field(default_factory=set)
+    """Peers that have failed or refused one of this batch's messages, while more of its messages to the same peer still
+    await an ack."""
+
+
+class GroupCommit:
+    """Counts the acks of waiting writes. Only the replicator thread uses it, except for `submit`."""
+
+    def __init__(self, outbox: Outbox, anti_entropy: AntiEntropy, peers: Membership, links: Links, fanout: int) -> None:
+        """In a cluster of at most `fanout` healthy peers, each batch of client writes is sent to all of them, even if
+        the clients wait for fewer acks."""
+        self._outbox = outbox
+        self._anti_entropy = anti_entropy
+        self._peers = peers
+        self._links = links
+        self._fanout = fanout
+        self._submitted: deque[PendingWrite] = deque()
+        self._groups: dict[_Group, None] = {}
+        """Ordered set of the unfinished batches of client writes: a client still waits for peers' acks, or a push with
+        the batch's entries is still unanswered."""
+        self._latest: _Group | None = None
+        """The batch of writes that was last sent to peers; None once no client that made them waits for acks."""
+        self.last_sent = -math.inf
+        """When the latest group of writes was sent to peers, in seconds on the monotonic clock."""
+        self._retry_at = 0.0
+        self._has_warned = False
+
+    def submit(self, write: PendingWrite) -> bool:
+        """Queues a write to be sent to peers in the next batch. Returns whether to wake the replicator thread.
+        Thread-safe."""
+        self._submitted.append(write)
+        return self._latest is None or len(self._submitted) == 1
+
+    @property
+    def is_sending(self) -> bool:
+        """Whether any group of writes still waits for acks from peers."""
+        return bool(self._groups)
+
+    def step(self, now: float) -> float:
+        """Sends the groups of writes and the retries that are due. Returns when to call this again.
+
+        `now` and the returned time are in seconds on the monotonic clock.
+        """
+        if not self._groups:
+            self._retry_at = now + RETRY_SECONDS
+        elif now >= self._retry_at:
+            self._retry_at = now + RETRY_SECONDS
+            for group in [*self._groups]:
+                self._retry(group, now)
+        if self._submitted and (self._latest is None or now >= self.last_sent + GATHER_SECONDS):
+            self.last_sent = now
+            for writes in self._take_submitted():
+                self._start(writes)
+        if self._submitted:
+            return min(self._retry_at, self.last_sent + GATHER_SECONDS) if self._latest else now
+        return self._retry_at if self._groups else math.inf
+
+    def _take_submitted(self) -> Iterable[list[PendingWrite]]:
+        """Dequeues writes until they have `BATCH_KEYS` keys, a full batch. Returns them grouped by required acks."""
+        by_wanted: dict[str, list[PendingWrite]] = {}
+        keys = 0
+        while self._submitted and keys < BATCH_KEYS:
+            write = self._submitted.popleft()
+            by_wanted.setdefault(write.wanted, []).append(write)
+            keys += len(write.keys)
+        return by_wanted.values()
+
+    def _start(self, writes: list[PendingWrite]) -> None:
+        keys = {key: None for write in writes for key in write.keys}
+        wanted, healthy = writes[0].wanted, self._peers.push_targets()
+        targets = self._first_targets(wanted, healthy)
+        if len(targets) >= len(healthy):
+            self._outbox.discard(keys)
+        else:
+            # Only some peers get this batch. So the written keys go back to the queue of keys to push (the outbox),
+            # from which the background pushes bring them to the other peers.
+            self._outbox.release(keys)
+        group = self._latest = self._new_group(writes, keys)
+        self._send(group, targets)
+        self._update(group)
+
+    def _new_group(self, writes: list[PendingWrite], keys: Collection[bytes]) -> _Group:
+        group = _Group(writes, writes[0].wanted, keys)
+        for write in writes:
+            write.share_acks(group.acked_by)
+        self._groups[group] = None
+        return group
+
+    def _encode(self, keys: Collection[bytes]) -> list[Message]:
+        """Returns the pushes with the current entries of `keys`."""
+        queue = deque(keys)
+        messages: list[Message] = []
+        # One message is sent even without keys, because its metadata says up to which time cache entries are evicted,
+        # which is how peers learn of a cache flush.
+        while queue or not messages:
+            message = self._anti_entropy.push_message(queue)
+            # A message without entries is not marked as a push (by `relay_to`), because release 0.5 refuses an empty
+            # push when it is repeated.
+            if message.entries:
+                message.relay_to = NO_RELAY
+            messages.append(message)
+        codec.cache_encodings(messages)
+        return messages
+
+    def _first_targets(self, wanted: str, healthy: list[Address]) -> list[Address]:
+        """Returns the peers to send a new batch of client writes to: all, or in a large cluster twice as many as must
+        ack.
+
+        `wanted` is the required acks: a number, `majority` or `all`. `healthy` lists the peers that this node is not
+        skipping because of failed requests.
+        """
+        if wanted == "all":
+            targets = [*{*healthy, *self._peers.awaited().values()}]
+            if len(targets) >= MAX_LINKS:
+                self._warn_about_size(len(targets))
+                random.shuffle(targets)  # otherwise all nodes would keep idle connections to the same peers
+            return targets
+        count = 2 * self._required_acks(wanted)
+        if len(healthy) <= max(self._fanout, count):
+            return healthy
+        linked = {*healthy}.intersection(self._links.open_addresses())
+        return [*dict.fromkeys([*linked, *random.sample(healthy, count)])][:count]
+
+    def _warn_about_size(self, peers: int) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            advice = "use 1 or 0 for REDIS_WAIT, MEMCACHED_WAIT and wait="
+            extra = {"pods": peers + 1, "limit": MAX_LINKS, "advice": advice}
+            log.warning("each write waits for all pods, which is slow with so many", extra=extra)
+
+    def _required_acks(self, wanted: str) -> int:
+        """Returns how many peers must ack a write. `wanted` is that number as text, or `majority`."""
+        return (self._peers.size() + 1) // 2 if wanted == "majority" else int(wanted)
+
+    def _send(self, group: _Group, addresses: Collection[Address]) -> None:
+        messages = self._encode(group.keys) if addresses else []
+        for address in addresses:
+            group.missing_acks[address] = len(messages)
+            self._links.send(address, messages, ACK_SECONDS, partial(self._on_ack, group, address))
+
+    def _on_ack(self, group: _Group, address: Address, ack: Message | None) -> None:
+        is_refused = ack is not None and ack.refused > 0
+        if ack is None or is_refused:
+            group.incomplete.add(address)
+        group.missing_acks[address] -= 1
+        if not group.missing_acks[address]:
+            del group.missing_acks[address]
+            if address in group.incomplete:
+                group.incomplete.remove(address)
+            elif ack:
+                group.acked_by.add(ack.sender.node_id)
+        if is_refused and len(group.writes) > 1:
+            self._split(group)
+        self._update(group)
+
+    def _split(self, group: _Group) -> None:
+        """Splits a refused group of writes into single writes, because an ack doesn't say which entry was refused."""
+        writes, group.writes = group.writes, []
+        for write in writes:
+            single = self._new_group([write], write.keys)
+            single.acked_by |= group.acked_by
+
+    def _update(self, group: _Group) -> None:
+        """Releases the clients of a group of writes once it needs no more acks. Drops the group once none of its
+        messages is in flight."""
+        if group.writes and self._needs_no_more_acks(group):
+            is_enough = group.wanted != "all" or bool(group.acked_by) or self._peers.is_alone()
+            writes, group.writes = group.writes, []
+            for write in writes:
+                write.finish(is_enough)
+        if group.writes:
+            return
+        if group is self._latest:
+            self._latest = None
+        if not group.missing_acks:
+            del self._groups[group]
+            if not group.acked_by and self._peers.any_is_suspect():
+                self._outbox.requeue(group.keys)
+
+    def _needs_no_more_acks(self, group: _Group) -> bool:
+        if group.wanted == "all":
+            return self._peers.awaited().keys() <= group.acked_by
+        return len(group.acked_by) >= self._required_acks(group.wanted)
+
+    def _retry(self, group: _Group, now: float) -> None:
+        """Drops a group's timed-out writes, and resends the rest to peers that have not acked.
+
+        `now` is in seconds on the monotonic clock.
+        """
+        group.writes = [write for write in group.writes if write.deadline > now]
+        self._update(group)
+        if not group.writes:
+            return
+        candidates = self._peers.awaited().values() if group.wanted == "all" else self._peers.best_first()
+        unasked = [
+            address
+            for address in candidates
+            if address not in group.missing_acks and self._peers[address].node_id not in group.acked_by
+        ]
+        if group.wanted != "all":
+            unasked = unasked[: max(self._fanout, 2 * self._required_acks(group.wanted))]
+        self._send(group, unasked)

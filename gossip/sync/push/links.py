@@ -1,0 +1,380 @@
+"""The links, one persistent connection per peer for pushes: polls and reconnects them, and reports peers' failures.
+
+Invariants:
+
+- One callback: each push gets exactly one call of its `on_ack`, from `poll`, on the replicator thread.
+- No blocking: only connecting and the TLS handshake may block, so each runs on a short-lived thread.
+- Bounded: at most `MAX_LINKS` sockets are open, and a slow peer's queue is limited. Gossip repairs dropped pushes.
+  Requests of atomic commands are never dropped, because their coordinator would go on without the peer. Each comes from
+  clients that wait for it, which limits their number.
+- Idempotent retries: if a peer closes a link that has worked, the unacked pushes are sent again on a new socket.
+- Deferred acks: while no ack is urgent, arriving acks don't wake the thread. It reads them together within
+  `ACK_DELAY_SECONDS`, because a wake-up costs more CPU than an ack. No push times out while its ack is unread.
+"""
+
+import math
+import queue
+import selectors
+import socket
+import threading
+import time
+from collections import deque
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from operator import attrgetter
+
+from gossip.address import Address
+from gossip.net.poller import Waker
+from gossip.sync import compat
+from gossip.sync.peers.peer_client import PeerClient
+from gossip.sync.wire import codec
+from gossip.sync.wire.link import Link, OnAck, Push
+from gossip.sync.wire.messages import Message, PeerFault
+from gossip.sync.wire.pool import IDLE_SECONDS
+from gossip.sync.wire.transport import Transport, response_fault
+
+MAX_LINKS = 64
+"""Maximum open links, one per peer. With more peers, a write for all of them has to reconnect."""
+
+MAX_IDLE_LINKS_IF_CROWDED = 16
+"""Number of idle links that stay open if the cluster is too large for a link to each peer."""
+
+TLS_LINK_SECONDS = 8.0
+"""Age in seconds at which a link with TLS is reconnected. The peer closes it after 10 s, to check the certificate
+again."""
+
+MAX_QUEUED_PUSHES, MAX_QUEUED_BYTES = 4_096, 16 * 2**20
+"""Limits on the number and the bytes of unacked pushes queued for one peer. Further pushes to the peer are dropped.
+The bytes of pushes with and without a cached encoding count apart, so that large values displace no small push."""
+
+ACK_DELAY_SECONDS = 0.25
+"""Maximum seconds for which an ack that isn't urgent stays unread. After half this time, the thread reads it if it
+wakes for another reason."""
+
+_CONNECT_SECONDS = 1.0
+"""Timeout in seconds for connecting to a peer, with the TLS handshake. An unreachable peer is given up on sooner."""
+
+
+class Links:
+    """Sends pushes to peers. Only the replicator thread uses it, except for `wake`."""
+
+    def __init__(self, transport: Transport, client: PeerClient) -> None:
+        self._transport = transport
+        self._client = client
+        self._links: dict[Address, Link] = {}
+        self._writable: dict[Link, None] = {}
+        """Open links with queued pushes that were not passed to the socket yet."""
+        self._unconnected: dict[Link, None] = {}
+        """Links that wait to be opened, in the order in which they will be."""
+        self._connecting: set[Link] = set()
+        self._connected: dict[Link, int] = {}
+        """Open links, each with the events that the selector waits for."""
+        self._connect_results: deque[tuple[Link, socket.socket | None]] = deque()
+        """Outcomes of the threads that connect to peers, as (link, socket). The socket is None after a failure."""
+        self._failed: deque[Push] = deque()
+        """Pushes to peers that have failed, until `poll` reports the failure to their `on_ack` callbacks."""
+        self._legacy: set[Link] = set()
+        """Links whose peer has not shown yet that it `accepts_links`."""
+        self._urgent: set[Link] = set()
+        """Links that have had a push with an urgent ack since they were last idle."""
+        self._deferred_until = math.inf
+        """By when to read the acks that aren't urgent, in monotonic seconds; infinite if none is deferred."""
+        self._check_at = math.inf
+        """When to next check the links for overdue acks and idle timeouts, in monotonic seconds."""
+        self._selector = selectors.DefaultSelector()
+        self._waker = Waker()
+        self._selector.register(self._waker, selectors.EVENT_READ)
+        self._wake_ups: queue.SimpleQueue[None] = queue.SimpleQueue()
+        """Not empty if `wake` was called since the last wait. Unlike `_waker`, it costs the caller no GIL switch."""
+        self._is_selecting = False
+        """Whether the thread may be waiting for the sockets, where only `_waker` reaches it."""
+
+    def wake(self) -> None:
+        """Interrupts the replicator thread's current or next wait in `poll`. Thread-safe."""
+        if self._wake_ups.empty():
+            self._wake_ups.put(None)
+        if self._is_selecting:
+            self._waker.wake()
+
+    def read_deferred_acks(self) -> None:
+        """Makes the next `poll` read the acks that were deferred so far, or wait for them."""
+        self._deferred_until = math.inf
+
+    def open_addresses(self) -> Iterable[Address]:
+        """Returns the peers that have an open link."""
+        return (link.address for link in self._connected)
+
+    def send(
+        self, address: Address, messages: Sequence[Message], timeout: float, on_ack: OnAck, is_urgent: bool = True
+    ) -> None:
+        """Queues messages for a peer, which has `timeout` seconds to ack a small one.
+
+        The next `poll` sends them. `on_ack` is called once for each message, with the ack, or None on failure.
+        Without `is_urgent`, that call may be up to `ACK_DELAY_SECONDS` late. The messages leave at once in any case.
+        """
+        link = self._links.get(address)
+        if link is None:
+            link = self._links[address] = Link(address, self._transport)
+            self._set_legacy(link, True)
+        is_full = (
+            link.queued_bytes - link.unencoded_bytes >= MAX_QUEUED_BYTES
+            or len(link.unsent) + len(link.unacked) >= MAX_QUEUED_PUSHES
+            or (link.unencoded_bytes >= MAX_QUEUED_BYTES and not all(message.encoded for message in messages))
+        )
+        for message in messages:
+            push = Push(message, timeout, on_ack, math.inf if is_urgent else time.monotonic())
+            if is_full and not messages[-1].atomic:
+                self._client.metrics.own_pushes_dropped.add()
+                self._client.faults.report("peer too slow", f"{address} lags behind, so it gets some writes late")
+                self._failed.append(push)
+            else:
+                link.add(push)
+        if is_urgent:
+            self._urgent.add(link)
+        elif self._deferred_until == math.inf:
+            self._deferred_until = time.monotonic() + ACK_DELAY_SECONDS
+        if link.socket:
+            self._writable[link] = None
+        elif link not in self._connecting:
+            self._unconnected[link] = None
+
+    def poll(self, until: float) -> None:
+        """Sends the queued pushes, and waits for acks or a call of `wake`, at most until `until` (monotonic
+        seconds)."""
+        now = time.monotonic()
+        for link in [*self._writable]:
+            until = min(until, self._write(link, now))
+        if self._unconnected:
+            self._start_connecting()
+        if len(self._connected) > MAX_IDLE_LINKS_IF_CROWDED and self._is_crowded():
+            self._close_idle(sum(link.is_idle for link in self._connected) - MAX_IDLE_LINKS_IF_CROWDED)
+        until = now if self._failed else min(until, self._check_at)
+        ready = self._wait(until, now)
+        now = time.monotonic()
+        for key, events in ready:
+            if key.data is None:
+                self._waker.clear()
+            elif events & selectors.EVENT_READ:
+                self._read(key.data, now)
+        while self._connect_results:
+            self._on_connect(*self._connect_results.popleft(), now)
+        # Acks are read first, as they may have been deferred, or have arrived while this process was paused.
+        if now >= self._check_at and self._deferred_until == math.inf:
+            self._check_timeouts(now)
+        while self._failed:
+            self._failed.popleft().on_ack(None)
+
+    def close(self) -> None:
+        """Closes all links."""
+        for link in self._connected:
+            link.detach()
+        self._selector.close()
+        self._waker.close()
+
+    # Sending and receiving
+
+    def _wait(self, until: float, now: float) -> list[tuple[selectors.SelectorKey, int]]:
+        """Waits at most until `until`, and returns the sockets that are ready; none while acks are deferred.
+
+        Times are in monotonic seconds.
+        """
+        # Pushes that wait for a socket, or for room on one, may depend on any ack.
+        if self._deferred_until < math.inf and not (self._urgent or self._writable or self._unconnected):
+            with suppress(queue.Empty):
+                self._wake_ups.get(timeout=max(0.0, min(until, self._deferred_until) - now))
+            if time.monotonic() < min(self._deferred_until - ACK_DELAY_SECONDS / 2, self._check_at):
+                return []
+            until = self._check_at = now  # checking the timeouts now saves a wake-up for that
+        self._deferred_until = math.inf
+        # Set before `_wake_ups` is read: a concurrent `wake` is then either seen there, or uses `_waker`.
+        self._is_selecting = True
+        if not self._wake_ups.empty():
+            until = now
+        ready = self._selector.select(None if until == math.inf else max(0.0, until - now))
+        self._is_selecting = False
+        while not self._wake_ups.empty():
+            self._wake_ups.get()
+        return ready
+
+    def _write(self, link: Link, now: float) -> float:
+        """Writes the pushes queued for a peer to its socket.
+
+        Returns when to try again if the peer's rate limit delays some, else infinity. Times are in monotonic seconds.
+        """
+        if now >= link.expires_at and not link.unacked:
+            self._reconnect(link)
+            return math.inf
+        try:
+            link.write(now)
+        except OSError as error:
+            self._on_error(link, error)
+            return math.inf
+        self._check_at = min(self._check_at, link.ack_deadline)
+        events = selectors.EVENT_READ | (selectors.EVENT_WRITE if link.output else 0)
+        if events != self._connected[link]:
+            assert link.socket
+            self._connected[link] = events
+            self._selector.modify(link.socket, events, link)
+        if not (link.unsent or link.output):
+            del self._writable[link]
+        return link.next_send if link.unsent and link.next_send > now else math.inf
+
+    def _read(self, link: Link, now: float) -> None:
+        acked: list[tuple[Push, bytes]] = []
+        error, is_new_socket = None, link.last_ack == -math.inf
+        try:
+            for push_and_ack in link.read(now):
+                acked.append(push_and_ack)  # noqa: PERF402 - the acks before an error count
+        except (PeerFault, OSError, ValueError) as caught:
+            error = caught
+        for push, encoded_ack in acked:
+            push.on_ack(self._decode_ack(link, push, encoded_ack, is_new_socket))
+        if error:
+            self._on_error(link, error)
+        if link.is_idle:
+            self._urgent.discard(link)
+        self._check_at = min(self._check_at, link.ack_deadline)
+
+    def _decode_ack(self, link: Link, push: Push, encoded: bytes, is_new_socket: bool) -> Message | None:
+        """Returns a peer's ack; None if it is malformed, or if the peer is leaving and so can't keep the entries."""
+        try:
+            # A deferred ack may be older than the news that the peer has failed, left or restarted.
+            if self._client.peers.has_news_since(link.address, push.deferred_at):
+                ack = codec.decode(encoded)
+            else:
+                ack = self._client.read_ack(link.address, push.message, encoded)
+        except PeerFault as fault:
+            self._client.failed(link.address, fault)
+            return None
+        if is_new_socket or link in self._legacy:  # a peer of another release needs a new socket
+            self._set_legacy(link, not compat.accepts_links(ack))
+        if link.max_value_bytes is None:
+            link.limit_values(ack.sender.max_value_bytes)
+        if ack.sender.leaving:
+            return None
+        self._client.metrics.pushes_sent.add()
+        self._client.metrics.entries_sent.add(len(push.message.entries))
+        return ack
+
+    def _set_legacy(self, link: Link, is_legacy: bool) -> None:
+        if is_legacy:
+            self._legacy.add(link)
+            if self._transport.signs:
+                link.limit_rate(self._client.peers.size() / compat.LEGACY_SIGNED_RATE)
+        else:
+            self._legacy.discard(link)
+            link.lift_rate_limit()
+
+    # Failures
+
+    def _on_error(self, link: Link, error: Exception) -> None:
+        was_closed_by_peer = isinstance(error, OSError) and link.last_ack > -math.inf
+        if was_closed_by_peer or link.is_idle:
+            self._reconnect(link)
+        else:
+            self._client.failed(link.address, response_fault(link.address, error))
+            self._disconnect(link)
+            self._remove(link)
+
+    def _check_timeouts(self, now: float) -> None:
+        """Fails links whose ack is overdue, and closes long-idle ones. `now` is in monotonic seconds."""
+        self._check_at = math.inf
+        for link in [*self._connected]:
+            due = link.last_ack + IDLE_SECONDS if link.is_idle else link.ack_deadline
+            if due > now:
+                self._check_at = min(self._check_at, due)
+                continue
+            is_overdue = not link.is_idle
+            self._disconnect(link)
+            if is_overdue:
+                self._failed += link.take_unsent()
+                self._connect(link, after_timeout=True)
+            else:
+                self._remove(link)
+
+    def _reconnect(self, link: Link) -> None:
+        """Closes a link's socket, and schedules a new one if pushes are still queued on the link."""
+        self._disconnect(link)
+        if link.is_idle:
+            self._remove(link)
+        else:
+            self._unconnected[link] = None
+            self.wake()
+
+    def _disconnect(self, link: Link) -> None:
+        assert link.socket
+        self._selector.unregister(link.socket)
+        del self._connected[link]
+        self._writable.pop(link, None)
+        link.detach()
+
+    def _remove(self, link: Link) -> None:
+        """Forgets a link that has no socket, and reports its queued pushes as failed."""
+        self._failed += link.take_unsent()
+        self._legacy.discard(link)
+        self._urgent.discard(link)
+        del self._links[link.address]
+
+    # Connecting
+
+    def _close_idle(self, count: int) -> None:
+        """Closes up to `count` links on which no push is queued or unacked, the least recently used first."""
+        if count > 0:
+            for link in sorted((link for link in self._connected if link.is_idle), key=attrgetter("last_ack"))[:count]:
+                self._disconnect(link)
+                self._remove(link)
+
+    def _start_connecting(self) -> None:
+        """Opens the links that wait for a socket, up to the limit of `MAX_LINKS`. Closes idle links to make room."""
+        self._close_idle(len(self._connected) + len(self._connecting) + len(self._unconnected) - MAX_LINKS)
+        for link in [*self._unconnected][: MAX_LINKS - len(self._connected) - len(self._connecting)]:
+            del self._unconnected[link]
+            self._connect(link, after_timeout=False)
+
+    def _is_crowded(self) -> bool:
+        """Whether the peers' connection limits don't allow an open link from each node to each other node."""
+        has_legacy_peer = any(link.last_ack > -math.inf for link in self._legacy)
+        return self._client.peers.size() > (compat.MAX_LEGACY_PEERS if has_legacy_peer else MAX_LINKS)
+
+    def _connect(self, link: Link, after_timeout: bool) -> None:
+        first_push = link.unsent[0] if link.unsent else None
+        thread = threading.Thread(target=self._dial, args=(link, first_push, after_timeout), name="dial", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError:  # the system allows no more threads
+            self._remove(link)
+        else:
+            self._connecting.add(link)
+
+    def _dial(self, link: Link, first_push: Push | None, after_timeout: bool) -> None:
+        """Opens the socket to a peer, on a thread of its own. `first_push` is the oldest queued push, if any.
+
+        With `after_timeout`, an ack has timed out, and the socket is only a probe: it shows whether the peer hangs
+        or its host is unreachable. A peer that has joined since the wait for the ack began is back from a pause, and
+        relies on getting all writes again. So it stays healthy, and the socket becomes the link's.
+        """
+        address, connected = link.address, None
+        try:
+            if first_push:
+                self._client.verify(address, first_push.message.sender, _CONNECT_SECONDS)
+            probe_or_link = self._transport.dialer.connect(address, _CONNECT_SECONDS, fail_fast=True)
+            if after_timeout and self._client.peers[address].joined_at <= link.waiting_since:
+                probe_or_link.close()
+                raise response_fault(address, TimeoutError("timed out"))
+            connected = probe_or_link
+        except PeerFault as fault:
+            self._client.failed(address, fault)
+        finally:
+            self._connect_results.append((link, connected))
+            self.wake()
+
+    def _on_connect(self, link: Link, connected: socket.socket | None, now: float) -> None:
+        self._connecting.remove(link)
+        if connected is None:
+            self._remove(link)
+            return
+        link.attach(connected, expires_at=now + TLS_LINK_SECONDS if self._transport.dialer.uses_tls else math.inf)
+        self._client.metrics.links_opened.add()
+        self._selector.register(connected, selectors.EVENT_READ, link)
+        self._connected[link] = selectors.EVENT_READ
+        self._writable[link] = None

@@ -1,0 +1,360 @@
+"""Pushes the writes that don't wait for acks, and pub/sub publications, over the broadcast tree. Relays peers' pushes.
+
+Invariants:
+
+- Best effort: pushing makes replication fast, not safe. So every queue is bounded; a push that doesn't fit is dropped
+  and counted, and anti-entropy repairs it.
+- Batching: the first write is sent at once. Later writes are collected for 20 to 40 ms, so batches grow under load.
+  Only a bulk load is sent without pauses.
+- Publication order: no peer gets a publication before the earlier writes of this node. The connection to a peer is
+  FIFO, but two broadcasts take different paths through the cluster. So the writes that may still be on their way travel
+  in the same message as the publication, or, if they are too many, go straight to each peer before the publication is
+  sent.
+- Deferred acks: the pushes in flight never reach their limits without one whose ack `Links` reads at once.
+"""
+
+import math
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+
+from gossip.clock import MonotonicSeconds
+from gossip.metrics import Metrics
+from gossip.pubsub.bridge import Bridge
+from gossip.store.outbox import BATCH_KEYS, BULK_KEYS
+from gossip.store.store import Store
+from gossip.sync.peers.member import Member
+from gossip.sync.peers.membership import Membership
+from gossip.sync.push.broadcast import Broadcaster, Delivery
+from gossip.sync.push.group_commit import ACK_SECONDS, GroupCommit
+from gossip.sync.push.links import ACK_DELAY_SECONDS, MAX_LINKS, Links
+from gossip.sync.wire.codec import entries_bytes
+from gossip.sync.wire.messages import MESSAGE_BUDGET, NO_RELAY, SMALL_MESSAGE_BYTES, Message
+
+FIRST_WRITE_SECONDS = 0.001
+"""Seconds by which the first push after a quiet time is delayed. The writing thread meanwhile replies to its client or,
+if the client waits for acks, takes the written key out of the push queue to have it sent with an ack count."""
+
+WRITE_PAUSE, BATCH_PAUSE = 0.02, 0.04
+"""Seconds for which writes are collected after a push of one key, and of several. Larger batches cost less CPU."""
+
+PUBLICATION_PAUSE = 0.01
+"""Seconds from one push of pub/sub messages to the next, in which new messages are collected into a batch. Each batch
+occupies one of a fixed number of internal map keys for a while, so more frequent batches would use them all up."""
+
+ALONE_PAUSE = 0.1
+"""Seconds between two checks for writes to push while there are no peers. Each takes the GIL from the event loop."""
+
+FAILING_PEER_SECONDS = 0.3
+"""Seconds that a peer whose latest request has failed gets to ack a small push. A peer that hangs then doesn't hold up
+the pushes to other peers again after each backoff."""
+
+RETRY_PAUSE = 0.5
+"""Seconds before writes that no peer has acked are pushed again. This is done only if some peer is suspect: it accepts
+connections but failed its last request, maybe from overload."""
+
+GOSSIP_ONLY_PAUSE = 1.0
+"""Seconds between two batches of pub/sub messages written to the store if pushes are off (fanout 0). Only gossip rounds
+carry the batches to peers then, so writing them more often would gain little."""
+
+RELAY_SECONDS = 2.0
+"""Seconds after its first hop by which a relayed broadcast is assumed to have reached all peers."""
+
+BULK_SECONDS = 2.0
+"""Seconds for which a bulk load is assumed to go on after a push that announces more pushes."""
+
+MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES = 16, 64 * 1024
+"""Limits on the number and the bytes of broadcasts that wait for acks; at either limit, no further broadcast starts.
+This node's own broadcasts and those that it relays are counted separately."""
+
+MAX_QUEUED_RELAYS, MAX_QUEUED_RELAY_BYTES = 100, 4 * 2**20
+"""Limits on peers' pushes that wait to be relayed: their number, and the bytes of memory for their keys. A single push
+may exceed the byte limit."""
+
+_KEY_OVERHEAD = 64
+"""Bytes of memory that a queued key takes besides its content."""
+
+
+@dataclass(eq=False)
+class _Broadcast:
+    """One batch of keys on its way to the first hops of the broadcast tree."""
+
+    steps: Iterator[list[Delivery]]
+    """Yields lists of pushes to send concurrently. A list is requested only after the previous one is answered, because
+    it may retry each failed push with another peer."""
+    on_end: Callable[["_Broadcast"], None]
+    deliveries: list[Delivery] = field(default_factory=list)
+    """The list that `steps` yielded last: each `Delivery` is one message to one peer, and whether it was acked."""
+    missing_acks: int = 0
+    is_acked: bool = False
+    """Whether any peer has acked any message of this broadcast."""
+    ended_at: MonotonicSeconds = math.inf
+
+
+def push_timeout(peer: Member) -> float:
+    """Returns the seconds that a peer has to ack a small push."""
+    return FAILING_PEER_SECONDS if peer.failures else ACK_SECONDS
+
+
+def _has_capacity(in_flight: set[_Broadcast]) -> bool:
+    messages = [broadcast.deliveries[0].message for broadcast in in_flight if broadcast.deliveries]
+    size = sum(len(message.encoded) or entries_bytes(message.entries) for message in messages)
+    return len(in_flight) < MAX_IN_FLIGHT and size < MAX_IN_FLIGHT_BYTES
+
+
+class Pusher:
+    """Decides when to broadcast which keys. Only the replicator thread uses it, unless a method says otherwise."""
+
+    def __init__(
+        self,
+        store: Store,
+        bridge: Bridge,
+        broadcaster: Broadcaster,
+        peers: Membership,
+        links: Links,
+        group_commit: GroupCommit,
+        metrics: Metrics,
+        now: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._store = store
+        self._outbox = store.outbox
+        self._bridge = bridge
+        self._broadcaster = broadcaster
+        self._peers = peers
+        self._links = links
+        self._group_commit = group_commit
+        self._metrics = metrics
+        self._now = now
+        self.is_scheduled = False
+        """Whether the replicator thread will look for new writes and pub/sub messages by itself, and needs no
+        wake-up."""
+        self.is_polling = False
+        """Whether the replicator thread will soon look for new writes by itself, because writes that wait for acks are
+        frequent. Such a write would otherwise wake the thread twice: when the store queues its key like any other, and
+        when it is submitted to collect acks."""
+        self._push_at = 0.0
+        """When the next push may start, after the pause that batches writes, in seconds on the monotonic clock."""
+        self._defers_acks_until = 0.0
+        """Until when the replicator thread probably has deferred acks, in monotonic seconds. Waking it doesn't release
+        the GIL then, so the writing thread goes first without `FIRST_WRITE_SECONDS`."""
+        self._bulk_until = 0.0
+        self._own: set[_Broadcast] = set()
+        """Broadcasts of this node's writes that wait for acks."""
+        self._barrier: _Broadcast | None = None
+        """The broadcast of earlier writes that must end before queued pub/sub messages are sent, to keep their
+        order."""
+        self._overtakable: deque[tuple[_Broadcast, list[bytes]]] = deque()
+        """This node's recent broadcasts of writes, with their keys, that a later pub/sub message could overtake on the
+        way to a peer."""
+        self._relaying: set[_Broadcast] = set()
+        self._relay_queue: deque[tuple[Iterator[list[Delivery]], int]] = deque()
+        """Peers' pushes that wait to be relayed, each with its memory in bytes."""
+        self._relay_bytes = 0
+        self._relay_lock = threading.Lock()
+        """Guards `_relay_queue` and `_relay_bytes`."""
+        self.is_draining = False
+        """Whether the node is stopping. Pushes then have no pauses, and are not retried."""
+
+    def relay(self, message: Message) -> bool:
+        """Queues a peer's push if it asks to be relayed. Returns whether to wake the replicator thread. Thread-safe."""
+        self._note_bulk_load(message)
+        steps = self._broadcaster.relay(message)
+        if steps is None:
+            return False
+        size = sum(_KEY_OVERHEAD + len(key) for key, _ in message.entries)
+        with self._relay_lock:
+            fits = not self._relay_bytes or self._relay_bytes + size <= MAX_QUEUED_RELAY_BYTES
+            if fits and len(self._relay_queue) < MAX_QUEUED_RELAYS:
+                self._relay_bytes += size
+                self._relay_queue.append((steps, size))
+                return True
+        self._metrics.pushes_dropped.add()
+        return False
+
+    def in_bulk_load(self) -> bool:
+        """Returns whether this node or a peer probably has many more writes to push. Thread-safe."""
+        return self._now() < self._bulk_until
+
+    def _note_bulk_load(self, message: Message) -> None:
+        if message.truncated and message.relay_to:
+            self._bulk_until = self._now() + BULK_SECONDS
+
+    @property
+    def has_own_work(self) -> bool:
+        """Whether writes or pub/sub messages of this node are still to be pushed, or wait for acks."""
+        return bool(self._own or self._barrier) or (self._has_unsent and self._push_at < math.inf)
+
+    @property
+    def has_relays(self) -> bool:
+        """Whether pushes of peers are still to be relayed, or wait for acks."""
+        return bool(self._relaying or self._relay_queue)
+
+    @property
+    def _has_unsent(self) -> bool:
+        return self._outbox.has_keys or (self._bridge.has_changes and not self._barrier)
+
+    def drain(self) -> None:
+        """Pushes all remaining writes without batching pauses from now on, because the node is stopping."""
+        self.is_draining, self.is_scheduled, self._push_at = True, True, 0.0
+
+    def step(self, now: float) -> float:
+        """Starts the broadcasts that are due. Returns when to call this again, unless an ack or a write comes first.
+
+        `now` and the returned time are in seconds on the monotonic clock.
+        """
+        while self._relay_queue and _has_capacity(self._relaying):
+            with self._relay_lock:
+                steps, size = self._relay_queue.popleft()
+                self._relay_bytes -= size
+            broadcast = _Broadcast(steps, self._relaying.discard)
+            self._relaying.add(broadcast)
+            self._advance(broadcast)
+        return self._step_own(now)
+
+    def _step_own(self, now: float) -> float:
+        """Pushes this node's writes and publications if they are due. Returns when to look for them again."""
+        if self.is_scheduled and now < self._push_at:
+            return self._push_at
+        was_scheduled = self.is_scheduled
+        # Cleared before `_has_unsent` is read: a concurrent write is then either seen there, or finds both flags false
+        # and wakes this thread.
+        self.is_scheduled = self.is_polling = False
+        if not self._has_unsent:
+            poll_at = self._group_commit.last_sent + WRITE_PAUSE
+            self.is_polling = now < poll_at
+            return poll_at if self.is_polling else math.inf
+        self.is_scheduled = True
+        if not was_scheduled and now >= self._defers_acks_until:
+            self._push_at = max(self._push_at, now + FIRST_WRITE_SECONDS)
+        if now < self._push_at:
+            return self._push_at
+        if not _has_capacity(self._own):
+            return math.inf
+        self._push(now)
+        return self._push_at if self.is_scheduled else self._step_own(now)
+
+    def _push(self, now: float) -> None:
+        """Broadcasts one batch of writes, or the pending pub/sub messages, and sets when the next batch may follow.
+
+        `now` is in seconds on the monotonic clock.
+        """
+        while self._overtakable and self._overtakable[0][0].ended_at + RELAY_SECONDS < now:
+            self._overtakable.popleft()
+        may_publish = self._bridge.has_changes and not self._barrier
+        publication_bytes = self._bridge.seal() if may_publish else 0
+        self._push_at, is_single_write = now, False
+        if publication_bytes:
+            self._push_publications(publication_bytes)
+            pause = PUBLICATION_PAUSE
+        else:
+            keys = self._outbox.take() + (self._bridge.write_sealed() if may_publish else [])
+            self._push_writes(keys)
+            is_single_write = len(keys) <= 1
+            pause = 0.0 if self._outbox.has_backlog else WRITE_PAUSE if is_single_write else BATCH_PAUSE
+        if not self._broadcaster.fanout:
+            pause = GOSSIP_ONLY_PAUSE
+        elif not self._peers.push_targets() and not self._outbox.has_backlog:
+            pause = ALONE_PAUSE
+        if not self.is_draining:
+            self._push_at = max(self._push_at, now + pause)
+            # A single write is seldom followed by another within the pause, so the next write has to wake the thread.
+            self.is_scheduled = not is_single_write
+
+    def _push_writes(self, keys: list[bytes]) -> None:
+        is_bulk = len(keys) >= BULK_KEYS and self._outbox.has_backlog
+        # A stopping node may run out of time, so it sends its latest writes first.
+        broadcast = self._start_own(keys[::-1] if self.is_draining else keys, more=is_bulk)
+        first = broadcast.deliveries
+        if first and (len(first) < len(self._peers.push_targets()) or len(first[0].message.entries) < len(keys)):
+            self._overtakable.append((broadcast, keys))
+
+    def _push_publications(self, publication_bytes: int) -> None:
+        earlier = [key for _, keys in self._overtakable for key in keys] + self._outbox.take_all()
+        earlier = [*dict.fromkeys(earlier)]
+        self._overtakable.clear()
+        if not earlier or self._fit_one_message(earlier, publication_bytes):
+            # Writes that wait for acks go straight to each peer, so pub/sub messages must, too, or they could overtake
+            # those writes.
+            fanout = self._direct_fanout if self._group_commit.is_sending else None
+            self._start_own(earlier + self._bridge.write_sealed(), fanout=fanout)
+            return
+
+        def publish(barrier: _Broadcast) -> None:
+            self._barrier = None
+            self._on_own_end(earlier, barrier)
+            self._start_own(self._bridge.write_sealed())
+
+        steps = self._broadcaster.deliver(earlier, more=len(earlier) > BATCH_KEYS, fanout=self._direct_fanout)
+        self._barrier = _Broadcast(steps, publish)
+        self._advance(self._barrier)
+
+    @property
+    def _direct_fanout(self) -> int | None:
+        """The fanout that reaches every peer directly, without relays; None if pushes are off or peers are too many."""
+        return MAX_LINKS if self._broadcaster.fanout and len(self._peers.push_targets()) <= MAX_LINKS else None
+
+    def _fit_one_message(self, keys: list[bytes], publication_bytes: int) -> bool:
+        if len(keys) > BATCH_KEYS:
+            return False
+        size = entries_bytes(self._store.get_all_stored(keys))
+        # Only half of a message's size limit is used, as clients may write larger values to `keys` before the push.
+        return size + publication_bytes <= MESSAGE_BUDGET // 2
+
+    def _start_own(self, keys: list[bytes], more: bool = False, fanout: int | None = None) -> _Broadcast:
+        steps = self._broadcaster.deliver(keys, more=more, fanout=fanout)
+        broadcast = _Broadcast(steps, partial(self._on_own_end, keys))
+        self._own.add(broadcast)
+        self._advance(broadcast)
+        return broadcast
+
+    def _on_own_end(self, keys: list[bytes], broadcast: _Broadcast) -> None:
+        self._own.discard(broadcast)
+        if keys and not broadcast.is_acked and (self.is_draining or self._peers.any_is_suspect()):
+            self._outbox.requeue(keys)
+            self.is_scheduled = True
+            # A stopping node doesn't retry the push, because its final sync with one peer sends the rest.
+            self._push_at = math.inf if self.is_draining else self._now() + RETRY_PAUSE
+
+    def _advance(self, broadcast: _Broadcast) -> None:
+        """Sends a broadcast's next round of pushes to peers, or ends the broadcast if no round is left."""
+        broadcast.deliveries = []
+        try:
+            broadcast.deliveries = next(broadcast.steps, [])
+        finally:
+            # No pushes are left to send, or `steps` has raised. The broadcast is ended in both cases, or it would count
+            # as waiting for acks forever.
+            if not broadcast.deliveries:
+                broadcast.ended_at = self._now()
+                broadcast.on_end(broadcast)
+        if not broadcast.deliveries:
+            return
+        broadcast.missing_acks = len(broadcast.deliveries)
+        self._note_bulk_load(broadcast.deliveries[0].message)
+        is_urgent = self._needs_acks_at_once(broadcast)
+        self._defers_acks_until = 0.0 if is_urgent else self._now() + ACK_DELAY_SECONDS
+        for delivery in broadcast.deliveries:
+            on_ack = partial(self._on_ack, broadcast, delivery)
+            timeout = push_timeout(self._peers[delivery.address])
+            self._links.send(delivery.address, [delivery.message], timeout, on_ack, is_urgent)
+
+    def _needs_acks_at_once(self, broadcast: _Broadcast) -> bool:
+        """Returns whether further pushes may depend on the acks of a broadcast's current deliveries.
+
+        None does after a small push of this node's own writes that goes straight to each peer, while the pushes in
+        flight are well below their limits.
+        """
+        if broadcast not in self._own or len(self._own) >= MAX_IN_FLIGHT // 2 or self.is_draining:
+            return True
+        message = broadcast.deliveries[0].message  # the messages differ only in their relay ranges
+        is_large = message.truncated or not 0 < len(message.encoded) <= SMALL_MESSAGE_BYTES
+        return is_large or any(delivery.message.relay_to != NO_RELAY for delivery in broadcast.deliveries)
+
+    def _on_ack(self, broadcast: _Broadcast, delivery: Delivery, ack: Message | None) -> None:
+        delivery.accepted = ack is not None
+        broadcast.is_acked |= delivery.accepted
+        broadcast.missing_acks -= 1
+        if not broadcast.missing_acks:
+            self._advance(broadcast)

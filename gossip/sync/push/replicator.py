@@ -1,0 +1,160 @@
+"""The replicator: one thread that sends every write of this node to its peers, on one persistent connection each.
+
+Writes that wait for acks go through `GroupCommit`. Other writes, publications and relayed pushes go through `Pusher`.
+Both send on `Links`, as does the scheduler of atomic commands, which this thread drives, too. Other threads only queue
+work and wake this thread, so a stuck replicator blocks no read and no plain write.
+"""
+
+import logging
+import math
+import random
+import threading
+import time
+from collections.abc import Callable, Sequence
+
+from gossip.address import Address
+from gossip.pubsub.bridge import Bridge
+from gossip.store.store import Store
+from gossip.sync.anti_entropy import AntiEntropy
+from gossip.sync.peers.peer_client import PeerClient
+from gossip.sync.push.acks import PendingWrite
+from gossip.sync.push.broadcast import Broadcaster
+from gossip.sync.push.group_commit import ACK_SECONDS, GroupCommit
+from gossip.sync.push.links import Links
+from gossip.sync.push.pusher import Pusher
+from gossip.sync.wire.link import OnAck
+from gossip.sync.wire.messages import Message
+
+MAX_LEAVE_MESSAGES = 100
+"""Maximum number of peers that a stopping node tells that it is leaving. The others find out when they push to it."""
+
+_PAUSE_AFTER_BUG = 0.01
+"""Seconds that the replicator thread sleeps after an unexpected exception, so that a repeating one doesn't take a whole
+CPU."""
+
+Step = Callable[[float], float]
+"""Gets the time, does the work that is due, and returns when to call it again. Times are in monotonic seconds."""
+
+log = logging.getLogger("gossipcar.push")
+
+
+def _nothing_due(_: float) -> float:
+    return math.inf
+
+
+class Replicator:
+    """Owns the replicator thread. Safe to use from any thread."""
+
+    def __init__(
+        self, store: Store, bridge: Bridge, anti_entropy: AntiEntropy, client: PeerClient, links: Links, fanout: int
+    ) -> None:
+        """`fanout` is how many peers get a push directly. With 0, only writes that wait for acks are sent."""
+        self._store = store
+        self._bridge = bridge
+        self._anti_entropy = anti_entropy
+        self._client = client
+        self._links = links
+        self._fanout = fanout
+        self._group_commit = GroupCommit(store.outbox, anti_entropy, client.peers, links, fanout)
+        broadcaster = Broadcaster(anti_entropy, client.peers, fanout, random.Random())
+        self._pusher = Pusher(store, bridge, broadcaster, client.peers, links, self._group_commit, client.metrics)
+        self._step_atomic: Step = _nothing_due
+        self.wake = links.wake
+        """Makes the replicator thread take its next step soon."""
+        self._drain_is_requested = self._is_stopping = False
+        self._stepped = threading.Condition()
+        """Notified after each iteration of the replicator's loop during shutdown, so that `drain` sees the progress."""
+        self._thread = threading.Thread(target=self._run, name="replicator", daemon=True)
+
+    def start(self, step_atomic: Step = _nothing_due) -> None:
+        """Starts the replicator thread, and makes the store queue the keys of new writes for it.
+
+        The thread calls `step_atomic`, the scheduler of atomic commands, each time that it wakes.
+        """
+        self._step_atomic = step_atomic
+        if self._fanout:
+            self._store.outbox.start(self._on_new_write)
+        self._bridge.start(self._on_new_publication)
+        self._thread.start()
+
+    @property
+    def alive(self) -> bool:
+        """Whether the replicator thread runs."""
+        return self._thread.is_alive()
+
+    def replicate(self, write: PendingWrite) -> None:
+        """Sends a write to the peers, and finishes it once enough of them have acked. Returns at once."""
+        if self._group_commit.submit(write):
+            self._links.wake()
+
+    def send(self, address: Address, messages: Sequence[Message], on_ack: OnAck) -> None:
+        """Queues pushes for a peer. Only the replicator thread may call this.
+
+        `on_ack` gets the ack of each push, or None on failure, and runs on the replicator thread, too.
+        """
+        self._links.send(address, messages, ACK_SECONDS, on_ack)
+
+    def relay(self, message: Message) -> None:
+        """Passes a peer's push on to the next hops of its broadcast tree, if it asks for that. Returns at once."""
+        if self._pusher.relay(message):
+            self._links.wake()
+
+    def in_bulk_load(self) -> bool:
+        """Returns whether this node or a peer probably has many more writes to push."""
+        return self._pusher.in_bulk_load()
+
+    def drain(self, timeout: float) -> None:
+        """Pushes the remaining writes, and then tells the peers that this node is leaving. Blocks up to `timeout` s.
+
+        The replicator thread goes on until `stop`, for clients that still wait for acks.
+        """
+        deadline = time.monotonic() + timeout
+        self._drain_is_requested = True
+        self._wait_until(lambda: not (self._pusher.has_own_work or self._group_commit.is_sending), deadline)
+        # The pings tell peers that this node is leaving, so that they stop choosing it to relay pushes: DNS may list
+        # its address for 30 s more, while nothing answers there. Without pushes (fanout 0), no peer needs to be told.
+        peers = self._client.peers.push_targets()[:MAX_LEAVE_MESSAGES] if self._fanout else []
+        self._client.ping_all(peers, self._anti_entropy.ping_message(), deadline)
+        self._wait_until(lambda: not self._pusher.has_relays, deadline)
+
+    def stop(self) -> None:
+        """Ends the replicator thread soon, without waiting for it."""
+        self._is_stopping = True
+        self._links.wake()
+
+    def _wait_until(self, condition: Callable[[], bool], deadline: float) -> None:
+        """Waits until `condition` holds between two iterations of the replicator, or `deadline` (monotonic seconds)."""
+        with self._stepped:
+            self._links.wake()
+            while self.alive and self._stepped.wait(max(0.0, deadline - time.monotonic())) and not condition():
+                pass
+
+    def _on_new_write(self) -> None:
+        if not (self._pusher.is_scheduled or self._pusher.is_polling):
+            self._links.wake()
+
+    def _on_new_publication(self) -> None:
+        if not self._pusher.is_scheduled:
+            self._links.wake()
+
+    def _run(self) -> None:
+        while not self._is_stopping:
+            try:
+                self._links.poll(until=self._step())
+            except Exception:  # a bug may cost some messages, but must not end the replicator thread
+                log.exception("pushing updates failed")
+                time.sleep(_PAUSE_AFTER_BUG)
+        self._links.close()
+
+    def _step(self) -> float:
+        """Queues the messages that are due for peers. Returns when the next ones are due, in monotonic seconds."""
+        atomic_due = self._step_atomic(time.monotonic())
+        now = time.monotonic()
+        if not self._drain_is_requested:
+            return min(atomic_due, self._group_commit.step(now), self._pusher.step(now))
+        with self._stepped:
+            if not self._pusher.is_draining:
+                self._pusher.drain()
+                self._links.read_deferred_acks()
+            self._stepped.notify_all()
+            return min(atomic_due, self._group_commit.step(now), self._pusher.step(now))

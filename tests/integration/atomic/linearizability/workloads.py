@@ -1,0 +1,213 @@
+"""Workloads: random plans for short histories, each a mix of commands that applications use on the same keys.
+
+A workload is a function that returns the choices for a client's next command, with new random arguments.
+"""
+
+import random
+from collections.abc import Callable
+from typing import NamedTuple
+
+from tests.integration.atomic.linearizability.model import KEYS, Command, Transaction
+
+CLIENTS = 6
+COMMANDS_PER_CLIENT = 5
+TTL_STEP_SECONDS = 10_000
+"""Each TTL is a multiple of this. So no key expires, and a reply to TTL rounds to the TTL that was set."""
+
+_PIPELINE_SHARE = 0.2
+_THINK_SECONDS = (0.0, 0.0, 0.001, 0.003, 0.01)
+"""Pauses before a request. Without them, each read would overlap a write."""
+
+
+class Request(NamedTuple):
+    """The commands that a client sends together, after a pause. Several commands are a pipeline."""
+
+    think_seconds: float
+    commands: list[Command]
+
+
+class Plan(NamedTuple):
+    """What the clients of one history send."""
+
+    name: str
+    requests_by_client: list[list[Request]]
+    final_reads: list[Command]
+    """The reads that each node gets after the clients have ended."""
+
+
+class _Arguments:
+    """Random arguments for one history. Values and TTLs are unique, so that a reply shows which write it has seen.
+
+    With equal TTLs, the reply to EXPIRE GT or LT would also depend on the clock.
+    """
+
+    def __init__(self, rng: random.Random, keys: tuple[str, ...]) -> None:
+        self.choice = rng.choice
+        self._rng = rng
+        self._keys = keys
+        self._numbers = rng.sample(range(1, 1000), 999)
+        self.owners = ["nobody"]
+        """The values of the SET NX commands so far."""
+
+    def key(self) -> str:
+        return self.choice(self._keys)
+
+    def two_keys(self) -> list[str]:
+        return self._rng.sample(self._keys, 2)
+
+    def value(self) -> str:
+        return str(self._numbers.pop() * 1000)
+
+    def ttl(self) -> str:
+        return str(self._numbers.pop() * TTL_STEP_SECONDS)
+
+
+def _strings(new: _Arguments) -> list[Command]:
+    key, value = new.key(), new.value()
+    return [
+        ("SET", key, value),
+        ("SETEX", key, new.ttl(), value),
+        ("SET", key, value, "NX"),
+        ("GETSET", key, value),
+        ("GETDEL", key),
+        ("APPEND", key, f"x{value}"),
+        ("DEL", key),
+        ("GET", key),
+        ("EXISTS", key),
+    ]
+
+
+def _locks(new: _Arguments) -> list[Command]:
+    key, owner = new.key(), new.value()
+    unlock = ("EVAL", "unlock", key, new.choice(new.owners[-4:]))
+    new.owners.append(owner)
+    return [*[("SET", key, owner, "NX", "EX", new.ttl())] * 3, unlock, unlock, ("DEL", key), ("GET", key)]
+
+
+def _counters(new: _Arguments) -> list[Command]:
+    key, value, ttl = new.key(), new.value(), new.ttl()
+    return [
+        ("INCR", key),
+        ("INCRBY", key, new.choice(("7", "50"))),
+        ("DECR", key),
+        ("EVAL", "limit", key, ttl),
+        Transaction((("INCRBY", key, "3"), ("PEXPIRE", key, f"{ttl}000"))),
+        new.choice((("SET", key, value), ("SETEX", key, ttl, value))),
+        new.choice((("GETSET", key, value), ("DEL", key), ("EXPIRE", key, ttl))),
+        new.choice((("GET", key), ("TTL", key))),
+    ]
+
+
+def _ttls(new: _Arguments) -> list[Command]:
+    key, value, ttl = new.key(), new.value(), new.ttl()
+    return [
+        ("SET", key, value),
+        ("SETEX", key, ttl, value),
+        ("EXPIRE", key, ttl),
+        *(("EXPIRE", key, ttl, condition) for condition in ("NX", "XX", "GT", "LT")),
+        ("PERSIST", key),
+        new.choice((("DEL", key), ("INCR", key))),
+        ("TTL", key),
+    ]
+
+
+def _renames(new: _Arguments) -> list[Command]:
+    (key, other), value = new.two_keys(), new.value()
+    return [
+        ("SET", key, value),
+        ("SETEX", key, new.ttl(), value),
+        ("RENAME", key, other),
+        ("RENAME", other, key),
+        ("DEL", key, other),
+        ("EVAL", "fill", key, other, value),
+        ("MGET", key, other),
+    ]
+
+
+def _hashes(new: _Arguments) -> list[Command]:
+    key, field, value, ttl = new.key(), new.choice("fg"), new.value(), new.ttl()
+    return [
+        ("HSET", key, field, value),
+        ("HINCRBY", key, field, "1"),
+        ("HDEL", key, field),
+        Transaction((("HSET", key, field, value), ("EXPIRE", key, ttl))),
+        new.choice((("DEL", key), ("EXPIRE", key, ttl), ("PERSIST", key))),
+        ("HGETALL", key),
+    ]
+
+
+def _sets(new: _Arguments) -> list[Command]:
+    key, member = new.key(), new.choice("xyz")
+    return [
+        *[("SADD", key, member)] * 2,
+        ("SREM", key, member),
+        new.choice((("DEL", key), ("EXPIRE", key, new.ttl(), "NX"))),
+        ("SMEMBERS", key),
+    ]
+
+
+def _transactions(new: _Arguments) -> list[Command]:
+    (key, other), value = new.two_keys(), new.value()
+    return [
+        Transaction((("DECR", key), ("INCR", other))),
+        Transaction((("SET", key, value), ("SET", other, value))),
+        Transaction((("GET", key), ("DEL", key))),
+        ("EVAL", "transfer", key, other),
+        ("EVAL", "snapshot", key, other),
+        ("INCR", key),
+        ("MGET", key, other),
+    ]
+
+
+def _watches(new: _Arguments) -> list[Command]:
+    key, value = new.key(), new.value()
+    return [
+        Transaction((("SET", key, value),), watched=(key,)),
+        Transaction((("INCR", new.key()),), watched=(key,)),
+        new.choice((("SET", key, value), ("INCR", key), ("DEL", key))),
+    ]
+
+
+class _Workload(NamedTuple):
+    choices: Callable[[_Arguments], list[Command]]
+    key_counts: tuple[int, ...]
+    read: str = "GET"
+    """The command that reads a key's whole value."""
+
+
+WORKLOADS = {
+    "strings": _Workload(_strings, (1, 2)),
+    "locks": _Workload(_locks, (1,)),
+    "counters": _Workload(_counters, (1, 2)),
+    "ttls": _Workload(_ttls, (1, 2)),
+    "renames": _Workload(_renames, (2, 3)),
+    "hashes": _Workload(_hashes, (1, 2), "HGETALL"),
+    "sets": _Workload(_sets, (1, 2), "SMEMBERS"),
+    "transactions": _Workload(_transactions, (2, 3)),
+    "watches": _Workload(_watches, (1, 2)),
+}
+
+
+def plan(seed: int) -> Plan:
+    """Returns the plan for a seed. Consecutive seeds take the workloads in turn."""
+    rng, name = random.Random(seed), [*WORKLOADS][seed % len(WORKLOADS)]
+    workload = WORKLOADS[name]
+    keys = KEYS[: rng.choice(workload.key_counts)]
+    arguments = _Arguments(rng, keys)
+    requests = [_requests(rng, lambda: rng.choice(workload.choices(arguments))) for _ in range(CLIENTS)]
+    return Plan(f"{name}, seed {seed}", requests, [(read, key) for key in keys for read in (workload.read, "TTL")])
+
+
+def _requests(rng: random.Random, next_command: Callable[[], Command]) -> list[Request]:
+    """Returns the requests of one client. A transaction with watched keys gets its WATCH and a read before it."""
+    requests: list[Request] = []
+    while sum(len(request.commands) for request in requests) < COMMANDS_PER_CLIENT:
+        command, think_seconds = next_command(), rng.choice(_THINK_SECONDS)
+        if isinstance(command, Transaction) and command.watched:
+            requests.append(Request(think_seconds, [("WATCH", *command.watched)]))
+            requests += [Request(0.0, [("MGET", *command.watched)]), Request(0.0, [command])]
+        elif requests and rng.random() < _PIPELINE_SHARE:
+            requests[-1].commands.append(command)
+        else:
+            requests.append(Request(think_seconds, [command]))
+    return requests

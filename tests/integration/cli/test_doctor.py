@@ -1,0 +1,379 @@
+"""The doctor: before a node starts, beside a running node, and when peers cannot be used."""
+
+import re
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import requests
+
+from tests.support.authority import Authority
+from tests.support.commands import COMMAND, DoctorReport, doctor, doctor_process
+from tests.support.fakes import TinyServer, answering
+from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.ports import free_ports
+from tests.system.chaos.clock import SteppedClock
+
+
+@pytest.fixture(scope="module")
+def pair() -> Iterator[list[RunningNode]]:
+    """Two nodes with the same data."""
+    ports = free_ports(4)
+    peers = f"--peers=127.0.0.1:{ports[2]},127.0.0.1:{ports[3]}"
+    with ExitStack() as stack:
+        nodes = [
+            stack.enter_context(RunningNode(peers, "--gossip-interval=0.1", client_port=client, peer_port=peer))
+            for client, peer in zip(ports[:2], ports[2:], strict=True)
+        ]
+        nodes[0].put("a", b"1")
+        wait_until(lambda: all(requests.get(f"{n.url}/peers", timeout=5).json()["inSync"] == 1 for n in nodes))
+        yield nodes
+
+
+def flags_of(node: RunningNode) -> list[str]:
+    return [f"--client-port={node.client_port}", f"--peer-port={node.peer_port}"]
+
+
+def test_healthy_cluster_has_only_ok_findings(pair: list[RunningNode]) -> None:
+    node, other = pair
+    peers = f"--peers=127.0.0.1:{node.peer_port},127.0.0.1:{other.peer_port}"
+    report = doctor(*flags_of(node), peers, "--peer-host=127.0.0.1")
+    assert (report.status, report.errors, report.lines[-1]) == (0, "", "nothing is wrong")
+    assert {line.split()[0] for line in report.lines[:-1]} == {"ok"}
+    for subject, text in {
+        "settings": "CLIENT_PORT, PEER_HOST, PEER_PORT, PEERS set, the others have defaults; "
+        "the cluster is 'gossipcar'",
+        f"CLIENT_PORT {node.client_port}": f"a node runs here, at {node.url}",
+        f"PEER_PORT {node.peer_port}": "a node of this cluster runs here",
+        "REDIS_PORT": "off, so Redis clients cannot connect; if you have any, set REDIS_PORT=6379, or add the "
+        "component `redis`",
+        "sync": "the node here is in sync with 1 of 1 peers",
+    }.items():
+        assert report.about(subject) == [f"ok {subject}: {text}"]
+    assert report.about(f"peer 127.0.0.1:{node.peer_port}") == []
+    (line,) = report.about(f"peer 127.0.0.1:{other.peer_port}")
+    timing = r"it answers in [\d.]+ ms, and its clock differs by [\d.]+ ms"
+    assert re.fullmatch(rf"ok .*: a node of this cluster; {timing}", line)
+
+
+def test_nodes_do_not_take_the_doctor_for_a_peer(pair: list[RunningNode]) -> None:
+    node_ids = {node.stats()["origin"] for node in pair}
+    assert doctor(f"--peers=127.0.0.1:{pair[0].peer_port},127.0.0.1:{pair[1].peer_port}").status == 0
+    for node in pair:
+        report = requests.get(f"{node.url}/peers", timeout=5).json()
+        assert {report["origin"], *(peer["origin"] for peer in report["peers"])} == node_ids
+        assert node.stats()["entries"] == "1"
+
+
+def test_other_settings_than_those_of_the_running_node(pair: list[RunningNode]) -> None:
+    (port,) = free_ports(1)
+    report = doctor(f"--client-port={pair[0].client_port}", f"--peer-port={port}")
+    assert report.about(f"PEER_PORT {port}") == [
+        f"warning PEER_PORT {port}: no node uses this port, but a node runs here: run the doctor with that node's "
+        "settings"
+    ]
+    assert report.about("names") == report.about("REDIS_PORT") == []
+    report = doctor(f"--peer-port={pair[0].peer_port}", "--cluster-name=mine")
+    assert report.status == 1
+    assert report.about(f"PEER_PORT {pair[0].peer_port}")[0].startswith(
+        f"wrong PEER_PORT {pair[0].peer_port}: a node of another cluster uses this port; run the doctor with that "
+        "node's settings"
+    )
+    report = doctor(f"--client-port={pair[0].peer_port}", f"--peer-port={pair[0].client_port}")  # swapped
+    assert report.status == 1
+    assert report.about(f"CLIENT_PORT {pair[0].peer_port}")[0].startswith(
+        f"wrong CLIENT_PORT {pair[0].peer_port}: cannot be opened"
+    )
+
+
+def no_credentials(_: Path) -> list[str]:
+    return []
+
+
+def secret(folder: Path) -> list[str]:
+    (folder / "secret").write_text("the secret of this cluster\n")
+    return [f"--peer-secret-file={folder}/secret"]
+
+
+def other_secret(folder: Path) -> list[str]:
+    (folder / "other").write_text("the secret of another cluster\n")
+    return [f"--peer-secret-file={folder}/other"]
+
+
+def tls(folder: Path) -> list[str]:
+    authority = Authority(folder / "ours")
+    authority.issue()
+    return ["--health-port=0", *authority.flags()]
+
+
+def tls_and_token(folder: Path) -> list[str]:
+    (folder / "tokens").write_text("sesame\n")
+    return [f"--client-token-file={folder}/tokens", *tls(folder)]
+
+
+SECRET = "one of the nodes refuses the other's signature: use the same PEER_SECRET_FILE on all nodes ("
+TLS = "TLS failed: use certificates of the same CA on all nodes (PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA) ("
+NO_TLS = (
+    "it requires TLS, which is not set up here: set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA on all nodes "
+    "(127.0.0.1:"
+)
+
+Flags = Callable[[Path], list[str]]
+
+
+@pytest.mark.parametrize(
+    ("of_node", "of_doctor", "reason"),
+    [
+        (secret, no_credentials, SECRET),
+        (secret, other_secret, SECRET),
+        (no_credentials, secret, SECRET),
+        (tls, no_credentials, NO_TLS),
+        (tls_and_token, no_credentials, NO_TLS),
+        (no_credentials, tls, TLS),
+    ],
+)
+def test_node_with_other_credentials_is_recognized(
+    of_node: Flags, of_doctor: Flags, reason: str, tmp_path: Path
+) -> None:
+    with RunningNode(*of_node(tmp_path)) as node:
+        report = doctor(*flags_of(node), *of_doctor(tmp_path))
+    assert report.status == 1
+    (line,) = report.about(f"PEER_PORT {node.peer_port}")
+    problem = "the program on this port, possibly a node with other settings, gave no valid answer"
+    assert line.startswith(f"wrong PEER_PORT {node.peer_port}: {problem}: {reason}"), line
+
+
+def test_doctor_sends_the_token_of_its_settings(tmp_path: Path) -> None:
+    token = f"--client-token-file={tmp_path}/tokens"
+    (tmp_path / "tokens").write_text("sesame\n")
+    with RunningNode(token) as node:
+        subject = f"CLIENT_PORT {node.client_port}"
+        assert doctor(*flags_of(node), token).about(subject) == [f"ok {subject}: a node runs here, at {node.url}"]
+        assert "this node wants a token" in doctor(*flags_of(node)).about(subject)[0]
+
+
+def test_free_ports_are_tried_and_released() -> None:
+    client, peer = free_ports(2)
+    report = doctor(f"--client-port={client}", f"--peer-port={peer}")
+    assert (report.status, report.lines[-1]) == (0, "nothing is wrong; 2 warnings")
+    assert "anyone who can connect to the peer port" in report.about("security")[0]
+    assert report.about(f"CLIENT_PORT {client}")[0].startswith(f"ok CLIENT_PORT {client}: free at 127.0.0.1")
+    assert report.about(f"PEER_PORT {peer}") == [f"ok PEER_PORT {peer}: free at ::; no node runs here"]
+    assert report.about("HEALTH_PORT 46748") == []
+    assert report.about("names") == [
+        "warning names: the node has no peers, because neither PEERS nor SERVICE_DNS_NAME is set: set one of them"
+    ]
+    with RunningNode(client_port=client, peer_port=peer):
+        pass
+
+
+def test_ports_in_use() -> None:
+    with socket.create_server(("", 0)) as other:
+        port = other.getsockname()[1]
+        (line,) = doctor(f"--health-port={port}").about(f"HEALTH_PORT {port}")
+        assert line.startswith(f"wrong HEALTH_PORT {port}: cannot be opened")
+        (line,) = doctor(f"--memcached-port={port}", "--client-host=127.0.0.1").about(f"MEMCACHED_PORT {port}")
+    assert line.startswith(f"wrong MEMCACHED_PORT {port}: cannot be opened")
+
+
+def hang_up(connection: socket.socket) -> None:
+    pass
+
+
+def resemble_a_node(connection: socket.socket) -> None:
+    page = b'{"notHeard": [], "peers": []}' if b"/peers" in connection.recv(65536) else b"uptime=1\n"
+    connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%b" % (len(page), page))
+
+
+@pytest.mark.parametrize("act", [hang_up, resemble_a_node])
+def test_client_port_used_by_another_program(act: Callable[[socket.socket], None]) -> None:
+    with TinyServer(act) as program:
+        port = program.address.port
+        report = doctor(f"--client-port={port}")
+    assert report.status == 1
+    assert report.about(f"CLIENT_PORT {port}") == [
+        f"wrong CLIENT_PORT {port}: cannot be opened at 127.0.0.1 and ::1 (Address already in use): "
+        "stop the program that uses it, or choose another CLIENT_PORT"
+    ]
+
+
+def doctor_without_rights(**environ: str) -> DoctorReport:
+    """Runs the doctor without the right to bind low ports, in a network namespace where all ports are free."""
+    if not all(map(shutil.which, ("unshare", "setpriv", "ip"))) or subprocess.run(["unshare", "-n", "true"]).returncode:
+        pytest.skip("needs root, for a network of its own")
+    script = f"ip link set lo up && exec setpriv --bounding-set=-net_bind_service {' '.join(COMMAND)} doctor"
+    return doctor_process(
+        ["unshare", "--net", "sh", "-c", script], {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", **environ}
+    )
+
+
+def test_port_that_needs_rights() -> None:
+    report = doctor_without_rights(CLIENT_PORT="80")
+    assert report.status == 1
+    assert report.about("CLIENT_PORT 80") == [
+        "wrong CLIENT_PORT 80: cannot be opened at 127.0.0.1 and ::1 (Permission denied): choose a "
+        "CLIENT_PORT above 1023, or allow low ports (run as root, or set the sysctl "
+        "net.ipv4.ip_unprivileged_port_start)"
+    ]
+    report = doctor_without_rights()
+    assert report.status == 0
+    assert report.about("CLIENT_PORT 80") == [
+        "ok CLIENT_PORT 80: this process may not open it; the node will use 8080, which is free"
+    ]
+
+
+def test_addresses_of_another_machine() -> None:
+    (port,) = free_ports(1)
+    report = doctor("--my-pod-ip=192.0.2.1", "--client-host=192.0.2.1", f"--client-port={port}")
+    assert report.status == 1
+    assert report.about("own address") == [
+        "wrong own address: MY_POD_IP=192.0.2.1 is not an address of this machine (Cannot assign requested address): "
+        "set it from status.podIP, or leave it out"
+    ]
+    (line,) = report.about(f"CLIENT_PORT {port}")
+    assert line.endswith("(Cannot assign requested address): set an address of this machine as CLIENT_HOST")
+    own = doctor(MY_POD_IP="127.0.0.1").about("own address")
+    assert own == ["ok own address: 127.0.0.1 is an address of this machine (MY_POD_IP)"]
+
+
+def test_too_few_open_files() -> None:
+    script = f"ulimit -n 300; exec {' '.join(COMMAND)} doctor --client-port=0 --peer-port=0"
+    report = doctor_process(["sh", "-c", script], {})
+    assert report.status == 0
+    assert report.about("open files") == [
+        "warning open files: limit 300 (ulimit -n), for 1024 clients, peers and other files: raise it to 1262 or more, "
+        "or lower MAX_CONNECTIONS"
+    ]
+
+
+def test_missing_dnspython_is_wrong_only_with_a_service_name() -> None:
+    command = [sys.executable, "-S", str(ROOT / "gossipcar.py"), "doctor", "--client-port=0", "--peer-port=0"]
+    assert doctor_process(command, {}).status == 0
+    report = doctor_process(command, {"SERVICE_DNS_NAME": "gossip"})
+    assert report.status == 1
+    assert report.about("name gossip") == [
+        "wrong name gossip: cannot be looked up: the package dnspython is missing: pip install dnspython"
+    ]
+
+
+def test_invalid_setting_is_the_only_finding() -> None:
+    report = doctor(CLIENT_HOST="everywhere")
+    assert (report.status, report.errors) == (1, "")
+    assert report.lines == [
+        "wrong    settings: CLIENT_HOST=everywhere is not allowed: give IP addresses or localhost without port, "
+        "separated by commas; :: means all",
+        "See docs/runbook.md#what-the-doctor-finds for details",
+        "1 thing is wrong",
+    ]
+
+
+def test_wrong_usage_is_status_2() -> None:
+    report = doctor("--colour=red")
+    assert (report.status, report.lines) == (2, [])
+    assert report.errors == "gossipcar: unrecognized arguments: --colour=red; see gossipcar.py doctor --help\n"
+
+
+def test_peer_that_is_down() -> None:
+    (port,) = free_ports(1)
+    report = doctor(f"--peers=localhost:{port}")
+    assert (report.status, report.lines[-1]) == (1, "1 thing is wrong; 1 warning")
+    assert report.about("name localhost")[0].startswith("ok name localhost: 127.0.0.1, in ")
+    assert report.about(f"peer 127.0.0.1:{port}") == [
+        f"wrong peer 127.0.0.1:{port}: nothing listens there: check that the node runs, and that this is its PEER_PORT"
+    ]
+
+
+def test_peer_of_another_cluster(pair: list[RunningNode]) -> None:
+    peer = f"127.0.0.1:{pair[0].peer_port}"
+    report = doctor(f"--peers={peer}", "--cluster-name=mine")
+    assert report.status == 1
+    assert report.about(f"peer {peer}") == [
+        f"wrong peer {peer}: belongs to another cluster than 'mine' (its log names it): to keep the maps apart, give "
+        "each application its own Service or PEERS; to share one, use the same CLUSTER_NAME"
+    ]
+    wait_until(lambda: "different clusters, 'gossipcar' and 'mine'" in pair[0].log)
+
+
+@pytest.mark.parametrize("token", [False, True])
+def test_redis_and_memcached_ports_are_tried(token: bool, tmp_path: Path) -> None:
+    redis, memcached, closed = free_ports(3)
+    (tmp_path / "tokens").write_text("sesame\n")
+    flags = [f"--redis-port={redis}", f"--memcached-port={memcached}", "--peer-admission=discovered"]
+    flags += [f"--client-token-file={tmp_path}/tokens"] * token
+    with RunningNode(*flags) as node:
+        report = doctor(*flags_of(node), *flags)
+        mistaken = doctor(*flags_of(node), *flags, f"--redis-port={closed}")
+    assert report.status == 0
+    assert report.about(f"REDIS_PORT {redis}") == [f"ok REDIS_PORT {redis}: answers Redis clients at 127.0.0.1:{redis}"]
+    assert "answers memcached clients" in report.about(f"MEMCACHED_PORT {memcached}")[0]
+    assert mistaken.about(f"REDIS_PORT {closed}")[0].startswith(f"wrong REDIS_PORT {closed}: Redis clients get no")
+    assert mistaken.about("commands") == mistaken.about("strangers") == [], "the doctor leaves no trace"
+
+
+def test_node_that_the_strict_policy_holds_back(pair: list[RunningNode], tmp_path: Path) -> None:
+    flags = [f"--peers=127.0.0.1:{pair[0].peer_port}", "--bootstrap-policy=strict", *secret(tmp_path)]
+    with RunningNode(*flags) as node:
+        wait_until(lambda: "refuses" in node.stats()["notReadyBecause"])
+        report = doctor(*flags_of(node), *flags)
+    assert report.about("readiness") == [
+        f"wrong readiness: the node here is not ready: the peer at 127.0.0.1:{pair[0].peer_port} refuses this node: it "
+        "lacks this node's secret; add a first secret with PEER_SECRET_MODE=permissive (BOOTSTRAP_POLICY=strict)"
+    ]
+
+
+def test_node_that_has_started_without_the_whole_map() -> None:
+    with RunningNode() as peer:
+        assert peer.put("large", bytes(3000)) == 201
+        flags = [f"--peers=127.0.0.1:{peer.peer_port}", "--max-store-bytes=1Ki"]
+        with RunningNode(*flags) as node:
+            wait_until(lambda: node.stats()["incompleteBecause"])
+            report = doctor(*flags_of(node), *flags)
+    assert report.about("readiness") == [
+        "warning readiness: the node here may have started without the whole map: this node had to refuse entries "
+        f"of the peer at 127.0.0.1:{peer.peer_port}; compare MAX_STORE_BYTES on both nodes; "
+        "see docs/runbook.md#gossipcarstartedwithoutmap"
+    ]
+
+
+def serve_page(connection: socket.socket) -> None:
+    if connection.recv(1, socket.MSG_PEEK):  # the doctor first opens a connection without a request
+        answering(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\n<html>")(connection)
+
+
+def test_peers_that_are_other_programs(pair: list[RunningNode]) -> None:
+    with TinyServer(serve_page) as web, TinyServer(hang_up) as silent:
+        client_port = f"127.0.0.1:{pair[0].client_port}"
+        report = doctor(f"--peers={web.address},{silent.address},{client_port}")
+    assert (report.status, report.lines[-1]) == (1, "3 things are wrong; 1 warning")
+    for address in (str(web.address), client_port):
+        (line,) = report.about(f"peer {address}")
+        assert (
+            f"wrong peer {address}: the program that listens there is not a node, has an incompatible version, or is "
+            "too busy" in line
+        )
+    (line,) = report.about(f"peer {silent.address}")
+    assert line.startswith(f"wrong peer {silent.address}: a program listens there, but {silent.address} ")
+
+
+def test_peer_with_a_wrong_clock(tmp_path: Path) -> None:
+    clock = SteppedClock(tmp_path / "step")
+    clock.set(90.0)
+    with RunningNode(environ=clock.environ) as node:
+        report = doctor(f"--peers=127.0.0.1:{node.peer_port}")
+    assert report.status == 1
+    (line,) = report.about(f"peer 127.0.0.1:{node.peer_port}")
+    assert re.search(
+        r": its clock is (89|90)\.\d s ahead of this machine's, more than MAX_CLOCK_SKEW: this node refuses its writes",
+        line,
+    )
+
+
+def test_sample_of_many_peers_is_checked() -> None:
+    report = doctor(f"--peers={','.join(f'127.0.0.1:{port}' for port in free_ports(210))}")
+    assert report.about("peers") == ["ok peers: checking 200 of 210, chosen at random"]
+    assert report.lines[-1] == "200 things are wrong; 1 warning"

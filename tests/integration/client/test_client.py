@@ -1,0 +1,316 @@
+"""The client against real nodes. The examples in its docstrings and in the docs come first."""
+
+import doctest
+import functools
+import os
+import re
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+import requests
+
+from gossip.client import Client, NotConfirmed, NotReachable, RequestRefused, Watch, background, connections
+from gossip.client.operations import Operations
+from tests.integration.client.nodes import copying_node, stop
+from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.ports import free_ports
+
+EXAMPLES = [test for part in (Client, Operations) for test in doctest.DocTestFinder().find(part) if test.examples]
+
+
+def run_examples(example: doctest.DocTest) -> None:
+    report: list[str] = []
+    result = doctest.DocTestRunner(optionflags=doctest.REPORT_NDIFF).run(example, out=report.append)
+    assert result.failed == 0, "".join(report)
+
+
+@pytest.mark.parametrize("example", EXAMPLES, ids=lambda example: str(example.name))
+def test_examples_in_docstrings(example: doctest.DocTest, node: RunningNode, client: Client) -> None:
+    example.globs = {"Client": functools.partial(Client, node.url), "client": client}
+    run_examples(example)
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/client.md"])
+def test_examples_in_the_docs(page: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    text = "\n".join(re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL))
+    example = doctest.DocTestParser().get_doctest(text, {}, page, page, 0)
+    assert len(example.examples) > 3
+    with RunningNode() as fresh:
+        monkeypatch.setattr(connections, "DEFAULT_URLS", (fresh.url,))
+        run_examples(example)
+
+
+def test_each_method_has_an_example() -> None:
+    methods = {name for name in vars(Client) if not name.startswith("_")} - {"close"}
+    in_the_docs = set(re.findall(r"client\.(\w+)\(", (ROOT / "docs" / "client.md").read_text()))
+    assert methods <= in_the_docs | {example.name.partition(".")[2] for example in EXAMPLES}
+
+
+@pytest.mark.parametrize(
+    "key", ["a/b", "..", ".", "/", "a//b", "+", " ", "%", "%41", "?k=b", "#", "é", "\n", "\x7f", "k" * 2000]
+)
+def test_any_text_is_a_key(client: Client, key: str) -> None:
+    assert client.get(key) is None
+    assert client.put(key, "1").created
+    assert client.get(key) == b"1"
+    assert client.get_many([key]) == {key: b"1"}
+    assert key in list(client.keys())
+    assert client.delete(key) is True
+    assert client.entry(key) is None
+
+
+@pytest.mark.parametrize("value", [b"", b"\n", b"a\nb=c\n", bytes(range(256)), "é".encode(), b"x" * 1_000_000])
+def test_any_bytes_are_a_value(client: Client, value: bytes) -> None:
+    client.put("value", value)
+    entry = client.entry("value")
+    assert entry
+    assert client.get("value") == client.get_many(["value"])["value"] == entry.value == value
+    client.put_many({"values": value[:1000]})
+    assert client.get("values") == value[:1000]
+
+
+def test_thousands_of_keys_are_split_into_requests_and_pages(client: Client) -> None:
+    values = {f"many/{'x' * 50}/{number:04}": b"%d" % number for number in range(1500)}
+    for batch in (dict([*values.items()][:1000]), dict([*values.items()][1000:])):
+        assert client.put_many(batch).created == len(batch)
+    assert client.get_many(values) == values
+    assert list(client.keys("many/")) == list(values)
+    assert {key: entry.value for key, entry in client.entries("many/")} == values
+    assert client.delete(*values) is True
+    assert client.get_many(values) == {}
+
+
+def test_threads_share_a_client(client: Client) -> None:
+    def write_and_read(thread: int) -> None:
+        for turn in range(50):
+            client.put(f"thread/{thread}", f"{turn}")
+            assert client.get(f"thread/{thread}") == b"%d" % turn
+            client.add("thread/adds")
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(write_and_read, range(8)))
+    assert client.get("thread/adds") == b"400"
+
+
+def test_client_reconnects_to_a_restarted_node() -> None:
+    port, peer_port = free_ports(2)
+    client = Client(f"http://localhost:{port}", timeout=10)
+    with pytest.raises(NotReachable):
+        client.get("a")
+    for _ in range(2):
+        with RunningNode(client_port=port, peer_port=peer_port):
+            assert client.put("a", "1").created
+            assert client.add("n") == 1
+    with pytest.raises(NotReachable):
+        client.put("a", "1")
+
+
+def test_writes_wait_until_peers_confirm_them() -> None:
+    ports = free_ports(2)
+    peers = f"--peers={','.join(f'127.0.0.1:{port}' for port in ports)}"
+    with RunningNode(peers, peer_port=ports[0]) as one, RunningNode(peers, peer_port=ports[1]) as other:
+        client = Client(one.url, timeout=10)
+        wait_until(lambda: client.peers()["agreeing"] == 1)
+        assert client.put("a", "1", wait=1, wait_timeout=5).confirmed == 1
+        assert Client(other.url, timeout=10).get("a") == b"1"
+        assert client.put_many({"b": "2"}, wait="all", wait_timeout=5).confirmed == 1
+        assert client.delete("b", wait="majority", wait_timeout=5) is True
+        with pytest.raises(NotConfirmed) as caught:
+            client.put("a", "2", wait=2, wait_timeout=2)
+        assert caught.value.confirmed == 1
+
+
+def test_kept_key_outlives_its_ttl_and_is_deleted_at_the_end(
+    node: RunningNode, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def expiry() -> int:
+        return int(requests.head(f"{node.url}/map/kept/a", timeout=30).headers["Gossip-Expiry"])
+
+    assert background.RENEWALS >= 2, "a renewal must come well before the expiry"
+    monkeypatch.setattr(background, "RENEWALS", 6000)
+    with client.keep("kept/a", "1", ttl=600):
+        first = expiry()
+        wait_until(lambda: expiry() > first, what="a renewal")
+        second = expiry()
+        wait_until(lambda: expiry() > second, what="another renewal")
+        assert client.get("kept/a") == b"1"
+    assert client.get("kept/a") is None
+
+
+def test_kept_key_returns_after_it_was_deleted(client: Client) -> None:
+    with client.keep("kept/b", "1", ttl=0.3):
+        client.delete("kept/b")
+        wait_until(lambda: client.get("kept/b") == b"1")
+
+
+def test_kept_key_leaves_the_value_of_another_client_alone(client: Client) -> None:
+    with client.keep("kept/c", "mine", ttl=0.3):
+        client.put("kept/c", "theirs", ttl=0.6)
+        wait_until(lambda: client.get("kept/c") == b"mine")
+        client.put("kept/c", "theirs")
+    assert client.get("kept/c") == b"theirs"
+
+
+def test_kept_key_returns_when_the_node_restarts() -> None:
+    port, peer_port = free_ports(2)
+    client = Client(f"http://localhost:{port}", timeout=10)
+    with ExitStack() as stack:
+        with RunningNode(client_port=port, peer_port=peer_port):
+            stack.enter_context(client.keep("a", "1", ttl=0.3))
+        with RunningNode(client_port=port, peer_port=peer_port):
+            wait_until(lambda: client.get("a") == b"1")
+
+
+@contextmanager
+def bounded(events: Watch) -> Iterator[Watch]:
+    """Closes the watch after 20 s, so that a missing event fails the test."""
+    timeout = threading.Timer(20, events.close)
+    timeout.start()
+    try:
+        with events:
+            yield events
+    finally:
+        timeout.cancel()
+
+
+def test_watch_resumes_when_the_node_restarts() -> None:
+    port, peer_port = free_ports(2)
+    client = Client(f"http://localhost:{port}", timeout=10)
+    with ExitStack() as stack:
+        with RunningNode(client_port=port, peer_port=peer_port):
+            events = stack.enter_context(bounded(client.watch(prefix="door/")))
+            client.put("window/1", "open")
+            client.put("door/1", "open")
+            put = next(events)
+            client.delete("door/1")  # after the event: a watch may skip changes that are overwritten at once
+            delete = next(events)
+        assert [(event.kind, event.key) for event in (put, delete)] == [("put", "door/1"), ("delete", "door/1")]
+        with RunningNode(client_port=port, peer_port=peer_port):
+            assert next(events).kind == "reset"
+            client.put("door/2", "shut")
+            assert next(events).key == "door/2"
+
+
+def test_mirror_follows_the_map_and_notices_a_restart() -> None:
+    port, peer_port = free_ports(2)
+    client = Client(f"http://localhost:{port}", timeout=10)
+    with ExitStack() as stack:
+        with RunningNode(client_port=port, peer_port=peer_port):
+            client.put_many({"flags/a": "1", "flags/b": "2", "other": "3"})
+            flags = stack.enter_context(client.follow("flags/"))
+            assert (flags.copy(), flags.stale) == ({"flags/a": b"1", "flags/b": b"2"}, False)
+            client.delete("flags/a")
+            client.add("flags/n", 5)
+            wait_until(lambda: flags.copy() == {"flags/b": b"2", "flags/n": b"5"})
+        wait_until(lambda: flags.stale)
+        assert flags["flags/b"] == b"2"
+        with RunningNode(client_port=port, peer_port=peer_port):
+            client.put("flags/c", "3")
+            wait_until(lambda: not flags.stale and flags.copy() == {"flags/c": b"3"})
+
+
+def test_closed_watch_no_longer_counts_as_a_watcher() -> None:
+    def can_watch(client: Client) -> bool:
+        try:
+            client.watch().close()
+        except RequestRefused:
+            return False
+        return True
+
+    with RunningNode("--max-watchers=1") as node, Client(node.url, timeout=10) as client:
+        with client.watch():
+            assert not can_watch(client)
+        wait_until(lambda: can_watch(client))
+
+
+def test_connections_of_a_burst_are_closed_soon_after_the_node_has_closed_them() -> None:
+    together = threading.Barrier(20)
+
+    with RunningNode("--idle-seconds=1") as node, Client(node.url, timeout=10) as client:
+
+        def read(_: int) -> None:
+            together.wait()
+            client.get("a")
+
+        with ThreadPoolExecutor(20) as pool:
+            list(pool.map(read, range(20)))
+        before = len(os.listdir("/proc/self/fd"))
+
+        def has_closed_most() -> bool:
+            client.get("a")
+            return len(os.listdir("/proc/self/fd")) < before - 5
+
+        wait_until(has_closed_most)
+
+
+@pytest.mark.parametrize(
+    ("call", "result"), [(lambda client: client.get("key"), b"value"), (lambda client: client.add("count"), 6)]
+)
+def test_requests_wait_for_a_node_that_copies_the_map(call: Callable[[Client], object], result: object) -> None:
+    with copying_node() as node, Client(node.url) as client:
+        assert call(client) == result
+
+
+def test_node_that_wants_a_token_is_also_waited_for(tmp_path: Path) -> None:
+    token = tmp_path / "token"
+    token.write_text("sesame\n")
+    with copying_node(f"--client-token-file={token}") as node, Client(node.url, token="sesame") as client:
+        assert client.get("key") == b"value"
+
+
+def test_given_timeout_also_holds_while_a_node_copies_the_map() -> None:
+    with copying_node() as node, Client(node.url, timeout=0.2) as client, pytest.raises(NotReachable):
+        client.get("key")
+
+
+@pytest.mark.parametrize("size", [1, 900_000])
+def test_node_that_hangs_costs_a_second(size: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gossip.client.connections.PATIENCE_SECONDS", 60.0)
+    with RunningNode() as node, Client(node.url) as client:
+        client.put("key", "value")
+        stop(node)
+        started = time.monotonic()
+        with pytest.raises(NotReachable, match="timed out"):
+            client.put("key", bytes(size))
+        assert 0.9 < time.monotonic() - started < 30, "it waits as long as for a node that is alive"
+
+
+def test_one_client_computes_a_missing_value_for_all(client: Client) -> None:
+    calls: list[int] = []
+    is_done = threading.Event()
+
+    def compute() -> str:
+        calls.append(1)
+        assert is_done.wait(20)
+        return "computed"
+
+    with ThreadPoolExecutor(8) as threads:
+        results = [threads.submit(client.get_or_compute, "report", compute, ttl=60) for _ in range(8)]
+        wait_until(lambda: calls)
+        is_done.set()
+        assert {result.result() for result in results} == {b"computed"}
+    assert len(calls) == 1
+    assert list(client.keys()) == ["report"]
+
+
+def test_others_get_the_old_value_while_one_client_computes_a_new_one(client: Client) -> None:
+    client.put("report", "old", ttl=20)  # it was computed with a `ttl` that is over, and stays for `patience`
+
+    def compute() -> str:
+        assert client.get_or_compute("report", lambda: "another", ttl=60) == b"old"
+        return "new"
+
+    assert client.get_or_compute("report", compute, ttl=60) == b"new"
+    assert client.get_or_compute("report", lambda: "another", ttl=60) == b"new"
+
+
+def test_another_client_computes_the_value_if_the_first_one_fails(client: Client) -> None:
+    with pytest.raises(ZeroDivisionError):
+        client.get_or_compute("report", lambda: str(1 // 0), ttl=60)
+    client.put("claim/report", "", ttl=0.5)  # that of a client that was killed
+    assert client.get_or_compute("report", lambda: "computed", ttl=60) == b"computed"

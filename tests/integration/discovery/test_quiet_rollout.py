@@ -1,0 +1,120 @@
+"""A healthy start and rollout of three real nodes count no problems and log no warnings. A crash does both."""
+
+import re
+import signal
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import requests
+
+from tests.support.cluster import are_in_sync, peers_flag
+from tests.support.dns_server import Dnsmasq
+from tests.support.nodes import RunningNode, wait_until
+from tests.support.ports import free_ports
+from tests.support.resp import connected
+
+TIMEOUT = re.compile("timed out|not confirmed in time")
+
+RUN_WITH_DNS_SERVER = """
+import runpy, sys
+import dns.resolver
+dns.resolver.Resolver.read_resolv_conf = lambda self, _: vars(self).update(_nameservers=["127.0.0.1"], port={port})
+del sys.argv[0]
+runpy.run_path(sys.argv[0], run_name="__main__")
+"""
+
+
+class Deployment:
+    """Starts and stops nodes that find each other through static peers."""
+
+    def __init__(self, stack: ExitStack, folder: Path) -> None:
+        secret = folder / "secret"
+        secret.write_text("a-secret-that-is-long-enough-for-the-nodes")
+        self._stack = stack
+        self._flags = f"--peer-secret-file={secret}", "--gossip-interval=0.1", "--redis-port=0"
+        self._ports = free_ports(3)
+
+    def start(self, number: int) -> RunningNode:
+        """Starts a node, and returns once it is ready and has taken a write."""
+        node = self._stack.enter_context(self._launch(number))
+        ready_url = f"http://{self._host(number)}:{node.peer_port}/readyz"
+        wait_until(lambda: requests.get(ready_url, timeout=10).ok, what="a ready node")
+        assert node.put(f"key-{number}", b"value") == 201
+        return node
+
+    def _host(self, number: int) -> str:
+        return "127.0.0.1"
+
+    def _launch(self, number: int) -> RunningNode:
+        return RunningNode(*self._flags, peers_flag(self._ports), peer_port=self._ports[number % 3])
+
+
+class DnsDeployment(Deployment):
+    """Gives each node a new address, as pods get. DNS goes on listing nodes that have stopped, as a cache does."""
+
+    def __init__(self, stack: ExitStack, folder: Path) -> None:
+        super().__init__(stack, folder)
+        self._dns = stack.enter_context(Dnsmasq(folder))
+        self._dns.run()
+        self._records: list[str] = []
+        self._lock = threading.Lock()
+
+    def _host(self, number: int) -> str:
+        return f"127.0.0.{number + 2}"
+
+    def _launch(self, number: int) -> RunningNode:
+        host = self._host(number)
+        with self._lock:
+            self._records.append(f"{host} gossip.test")
+            self._dns.hosts(*self._records)
+        flags = "--service-dns-name=gossip.test", f"--peer-host={host}", f"--my-pod-ip={host}"
+        code = RUN_WITH_DNS_SERVER.format(port=self._dns.port)
+        return RunningNode(*self._flags, *flags, peer_port=self._ports[0], python_flags=("-c", code))
+
+
+@pytest.fixture
+def deployment(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deployment]:
+    with ExitStack() as stack:
+        yield request.param(stack, tmp_path)
+
+
+def warnings(node: RunningNode) -> list[str]:
+    """Returns the log lines above the level info, except for timeouts: on a busy machine, these are real faults."""
+    return [line for line in node.log.splitlines() if "level=info" not in line and not TIMEOUT.search(line)]
+
+
+def assert_no_problems(nodes: list[RunningNode]) -> None:
+    wait_until(lambda: are_in_sync(nodes), what="a cluster in sync")
+    assert [warnings(node) for node in nodes] == [[]] * len(nodes)
+    for node in nodes:
+        assert node.stats()["nPeerFaults"] == "0" or TIMEOUT.search(node.log)
+
+
+@pytest.mark.ordinary_cases("DNS, at once")
+@pytest.mark.parametrize(
+    ("deployment", "at_once"),
+    [pytest.param(Deployment, 1, id="static peers, one by one"), pytest.param(DnsDeployment, 3, id="DNS, at once")],
+    indirect=["deployment"],
+)
+def test_only_a_crash_is_a_problem(deployment: Deployment, at_once) -> None:
+    with ThreadPoolExecutor(at_once) as pool:
+        nodes = [*pool.map(deployment.start, range(3))]
+    assert_no_problems(nodes)
+
+    for number in range(3, 6):
+        old = nodes.pop(0)
+        old.process.send_signal(signal.SIGTERM)
+        assert old.process.wait(30) == 0
+        assert warnings(old) == []
+        with connected(nodes[-1].redis_port) as client:
+            assert client.ask("SET", "session", number) == "+OK"
+        nodes.append(deployment.start(number))
+        assert_no_problems(nodes)
+
+    nodes.pop(0).kill()
+    wait_until(lambda: all('level=warning logger=faults msg="peer not reachable"' in node.log for node in nodes))
+    assert all(int(node.stats()["nPeerFaults"]) > 0 for node in nodes)

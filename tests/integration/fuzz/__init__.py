@@ -1,1 +1,0 @@
-"""Inputs that a coverage-guided fuzzer found, and the fuzzer."""

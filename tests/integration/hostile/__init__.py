@@ -1,1 +1,0 @@
-"""A node under attack, beside an honest peer and a normal client."""

@@ -1,0 +1,104 @@
+"""HTTP requests that arrive in several chunks: the cases that take real time, such as timeouts."""
+
+import time
+
+import pytest
+
+from gossip.net.limits import Limits
+from tests.support.fakes import receive_all
+from tests.unit.net.http.serving import (
+    EXPECTING_PUT,
+    GET,
+    IMPATIENT,
+    LAST_PUT,
+    PUT,
+    bodies,
+    connect,
+    counted,
+    send_apart,
+    serving,
+    statuses,
+)
+
+
+def test_client_that_does_not_continue_is_refused() -> None:
+    with serving(limits=IMPATIENT) as server, connect(server) as client:
+        client.sendall(EXPECTING_PUT)
+        assert statuses(receive_all(client)) == [100, 408]
+
+
+@pytest.mark.parametrize(
+    ("begun", "byte", "what"),
+    [(b"GET / HTTP/1.1\r\nX: ", b"x", "headers"), (PUT.replace(b"5", b"1000"), b"x", "body")],
+    ids=["headers", "body"],
+)
+def test_client_cannot_extend_the_time_limit_by_sending_slowly(begun: bytes, byte: bytes, what: str) -> None:
+    with serving(limits=Limits(request_seconds=0.3)) as server, connect(server) as client:
+        client.sendall(begun)
+        client.settimeout(0.005)
+        response, deadline = b"", time.monotonic() + 20
+        while not response and time.monotonic() < deadline:
+            client.sendall(byte)
+            try:
+                response = client.recv(1000)
+            except TimeoutError:
+                pass
+    assert statuses(response) == [408]
+    assert bodies(response) == [b"the %b didn't arrive in time; send it faster\n" % what.encode()]
+
+
+def test_body_has_as_much_time_as_the_head() -> None:
+    with serving(limits=Limits(request_seconds=1.5)) as server, connect(server) as client:
+        for chunk in (LAST_PUT[:10], LAST_PUT[10:-3], LAST_PUT[-3:]):
+            client.sendall(chunk)
+            time.sleep(0.9)
+        assert bodies(receive_all(client)) == [b"value"]
+
+
+def test_partial_request_is_not_an_idle_connection() -> None:
+    with serving(limits=Limits(idle_seconds=0.1)) as server, connect(server) as client:
+        client.sendall(LAST_PUT[:-3])
+        time.sleep(1.2)  # the event loop looks for idle connections every 0.5 s
+        client.sendall(LAST_PUT[-3:])
+        assert bodies(receive_all(client)) == [b"value"]
+
+
+def test_connection_with_half_an_empty_line_is_idle() -> None:
+    with serving(limits=IMPATIENT) as server, connect(server) as client:
+        send_apart(server, client, [b"\r", b"\n"])
+        assert receive_all(client) == b""
+
+
+@pytest.mark.parametrize("step", [1, 7, 1000])
+def test_size_of_a_head_in_chunks_is_limited(step: int) -> None:
+    limits = Limits(head_bytes=400, target_bytes=200)
+    raw = GET[:-2] + b"X: " + b"x" * 1000
+    with serving(limits=limits) as server, connect(server) as client:
+        sent = 0
+        client.settimeout(0.001)
+        response = b""
+        while not response and sent < len(raw):
+            client.sendall(raw[sent : sent + step])
+            sent += step
+            try:
+                response = client.recv(1000)
+            except TimeoutError:
+                pass
+        client.settimeout(10)
+        response = response or client.recv(1000)
+    assert statuses(response) == [431]
+
+
+def test_duration_includes_the_arrival_of_all_chunks() -> None:
+    with serving() as server, connect(server) as client, connect(server) as other:
+        for _ in range(2):
+            client.sendall(PUT[:-1])
+            time.sleep(0.3)
+            other.sendall(GET)
+            assert statuses(other.recv(1000)) == [200]
+            client.sendall(PUT[-1:])
+            assert statuses(client.recv(1000)) == [200]
+        counted(server, 4)
+        durations, seconds = server.requests.durations
+    assert sum(durations[10:]) == 2, "two took 0.1 s or longer"
+    assert seconds >= 0.6

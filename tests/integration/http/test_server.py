@@ -1,0 +1,120 @@
+"""The HTTP server: the cases that take real time, such as timeouts."""
+
+import errno
+import threading
+import time
+
+import pytest
+
+from gossip.net.http.request import Endpoint, Request
+from gossip.net.http.response import Response
+from gossip.net.http.server import HttpServer
+from gossip.net.limits import Limits
+from tests.support.fakes import receive_all
+from tests.support.nodes import wait_until
+from tests.unit.net.http.serving import (
+    GET,
+    IMPATIENT,
+    LAST_GET,
+    LAST_PUT,
+    PUT,
+    bodies,
+    connect,
+    counted,
+    echo_in_thread,
+    endpoint_of,
+    serving,
+    statuses,
+    talk,
+)
+
+
+def test_stop_lets_the_current_response_finish() -> None:
+    started, go_on = threading.Event(), threading.Event()
+
+    def slow(request: Request) -> Response:
+        started.set()
+        assert go_on.wait(10)
+        return Response(200, (b"finished",))
+
+    with serving(slow) as server, connect(server) as client:
+        client.sendall(GET)
+        assert started.wait(10)
+        server.stop()
+        go_on.set()
+        response = receive_all(client)
+    assert bodies(response) == [b"finished"]
+    assert b"Connection: close" in response
+
+
+def test_event_loop_does_not_spin_without_file_descriptors(monkeypatch: pytest.MonkeyPatch) -> None:
+    attempts: list[int] = []
+
+    def accept(server: object) -> None:
+        attempts.append(1)
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    monkeypatch.setattr("socketserver.TCPServer.get_request", accept)
+    with serving() as server, connect(server):
+        wait_until(lambda: attempts)
+        time.sleep(0.5)
+        assert len(attempts) < 10
+
+
+def test_worker_threads_are_reused() -> None:
+    names: set[str] = set()
+
+    def note_thread(request: Request) -> Response:
+        names.add(threading.current_thread().name)
+        return Response(200)
+
+    with serving(endpoint_of(note_thread, blocks=True)) as server:
+        for _ in range(20):
+            assert statuses(talk(server, LAST_GET)) == [200]
+            time.sleep(0.01)
+    assert len(names) < 10
+
+
+def test_requests_are_counted_by_method_and_status() -> None:
+    with serving(limits=IMPATIENT) as server:
+        talk(server, GET + GET + PUT + b"BREW / HTTP/1.1\r\nHost: x\r\n\r\n" + LAST_PUT)
+        talk(server, b"nonsense\r\n\r\n")
+        talk(server, PUT[:-1])
+        expected = {("GET", 200): 2, ("PUT", 200): 2, ("other", 200): 1, ("other", 400): 1, ("PUT", 408): 1}
+        assert counted(server, 7) == expected
+
+
+def test_duration_of_a_request_includes_its_arrival_but_no_idle_time() -> None:
+    with serving(echo_in_thread) as server, connect(server) as client, connect(server) as other:
+        for _ in range(2):
+            time.sleep(0.3)
+            client.sendall(PUT[:-1])
+            other.sendall(GET)
+            assert statuses(other.recv(1000)) == [200]
+            time.sleep(0.3)
+            client.sendall(PUT[-1:])
+            assert statuses(client.recv(1000)) == [200]
+        counted(server, 4)
+        durations, seconds = server.requests.durations
+    assert sum(durations[10:]) == 2, "two took 0.1 s or longer"
+    assert seconds >= 0.6
+
+
+def test_first_request_after_an_idle_time_gets_the_current_route() -> None:
+    routes = ["old"]
+
+    def route(_: object) -> Endpoint:
+        body = routes[-1].encode()
+        return Endpoint(lambda request: Response(200, (body,)))
+
+    server = HttpServer("127.0.0.1", 0, route, Limits(), route_version=lambda: len(routes))
+    server.start()
+    try:
+        for expected in ("old", "new"):
+            with connect(server) as client:
+                client.sendall(GET)
+                assert client.recv(1000).endswith(expected.encode())
+            time.sleep(0.6)  # the event loop looks for changes every 0.5 s while it has connections
+            routes.append("new")
+    finally:
+        server.stop()

@@ -1,0 +1,53 @@
+"""Streamed responses: the cases that take real time, such as timeouts."""
+
+import time
+
+from tests.support.nodes import wait_until
+from tests.unit.net.http.feeds import FakeFeed, receive_until, streaming
+from tests.unit.net.http.serving import GET, LAST_GET, connect
+
+
+def test_client_that_reads_nothing_is_disconnected_while_others_are_served() -> None:
+    slow, quick = FakeFeed(bytes(2**24)), FakeFeed(b"a")
+    with (
+        streaming(slow, quick, timeout=0.3) as made,
+        connect(made.server) as client,
+        connect(made.server) as other,
+    ):
+        client.sendall(GET)
+        wait_until(lambda: not slow.chunks)
+        other.sendall(GET)
+        receive_until(other, b"1\r\na\r\n")
+        wait_until(lambda: made.server.connections == 1)
+        made.update(quick, b"b")
+        assert receive_until(other, b"1\r\nb\r\n")
+
+
+def test_client_that_reads_slowly_but_steadily_gets_everything() -> None:
+    received = b""
+    with streaming(FakeFeed(bytes(2**24), ends=True), timeout=2) as made, connect(made.server) as client:
+        client.sendall(LAST_GET)
+        while chunk := client.recv(2**18):
+            received += chunk
+            # The loop sleeps at least 64 times, so reading the whole response takes longer than the timeout.
+            time.sleep(0.05)
+    assert received.partition(b"\r\n\r\n")[2] == b"1000000\r\n" + bytes(2**24) + b"\r\n0\r\n\r\n"
+
+
+def test_bursts_of_updates_are_collected() -> None:
+    with streaming(FakeFeed(b"a")) as made, connect(made.server) as client:
+        client.sendall(GET)
+        receive_until(client, b"1\r\na\r\n")
+        before, started = made.collections, time.monotonic()
+        for _ in range(200):
+            made.streamer.wake()
+            time.sleep(0.001)
+        assert made.collections - before <= 1 + 50 * (time.monotonic() - started), "at most 50 times a second"
+
+
+def test_feed_is_asked_at_its_deadline_without_updates() -> None:
+    started = time.monotonic()
+    with streaming(FakeFeed(b"late", deadline=started + 0.2)) as made, connect(made.server) as client:
+        client.sendall(GET)
+        assert receive_until(client, b"4\r\nlate\r\n")
+        assert time.monotonic() - started >= 0.2

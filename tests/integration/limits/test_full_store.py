@@ -1,0 +1,78 @@
+"""A full store: which writes it still accepts, from clients and from peers."""
+
+import re
+import signal
+import time
+
+import pytest
+import requests
+
+from tests.support.hostile import messages
+from tests.support.hostile.attack import memory_mib, status_of
+from tests.support.hostile.ports import post
+from tests.support.margins import assert_below
+from tests.support.nodes import RunningNode, wait_until
+from tests.support.ports import free_ports
+
+pytestmark = pytest.mark.cpu
+
+SMALL = ("--max-store-bytes=100000", "--max-value-bytes=20000", "--gossip-interval=0.1")
+MESSAGE_MIB = 32
+"""Memory for merging one message."""
+
+
+def write(node: RunningNode, method: str, key: str, value: bytes = b"") -> int:
+    return requests.request(method, f"{node.url}/map?k={key}", data=value, timeout=10).status_code
+
+
+def fill(node: RunningNode, name: str) -> None:
+    for number in range(5):
+        assert node.put(f"{name}{number}", bytes(19_000)) == 201
+
+
+def test_nodes_that_filled_up_separately_converge() -> None:
+    """Entries from peers are accepted up to twice the limit."""
+    ports = free_ports(2)
+    flags = (*SMALL, f"--peers=127.0.0.1:{ports[0]},127.0.0.1:{ports[1]}")
+    with RunningNode(*flags, peer_port=ports[0]) as one:
+        fill(one, "one")
+        one.process.send_signal(signal.SIGSTOP)  # otherwise it may sync before the other node is full
+        with RunningNode(*SMALL, peer_port=ports[1]) as two:
+            fill(two, "two")
+            one.process.send_signal(signal.SIGCONT)
+            wait_until(lambda: one.stats()["fingerprint"] == two.stats()["fingerprint"], seconds=20)
+            assert one.stats()["entries"] == two.stats()["entries"] == "10"
+            assert write(one, "PUT", "new", b"") == write(two, "PUT", "new", b"") == 507
+            assert "WARNING" not in two.log
+
+
+def test_refused_entries_are_accepted_once_there_is_space() -> None:
+    """One node stores more than twice the limit of the other, until some keys are deleted."""
+    with RunningNode("--max-store-bytes=300000", "--max-value-bytes=20000") as large:
+        for number in range(15):
+            assert large.put(f"k{number}", bytes(19_000)) == 201
+        with RunningNode(*SMALL, f"--peers=127.0.0.1:{large.peer_port}") as small:
+            wait_until(lambda: int(small.stats()["nPeerFaults"]) > 15, what="the second offer of the refused entries")
+            assert small.stats()["entries"] == "10"
+            for number in range(6):
+                assert write(large, "DELETE", f"k{number}") == 204
+            wait_until(lambda: small.stats()["fingerprint"] == large.stats()["fingerprint"], seconds=20)
+            assert [small.get(f"k{number}") is not None for number in range(15)] == [False] * 6 + [True] * 9
+
+
+def test_half_a_million_tombstones_take_bounded_memory() -> None:
+    """The limit is one entry for each 64 bytes, and 1.5 times that with tombstones. Each takes 308 bytes of memory."""
+    expected = 25 + 150_000 * 308 // 2**20
+    started = time.monotonic()
+    with RunningNode(f"--max-store-bytes={64 * 100_000}") as node:
+        node.put("kept", b"1")
+        for first in range(0, 520_000, 40_000):
+            assert status_of(node.peer_port, post(messages.tombstones(first, 40_000))) == 200
+        metrics = requests.get(f"{node.peer_url}/metrics", timeout=10).text
+        assert int(re.findall(r"^gossipcar_store_entries (\d+)$", metrics, re.MULTILINE)[0]) <= 150_000
+        assert_below(memory_mib(node, "VmHWM"), expected + MESSAGE_MIB, "MiB of peak memory")
+        assert node.get("kept") == b"kept=1\n"
+        assert write(node, "PUT", "new") == 201
+        assert int(node.stats()["nPeerFaults"]) == 0
+        minutes = int(time.monotonic() - started) // 60  # each may add a line about suppressed ones
+        assert len(node.log.splitlines()) <= 5 + minutes

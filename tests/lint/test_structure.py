@@ -1,0 +1,204 @@
+"""The structure of the code: modules depend on lower layers only and never in a circle, and tests mirror them."""
+
+import ast
+import re
+import sys
+from graphlib import TopologicalSorter
+from pathlib import Path
+
+import pytest
+
+from tests.support.nodes import ROOT
+
+SOURCES = [*sorted((ROOT / "gossip").rglob("*.py")), ROOT / "gossipcar.py"]
+
+LAYERS = [
+    ["allocator", "bounded", "clock", "json_fields", "output", "units"],
+    ["address", "logs", "metrics", "near_limit", "client"],
+    ["pod"],
+    ["settings", "store"],
+    ["pubsub"],
+    ["net", "security"],
+    ["sync"],
+    ["atomic"],
+    ["keyspace"],
+    ["frontends", "frontends.limits", "frontends.services"],
+    ["frontends.connection"],
+    ["frontends.http", "frontends.memcached", "frontends.redis"],
+    ["frontends.peer"],
+    ["node"],
+    ["cli"],
+    ["__main__"],
+]
+"""From bottom to top: packages and modules of `gossip/`. A layer imports from lower layers, or from within itself."""
+
+LAYER = {name: number for number, layer in enumerate(LAYERS) for name in layer}
+
+
+def module_of(path: Path) -> str:
+    parts = path.relative_to(ROOT).with_suffix("").parts
+    return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
+
+
+def imports_of(path: Path) -> set[str]:
+    """Returns the modules that a file imports, also if only for the type checker."""
+    tree = ast.parse(path.read_text())
+    found = set()
+    for node in ast.walk(tree):
+        if isinstance(node, ast.ImportFrom) and node.module:
+            folder = ".".join(path.relative_to(ROOT).parent.parts)
+            module = f"{folder}.{node.module}" if node.level else node.module
+            found |= {f"{module}.{alias.name}" for alias in node.names} | {module}
+        elif isinstance(node, ast.Import):
+            found |= {alias.name for alias in node.names}
+    return found
+
+
+MODULES = {module_of(path): imports_of(path) for path in SOURCES}
+
+
+def part_of(module: str) -> str:
+    """Returns the name under which `LAYERS` lists a module."""
+    names = module.split(".")[1:]
+    return ".".join(names[: 2 if names[0] == "frontends" else 1])
+
+
+def test_every_module_belongs_to_a_layer() -> None:
+    assert {part_of(name) for name in MODULES if "." in name} == set(LAYER)
+
+
+@pytest.mark.parametrize("module", [name for name in MODULES if "." in name])
+def test_module_imports_lower_layers_only(module: str) -> None:
+    own = part_of(module)
+    others = {part_of(name) for name in MODULES[module] & set(MODULES) if "." in name} - {own}
+    assert {name for name in others if LAYER[name] >= LAYER[own]} == set()
+
+
+def test_modules_do_not_import_each_other_in_a_circle() -> None:
+    graph = {name: imports & set(MODULES) for name, imports in MODULES.items()}
+    assert len([*TopologicalSorter(graph).static_order()]) == len(MODULES)
+
+
+FRONT_ENDS = {
+    module_of(path): ast.parse(path.read_text()) for path in (ROOT / "gossip" / "frontends").glob("*/**/*.py")
+}
+"""The modules of each front end. `frontends/services.py` only holds the node's parts for them."""
+
+
+def front_ends_using(*names: str) -> set[str]:
+    """Returns the front-end modules that import one of the names, or use it as a variable or an attribute."""
+    fields = {ast.alias: "name", ast.Name: "id", ast.Attribute: "attr"}
+    return {
+        module
+        for module, tree in FRONT_ENDS.items()
+        for node in ast.walk(tree)
+        if type(node) in fields and getattr(node, fields[type(node)]) in names
+    }
+
+
+def test_front_ends_leave_it_to_the_executor_how_a_command_runs() -> None:
+    assert len(FRONT_ENDS) > 50
+    assert front_ends_using("AtomicCommands", "Bootstrap", "KeyLocks") == set()
+    assert front_ends_using("atomic", "_bootstrap", "_locks", "long_transactions") == set()
+    assert front_ends_using("bootstrap") <= {
+        "gossip.frontends.peer.exchange",  # answers peers, not clients
+        "gossip.frontends.http.reports.metrics",  # this and the next two only report the node's state
+        "gossip.frontends.http.reports.status",
+        "gossip.frontends.redis.commands.info",
+    }
+
+
+def test_front_ends_name_attributes_and_never_see_their_bytes() -> None:
+    assert {module for module in FRONT_ENDS if "gossip.store.entries.attributes" in MODULES[module]} == set()
+    assert front_ends_using("PERSISTENT", "MIN_TYPED_BYTES", "encode_attributes") == set()
+    nodes = [(module, node) for module, tree in FRONT_ENDS.items() for node in ast.walk(tree)]
+    assert {module for module, node in nodes if isinstance(node, ast.Attribute) and node.attr == "attributes"} == set()
+    assert {
+        module for module, node in nodes if isinstance(node, ast.keyword) and ast.unparse(node) == "flags=0"
+    } == set()
+
+
+def test_only_discovery_imports_dnspython() -> None:
+    importers = {name for name, imports in MODULES.items() if any(used.split(".")[0] == "dns" for used in imports)}
+    assert importers == {"gossip.sync.peers.discovery", "gossip.cli.doctor.peers"}, "the doctor names only a type"
+
+
+def test_client_needs_nothing_but_the_standard_library() -> None:
+    names = {used for name, imports in MODULES.items() if name.startswith("gossip.client") for used in imports}
+    assert {name.split(".")[0] for name in names} - sys.stdlib_module_names == {"gossip", "pytest"}, (
+        "pytest for its fixture"
+    )
+    assert [name for name in names if name.startswith("gossip.") and not name.startswith("gossip.client")] == []
+
+
+def test_only_doctor_and_the_import_from_redis_load_modules_of_the_node() -> None:
+    cli = ROOT / "gossip" / "cli"
+    loaded_lazily = {"doctor", "redis_import", "run_node.py"}
+    paths = [path for path in cli.rglob("*.py") if path.relative_to(cli).parts[0] not in loaded_lazily]
+    trees = [ast.parse(path.read_text()) for path in paths]
+    names = {node.module or "" for tree in trees for node in tree.body if isinstance(node, ast.ImportFrom)}
+    ours = {".".join(name.split(".")[:2]) for name in names if name.split(".")[0] == "gossip"}
+    assert ours == {"gossip.client", "gossip.cli", "gossip.json_fields", "gossip.units"}
+    assert [name for name in names if name.startswith("gossip.cli.redis_import")] == []
+
+
+def test_only_the_clock_reads_the_wall_clock() -> None:
+    names = "time.time", "time.time_ns", "datetime.now"
+    readers = {
+        module_of(path)
+        for path in SOURCES
+        if any(name in path.read_text() for name in names)
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.Attribute) and ast.unparse(node) in names
+    }
+    assert readers == {"gossip.clock"}
+
+
+def test_benchmarks_import_only_the_support_of_the_tests() -> None:
+    used = {name for path in (ROOT / "bench").glob("*.py") for name in imports_of(path) if name.startswith("tests")}
+    assert [name for name in used if not name.startswith("tests.support")] == []
+
+
+STANDARD_LIBRARY_ATTRIBUTES = {
+    "_thread": "may_block",  # a threading.local
+    "context": "check_hostname minimum_version verify_flags verify_mode",  # an ssl.SSLContext, as is `server`
+    "server": "num_tickets options",
+    "logging": "raiseExceptions",
+    "record": "count error exc_info",  # a logging.LogRecord
+    "resolver": "timeout",  # dnspython's, the one object here from another library
+    "sys": "excepthook unraisablehook",
+    "threading": "excepthook",
+}
+"""By variable name: the attributes that are assigned on objects whose classes are not ours."""
+
+
+def test_only_fields_of_records_are_assigned_from_outside() -> None:
+    """Compares names, not types, so it misses an attribute that has the name of some dataclass's field."""
+    nodes = [(module_of(path), node) for path in SOURCES for node in ast.walk(ast.parse(path.read_text()))]
+    fields = {
+        ast.unparse(statement.target)
+        for _, node in nodes
+        if isinstance(node, ast.ClassDef)
+        and any(text.startswith("dataclass") and "frozen" not in text for text in map(ast.unparse, node.decorator_list))
+        for statement in node.body
+        if isinstance(statement, ast.AnnAssign)
+    }
+    assigned = {
+        f"{module}: {ast.unparse(node)}"
+        for module, node in nodes
+        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and node.attr not in fields
+        if (owner := ast.unparse(node.value)) not in ("self", "cls")
+        and node.attr not in STANDARD_LIBRARY_ATTRIBUTES.get(owner, "").split()
+    }
+    assert assigned == set(), "pass the value to the constructor, or add a method that names the intent"
+
+
+def test_no_test_module_imports_another() -> None:
+    paths = [path for path in (ROOT / "tests").rglob("*.py") if "node_modules" not in path.parts]
+    imported = {name for path in paths for name in imports_of(path)}
+    assert [name for name in imported if re.fullmatch(r"tests\..*\b(test_\w+|conftest)", name)] == []
+
+
+def test_each_folder_of_unit_tests_has_the_name_of_a_package() -> None:
+    folders = {path.parent.relative_to(ROOT / "tests/unit") for path in (ROOT / "tests/unit").rglob("test_*.py")}
+    assert [folder for folder in folders if not (ROOT / "gossip" / folder / "__init__.py").exists()] == []

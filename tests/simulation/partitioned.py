@@ -1,0 +1,47 @@
+"""A simulated cluster whose nodes can be disconnected, and whose time can pass."""
+
+from gossip.clock import MICROS
+from gossip.store.store import Store
+from gossip.store.table import StoreLimits
+from gossip.sync.staleness import GRACE_SECONDS
+from tests.support.fakes import FakeWallClock, WholeExchanges, items_of, make_anti_entropy, over_the_wire
+
+TTL_SECONDS = 100
+
+
+class Cluster:
+    """Nodes that share one fake clock, and sync only when a test tells them to."""
+
+    def __init__(self, nodes: int, limits: StoreLimits = StoreLimits(tombstone_micros=TTL_SECONDS * MICROS)) -> None:  # noqa: B008
+        self.limits = limits
+        self.wall = FakeWallClock()
+        self.stores: list[Store] = []
+        self.exchanges: list[WholeExchanges] = []
+        for _ in range(nodes):
+            self.add()
+
+    def add(self) -> int:
+        """Adds an empty node, and returns its index."""
+        store = Store(len(self.stores) + 1, limits=self.limits)
+        store.clock.wall = self.wall
+        self.stores.append(store)
+        self.exchanges.append(make_anti_entropy(store, now=lambda: self.wall.now / MICROS))
+        return len(self.stores) - 1
+
+    def pass_seconds(self, seconds: int) -> None:
+        self.wall.now += seconds * MICROS
+        for store in self.stores:
+            store.remove_expired()
+
+    def sync(self, here: int, there: int) -> None:
+        self.exchanges[here].sync_with(over_the_wire(self.exchanges[there]))
+
+    def keep_in_sync(self, *nodes: int, seconds: int = int(GRACE_SECONDS) + 2) -> None:
+        """Syncs the given nodes each second; by default for long enough that new nodes count as synced."""
+        for _ in range(seconds):
+            self.pass_seconds(1)
+            for here, there in zip(nodes, (*nodes[1:], nodes[0]), strict=True):
+                self.sync(here, there)
+
+    def contents(self, *nodes: int) -> list[dict[bytes, bytes | None]]:
+        return [items_of(self.stores[node]) for node in nodes]

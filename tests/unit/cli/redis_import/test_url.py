@@ -1,0 +1,121 @@
+"""The URL of `import redis://…`: the forms that people have in REDIS_URL, and errors without passwords."""
+
+import random
+import string
+from urllib.parse import quote
+
+import pytest
+
+from gossip.address import Address
+from gossip.cli import WrongUsage
+from gossip.cli.redis_import.url import RedisUrl, Tls, parse_url
+from gossip.cli.source_argument import names_server
+from tests.support.commands import run
+
+HOST = Address("host", 6379)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("redis://host", RedisUrl(HOST)),
+        ("REDIS://host/", RedisUrl(HOST)),
+        (" 'valkey://host:6379'\r\n", RedisUrl(HOST)),
+        ('"redis://host/0"', RedisUrl(HOST, 0)),
+        ("redis://host/3/", RedisUrl(HOST, 3)),
+        ("redis://host/1?db=2&socket_timeout=5&decode_responses=True", RedisUrl(HOST, 2)),
+        ("redis://[::1]:7000/1", RedisUrl(Address("::1", 7000), 1)),
+        ("redis://my_redis.default.svc.:1", RedisUrl(Address("my_redis.default.svc.", 1))),
+        ("redis://:pw@host", RedisUrl(HOST, passwords=(b"pw",))),
+        ("redis://pw@host", RedisUrl(HOST, passwords=(b"pw",))),
+        ("redis://:@host", RedisUrl(HOST)),
+        ("redis://ann:pw@host", RedisUrl(HOST, user=b"ann", passwords=(b"pw",))),
+        ("redis://ann@example.org:p@s:s/1?#@host", RedisUrl(HOST, user=b"ann@example.org", passwords=(b"p@s:s/1?#",))),
+        ("redis://ann:12/3?a=b@host", RedisUrl(HOST, user=b"ann", passwords=(b"12/3?a=b",))),
+        ("redis://:p%40w@host", RedisUrl(HOST, passwords=(b"p@w", b"p%40w"))),
+        ("redis://host?username=ann&password=p@w+", RedisUrl(HOST, user=b"ann", passwords=(b"p@w+",))),
+        ("rediss://host", RedisUrl(HOST, tls=Tls())),
+        ("valkeys://host?ssl_cert_reqs=required", RedisUrl(HOST, tls=Tls())),
+        ("redis://host?ssl=True", RedisUrl(HOST, tls=Tls())),
+        ("rediss://host?ssl_cert_reqs=CERT_NONE", RedisUrl(HOST, tls=Tls(verifies=False, checks_hostname=False))),
+        ("rediss://host?ssl_check_hostname=false", RedisUrl(HOST, tls=Tls(checks_hostname=False))),
+        ("rediss://host?ssl_ca_certs=%2Ftls/a@b.crt", RedisUrl(HOST, tls=Tls(ca_file="/tls/a@b.crt"))),
+    ],
+)
+def test_url_is_parsed(text, expected):
+    assert names_server(text)
+    assert parse_url(text, {}) == expected
+
+
+def test_password_may_come_from_the_environment_but_that_of_the_url_wins():
+    environment = {"REDISCLI_AUTH": "p%40"}
+    assert parse_url("redis://ann@host", environment) == RedisUrl(HOST, user=b"ann", passwords=(b"p%40",))
+    assert parse_url("redis://:own@host", environment).passwords == (b"own",)
+
+
+@pytest.mark.slow
+def test_any_password_is_found_whether_it_is_encoded_or_not():
+    choose = random.Random(1)
+    for _ in range(2000):
+        password = "".join(choose.choices(string.punctuation + "@:/?%09af é", k=choose.randint(1, 12)))
+        user, rest = choose.choice(["", "ann"]), choose.choice(["", "/", ":6379/0", "?db=0"])
+        for typed in (password, quote(password, safe="")):
+            url = parse_url(f"redis://{user}:{typed}@host{rest}", {})
+            assert (url.address, url.user) == (HOST, user.encode())
+            assert password.encode() in url.passwords
+
+
+def test_any_text_is_parsed_or_refused():
+    choose, parsed = random.Random(2), 0
+    pieces = [*":/@?&=[]%#, \n\0\udcff", "::1", "host", "99999", "0", "db=", "ssl=", "%ff", "²"]
+    for _ in range(5000):
+        try:
+            parse_url("redis://" + "".join(choose.choices(pieces, k=choose.randint(0, 6))), {})
+        except WrongUsage:
+            continue
+        parsed += 1
+    assert parsed > 0
+
+
+@pytest.mark.parametrize(
+    ("arguments", "reason"),
+    [
+        (["import", "redsi://:s3cret@host"], "no such file, and it is no URL of a Redis server"),
+        (["import", "redis:/:s3cret@host"], "no such file, and it is no URL of a Redis server"),
+        (["import", "REDIS_URL=redis://:s3cret@host"], "no such file, and it is no URL of a Redis server"),
+        (["import", "host:6379,password=s3cret"], "no such file, and it is no URL of a Redis server"),
+        (["import", "host:6379"], "which has the form redis://"),
+        (["import", "redis://:s3cret"], "the URL needs one valid host"),
+        (["import", "redis://ann:s3cret"], "the URL needs one valid host"),
+        (["import", "redis://:s3cret@host:99999"], "the URL needs one valid host"),
+        (["import", "redis://:s3cret@a:1,b:2"], "the URL needs one valid host"),
+        (["import", "redis://host?db=s3cret"], "db must be the number of a database"),
+        (["import", "redis+sentinel://:s3cret@host/main"], "can't read through Redis Sentinel"),
+        (["import", "redis+cluster://:s3cret@host"], "can't read a Redis Cluster"),
+        (["import", "rediss://:s3cret@host?ssl_ca_certs=/none"], "ssl_ca_certs: No such file or directory"),
+        (["import", "redis://:my", "s3cret@host"], "unrecognized arguments: ...; name one file, or one URL in quotes"),
+        (["import", "redis://host", "-a", "s3cret"], "unrecognized arguments: -a ...;"),
+        (["import", "redis://host", "-as3cret", "--pass=s3cret"], "unrecognized arguments: -a --pass;"),
+        (["import", "--wait", "redis://:s3cret\\@host"], "<URL> must be a number of peers"),
+        (["import", "--check=redis://:s3cret@host"], "ignored explicit argument <URL>"),
+        (["import", "--url=redis://:s3cret@host"], "<URL> is not the URL of a node"),
+        (["import", "--skip_existing", "redis://:s3cret@host"], "the closest option is --skip-existing"),
+        (["import", "--check", "redis://:s3cret@host", "--eviction-policy=allkeys-lru"], "so set EVICTION_POLICY;"),
+        (["check", "redis://:s3cret@host"], "run `import --check URL`"),
+        (["export", "redis://:s3cret@host"], "export writes only files; to copy keys to Redis, see"),
+        (["import", "--check"], "--check needs the URL of a Redis server"),
+        (["redis://:s3cret@host"], "invalid choice: <URL>"),
+        (["keys", "redis://:s3cret@host"], "unrecognized arguments: <URL>;"),
+    ],
+)
+def test_mistake_is_explained_without_the_password(arguments, reason):
+    status, output, errors = run(arguments, {})
+    assert (status, output) == (2, b"")
+    assert reason in errors
+    assert "s3cret" not in errors
+
+
+def test_file_that_exists_is_no_url(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "map@12:00").touch()
+    assert not any(map(names_server, ["map@12:00", "redis.jsonl", "backups/redis", "-"]))

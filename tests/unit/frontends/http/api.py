@@ -1,0 +1,209 @@
+"""The endpoints of one node, without a server."""
+
+import json
+import random
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from gossip.address import Address
+from gossip.atomic.round_trip import Send
+from gossip.frontends.http.formats.events import EventEncoder
+from gossip.frontends.http.routes import CLIENT_ROUTES, Route, Router
+from gossip.frontends.http.seeds import read_seeds
+from gossip.frontends.http.services import ApiServices
+from gossip.frontends.http.watch import STREAM_MESSAGES
+from gossip.keyspace.atomic import AtomicCommands
+from gossip.keyspace.effect import ATOMIC
+from gossip.keyspace.executor import Client, Executor
+from gossip.keyspace.isolation import KeyLocks
+from gossip.keyspace.keyspace import Keyspace
+from gossip.logs import FaultReporter
+from gossip.metrics import Metrics
+from gossip.net.blocking import blocking_allowed
+from gossip.net.errors import NeedsThread
+from gossip.net.http.request import Request
+from gossip.net.http.response import HttpError, Response
+from gossip.net.http.streaming import Streamer
+from gossip.net.limits import Limits
+from gossip.pubsub.broker import Broker
+from gossip.security.signing import Signer
+from gossip.settings import load_settings
+from gossip.store.store import Store
+from gossip.store.table import StoreLimits
+from gossip.sync.bootstrap import Bootstrap
+from gossip.sync.gossiper import Gossiper
+from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.peer_client import PeerClient
+from gossip.sync.push.acks import PendingWrite
+from gossip.sync.receiver import Receiver
+from gossip.sync.wire.messages import PeerFault
+from tests.support.fakes import (
+    FakeMonotonicClock,
+    FakeWallClock,
+    make_anti_entropy,
+    make_store,
+    request_of,
+    text_of,
+)
+from tests.unit.atomic.scheduler_thread import SchedulerThread
+
+WIDE = Limits(head_bytes=10**7, target_bytes=10**7)
+
+
+class Api:
+    """Answers requests like a node would, with clocks that stand still and peers that are unreachable."""
+
+    def __init__(
+        self,
+        routes: Sequence[Route] = CLIENT_ROUTES,
+        node_id: int = 1,
+        limits: StoreLimits | None = None,
+        confirmed: tuple[int, bool] = (0, False),
+        peers: Sequence[Address] = (),
+        signer: Signer | None = None,
+        on_confirm: Callable[[Store], object] = lambda store: None,
+        send: Send | None = None,
+        atomic_counters: bool = True,
+        eviction_policy: str = "volatile-lru",
+    ) -> None:
+        """`confirmed` is the result for writes that wait for peers: how many have it, and whether they are enough.
+        `on_confirm` is called while they wait. `send` carries the requests of atomic commands."""
+        self.wall, self.clock = FakeWallClock(), FakeMonotonicClock()
+        self.store = make_store(node_id, limits, self.wall)
+        self.store.eviction_policy = eviction_policy
+        self.waits: list[tuple[list[bytes], str, float]] = []
+        """The keys that waited for peers, for how many, and for how long."""
+        self._confirmed = confirmed
+        self._on_confirm = on_confirm
+        rng, metrics, faults = random.Random(1), Metrics(), FaultReporter()
+        pool = Membership(lambda: peers, set(), rng, self.clock)
+        anti_entropy = make_anti_entropy(self.store)
+        client = PeerClient(pool, SimpleNamespace(post=_unreachable), faults, metrics)
+        self.bootstrap = Bootstrap(pool, now=self.clock)
+        replicator = SimpleNamespace(relay=lambda message: None, in_bulk_load=lambda: False)
+        events = EventEncoder(self.store)
+        locks = KeyLocks()
+        self.keyspace = Keyspace(self.store, self.bootstrap, locks)
+        self.send_request = send or _fail_to_send
+        self.scheduler = SchedulerThread(lambda now: atomic.scheduler.step(now))
+        self.atomic = atomic = AtomicCommands(
+            self.store, locks, self.bootstrap, pool, anti_entropy, self._send, self.scheduler.wake, metrics
+        )
+        self.services = ApiServices(
+            executor=Executor(self.keyspace, atomic, self.bootstrap, pool, atomic_counters),
+            broker=Broker(self.store, is_alone=lambda: self.bootstrap.serves_reads and not self.services.peers.known()),
+            name="pod-1",
+            cluster="cars",
+            store=self.store,
+            peers=pool,
+            bootstrap=self.bootstrap,
+            receiver=Receiver(anti_entropy, client, self.bootstrap, replicator, atomic.participant.answer),
+            gossiper=Gossiper(self.store, anti_entropy, client, self.bootstrap, replicator, 1.0, rng),
+            replicate=self._replicate,
+            signer=signer,
+            events=events,
+            streamer=Streamer(events.start_turn, 10, 10.0, STREAM_MESSAGES),
+            metrics=metrics,
+            faults=faults,
+            connections=lambda: {"clients": 3, "peers": 4},
+            dead_threads=list,
+            monotonic=self.clock,
+        )
+        self.route = Router(routes, self.services)
+
+    def _send(self, address, messages, on_ack) -> None:
+        self.send_request(address, messages, on_ack)
+        self.scheduler.wake()
+
+    def executor(self, wait: str = "all") -> Executor:
+        """Returns the executor of a new client."""
+        return self.services.executor.for_client(Client(wait, self.services.new_write_record(), lambda *_: None))
+
+    def run_atomic(self, keys, command, wait: str = "all"):
+        """Returns the result of an atomic command, which runs as a job even if the node has no peers."""
+        executor = self.executor(wait)
+        pending = executor.run(command, keys, ATOMIC, is_slow=True)
+        executor.submit([pending])
+        pending.wait()
+        return pending.result()
+
+    def note_wait(self, write: PendingWrite) -> None:
+        self.waits.append((list(write.keys), write.wanted, round(write.deadline - time.monotonic(), 1)))
+
+    def _replicate(self, write: PendingWrite) -> None:
+        self.note_wait(write)
+        self._on_confirm(self.store)
+        peers, is_enough = self._confirmed
+        write.share_acks(range(peers))
+        write.finish(is_enough)
+
+    def request(self, method: str, target: str, body: bytes | None = None, **headers: str) -> Response:
+        """Returns the response, also if it is an error. A header's name is written with underscores."""
+        lines = [f"{method} {target} HTTP/1.1", "Host: x"]
+        lines += [f"{name.replace('_', '-')}: {value}" for name, value in headers.items()]
+        if body is not None:
+            lines.append(f"Content-Length: {len(body)}")
+        return self.answer(request_of("\r\n".join((*lines, "", "")).encode() + (body or b""), WIDE))
+
+    def answer(self, request: Request) -> Response:
+        endpoint = self.route(request.head)
+        request.limit = endpoint.limit
+        try:
+            return endpoint.answer(request).completed()
+        except HttpError as error:
+            return error.response
+
+    def leaves_event_loop(self, request: Request) -> bool:
+        """Whether a request needs a worker thread. If not, it is answered."""
+        try:
+            with blocking_allowed(False):
+                self.answer(request)
+        except NeedsThread:
+            return True
+        return False
+
+    def get(self, target: str, **headers: str) -> Response:
+        return self.request("GET", target, None, **headers)
+
+    def put(self, target: str, value: bytes = b"v", **headers: str) -> Response:
+        return self.request("PUT", target, value, **headers)
+
+    def delete(self, target: str, **headers: str) -> Response:
+        return self.request("DELETE", target, None, **headers)
+
+    def post(self, target: str, content: object = None) -> Response:
+        """Sends the content as JSON, or bytes as they are."""
+        body = content if content is None or isinstance(content, bytes) else json.dumps(content).encode()
+        return self.request("POST", target, body)
+
+    def get_json(self, target: str) -> Any:
+        response = self.get(target, Accept="application/json")
+        assert (response.status, response.content_type) == (200, "application/json")
+        return json.loads(text_of(response))
+
+    def values(self) -> dict[bytes, bytes | None]:
+        """Each stored key with its value, or None if it was deleted."""
+        return {key: entry.value for key, entry in self.store.items()}
+
+
+def outcome(response: Response) -> tuple[int, str]:
+    """The status and the text, without the final newline."""
+    return response.status, text_of(response).rstrip("\n")
+
+
+def _fail_to_send(address, messages, on_ack) -> None:
+    for _ in messages:
+        on_ack(None)
+
+
+def _unreachable(address: Address, message: bytes, timeout: float, fail_fast: bool) -> bytes:
+    raise PeerFault("unreachable")
+
+
+def seeds_in(folder: Path, content: bytes) -> dict[bytes, bytes]:
+    (folder / "seeds.json").write_bytes(content)
+    seeds = read_seeds(load_settings({}, {"SEED_FILE": str(folder / "seeds.json")}))
+    return {key: value for key, (value, _) in seeds.items()}

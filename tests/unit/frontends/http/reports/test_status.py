@@ -1,0 +1,271 @@
+import json
+import re
+import subprocess
+import sys
+from base64 import b64encode
+from hashlib import sha256
+
+import pytest
+
+from gossip import __version__
+from gossip.address import Address
+from gossip.clock import MICROS
+from gossip.frontends.peer.port import PEER_ROUTES
+from gossip.net.http.parser import parse_head
+from gossip.net.http.reader import Reader
+from gossip.net.http.request import Request
+from gossip.net.limits import Limits, MemoryBudget
+from gossip.store.table import StoreLimits
+from gossip.sync.wire.messages import NodeMeta, SyncResult
+from tests.support.fakes import NOON, socket_with, text_of
+from tests.support.nodes import ROOT
+from tests.unit.frontends.http.api import Api, outcome
+
+HEARD, SILENT = Address("10.0.0.1", 46747), Address("fd00::1", 46747)
+
+
+def test_stats_of_a_new_node() -> None:
+    response = Api(node_id=0xAB, peers=[HEARD]).get("/stats")
+    assert (response.status, response.content_type) == (200, "text/plain; charset=UTF-8")
+    assert text_of(response) == (
+        "upTimeSecs=0\nupSince=2023-11-14T22:13:20Z\nnOutSyncs=0\nnInSyncs=0\nnBadHttpReqs=0\nnGoodHttpReqs=0\n"
+        "name=pod-1\norigin=00000000000000ab\nentries=0\nbytes=0\nfingerprint=0000000000000000\npeers=1\n"
+        "lastExchangeSecsAgo=never\nnPeerFaults=0\nnEntriesIn=0\nnEntriesOut=0\nnNewsOut=0\nnNewsDropped=0\n"
+        "travelSecsP50=0\ntravelSecsP99=0\nnMemcachedReqs=0\nnRedisReqs=0\nnCacheHits=0\nnCacheMisses=0\nnEvictions=0\n"
+        "evictionPolicy=volatile-lru\nmaxValueBytes=1048576\n"
+        "fill=0.0000\ncacheEntries=0\ncacheBytes=0\ntombstoneBytes=0\nsubscriptions=0\nnMessagesPublished=0\n"
+        "nAtomicCommands=0\nfailedAtomicCommands=\natomicFallbacks=\n"
+        "nUnackedWrites=0\nrefusedCommands=\nnearLimits=\nnStrangerReqs=0\npeerPortWarning=\n"
+        "notReadyBecause=this node needs a copy of the map, but its peers have not answered yet\n"
+        "incompleteBecause=\n"
+        f"version={__version__}\ncluster=cars\n"
+    )
+
+
+def test_stats_count_what_happened() -> None:
+    api = Api(node_id=0xAB, peers=[HEARD])
+    metrics = api.services.metrics
+    api.store.put(b"key", b"value")
+    metrics.exchanges_started.add("agreed")
+    metrics.exchanges_started.add("partial")
+    counters = (metrics.exchanges_answered, metrics.entries_received, metrics.entries_sent)
+    for count, counter in enumerate((*counters, metrics.pushes_sent, metrics.pushes_dropped), start=3):
+        counter.add(count)
+    metrics.cache_hits.add(8)
+    metrics.cache_misses.add(9)
+    api.store.cache.evictions = 10
+    for protocol, command in (("memcached", "unknown"), ("redis", "hset"), ("redis", "hset")):
+        metrics.refused_commands.add(protocol, command)
+    for atomic_outcome in ("ok", "busy", "busy", "unconfirmed"):
+        metrics.atomic_commands.add(atomic_outcome)
+    metrics.unacked_writes.add("http")
+    metrics.unacked_writes.add("redis")
+    for command, status in (("get", 200), ("set", 500)):
+        metrics.commands.of_this_thread.count(command, status)
+    for seconds in (0.3, 0.4, 400):
+        api.store.replication_lag.add(round(seconds * MICROS))
+    for method, status in (("GET", 404), ("GET", 200), ("PUT", 201)):
+        metrics.requests.of_this_thread.count(method, status)
+    api.services.gossiper.round()
+    api.services.gossiper.last_exchange = 1060.0
+    api.clock.now = 1061.96
+    assert text_of(api.get("/stats")) == (
+        "upTimeSecs=61\nupSince=2023-11-14T22:13:20Z\nnOutSyncs=2\nnInSyncs=3\nnBadHttpReqs=1\nnGoodHttpReqs=2\n"
+        f"name=pod-1\norigin=00000000000000ab\nentries=1\nbytes=8\nfingerprint={api.store.fingerprint():016x}\n"
+        "peers=1\nlastExchangeSecsAgo=2.0\nnPeerFaults=1\nnEntriesIn=4\nnEntriesOut=5\nnNewsOut=6\nnNewsDropped=7\n"
+        "travelSecsP50=0.5\ntravelSecsP99=inf\nnMemcachedReqs=2\nnRedisReqs=0\nnCacheHits=8\nnCacheMisses=9\nnEvictions=10\n"
+        "evictionPolicy=volatile-lru\nmaxValueBytes=1048576\n"
+        "fill=0.0000\ncacheEntries=0\ncacheBytes=0\ntombstoneBytes=0\nsubscriptions=0\nnMessagesPublished=0\n"
+        "nAtomicCommands=4\nfailedAtomicCommands=busy:2,unconfirmed:1\natomicFallbacks=\n"
+        "nUnackedWrites=2\nrefusedCommands=redis hset:2,memcached unknown:1\nnearLimits=\n"
+        "nStrangerReqs=0\npeerPortWarning=\n"
+        "notReadyBecause=this node has copied the map, and is joining its peers\n"
+        "incompleteBecause=\n"
+        f"version={__version__}\ncluster=cars\n"
+    )
+
+
+def test_stats_show_the_fill_level_without_tombstones() -> None:
+    api = Api(limits=StoreLimits(store_bytes=1000))
+    api.store.put(b"k", b"v" * 249)
+    api.store.put(b"gone", b"v")
+    api.store.delete([b"gone"])
+    assert "\nfill=0.2500\ncacheEntries=0\ncacheBytes=0\ntombstoneBytes=4\n" in text_of(api.get("/stats"))
+
+
+def test_stats_count_a_counter_as_one_key() -> None:
+    api, peer = Api(), Api(node_id=2)
+    for key in ("a", "b", "c", "deleted", "d"):
+        api.put(f"/map?k={key}", b"5")
+    api.delete("/map?k=deleted")
+    peer.store.merge(api.store.items())
+    for node in (api, peer):
+        node.post("/add?k=d")
+        node.post("/add?k=visits")
+    api.store.merge(peer.store.items())
+    assert "\nentries=5\n" in text_of(api.get("/stats"))
+    api.delete("/map?k=d")
+    assert "\nentries=4\n" in text_of(api.get("/stats"))
+
+
+def test_stats_count_no_rate_limits() -> None:
+    api = Api()
+    api.put("/map?k=a", b"5")
+    api.post("/limit?k=login&max=5&per=60")
+    api.store.flush_counters()
+    assert "\nentries=1\n" in text_of(api.get("/stats"))
+
+
+def test_peers_are_listed_with_their_state() -> None:
+    api = Api(node_id=0xAB, peers=[HEARD, SILENT])
+    api.store.put(b"k", b"v")
+    states = api.services.peers.stats
+    states.called(NodeMeta("c", 2, NOON, NOON + 1, 5, 9, leaving=True), True)
+    api.clock.now += 1.0
+    states.called(NodeMeta("c", 1, NOON, NOON, 6, 9, leaving=False, name="pod-1", version="0.5.0"), True)
+    states.answered(NodeMeta("c", 1, NOON, NOON, 6, 9, leaving=False), True, HEARD, 0.00234, -1_234_567)
+    states.exchanged(HEARD, succeeded=True)
+    api.clock.now += 2.25
+    assert api.get_json("/peers") == {
+        "origin": "00000000000000ab",
+        "fingerprint": f"{api.store.fingerprint():016x}",
+        "latestStamp": NOON,
+        "agreeing": 1,
+        "inSync": 1,
+        "outOfSync": 0,
+        "peers": [
+            {
+                "origin": "0000000000000001",
+                "name": "pod-1",
+                "version": "0.5.0",
+                "older": True,
+                "address": "10.0.0.1:46747",
+                "syncState": "in sync",
+                "syncSinceSecs": 2.2,
+                "agrees": True,
+                "agreesSinceSecs": 2.2,
+                "lastExchangeSecsAgo": 2.2,
+                "roundTripMs": 2.3,
+                "clockOffsetMs": -1234.6,
+                "fingerprint": "0000000000000006",
+                "latestStamp": NOON,
+                "leaving": False,
+            },
+            {
+                "origin": "0000000000000002",
+                "name": "",
+                "version": "",
+                "older": False,
+                "address": None,
+                "syncState": "leaving",
+                "syncSinceSecs": None,
+                "agrees": True,
+                "agreesSinceSecs": 3.2,
+                "lastExchangeSecsAgo": 3.2,
+                "roundTripMs": None,
+                "clockOffsetMs": None,
+                "fingerprint": "0000000000000005",
+                "latestStamp": NOON + 1,
+                "leaving": True,
+            },
+        ],
+        "notHeard": ["[fd00::1]:46747"],
+        "noAnswer": [],
+    }
+
+
+@pytest.mark.parametrize(
+    ("version", "is_older"), [("<0.5", True), ("0.5.9", True), (__version__, False), ("0.100.0", False), ("x", False)]
+)
+def test_peer_of_an_earlier_minor_release_is_marked(version: str, is_older: bool) -> None:
+    api = Api()
+    api.services.peers.stats.called(NodeMeta("c", 2, NOON, NOON, 6, 9, leaving=False, version=version), True)
+    assert api.get_json("/peers")["peers"][0]["older"] is is_older
+
+
+class RecordingBudget(MemoryBudget):
+    def __init__(self) -> None:
+        super().__init__(2**20)
+        self.acquired: list[int] = []
+
+    def acquire(self, count: int, seconds: float) -> None:
+        self.acquired.append(count)
+        super().acquire(count, seconds)
+
+
+@pytest.mark.slow
+def test_long_list_of_peers_is_built_in_a_thread_within_the_memory_budget() -> None:
+    addresses = [Address(f"2001:db8:1111:2222:3333:4444:5555:{number:x}", 46747) for number in range(0x1000, 0x13E8)]
+    api, budget = Api(peers=addresses), RecordingBudget()
+    for node_id, address in enumerate(addresses, start=2**64 - 1000):
+        sender = NodeMeta("c", node_id, 2**63, 2**63, 2**63, 9, leaving=False)
+        api.services.peers.stats.answered(sender, False, address, 0.999, -(2**63))
+    reader = Reader(socket_with(b"GET /peers HTTP/1.1\r\nHost: x\r\n\r\n"), Limits(), budget)
+    request = Request(parse_head(reader.read_head(), Limits()), reader)
+    assert api.leaves_event_loop(request)
+    response = api.answer(request)
+    assert len(json.loads(text_of(response))["peers"]) == 1000
+    assert budget.acquired == [1_000_000]
+    assert len(response.body[0]) < 500_000
+
+
+def test_node_is_alive_while_its_threads_are() -> None:
+    api = Api(PEER_ROUTES)
+    assert outcome(api.get("/healthz")) == (200, "alive")
+    api.services.dead_threads = lambda: ["gossip", "discovery"]
+    assert outcome(api.get("/healthz")) == (503, "these threads have ended: gossip, discovery")
+
+
+def test_node_is_ready_from_the_end_of_its_bootstrap_until_it_stops() -> None:
+    api = Api(PEER_ROUTES, peers=[HEARD])
+    assert outcome(api.get("/readyz")) == (
+        503,
+        "this node needs a copy of the map, but its peers have not answered yet",
+    )
+    for _ in range(2):
+        api.bootstrap.on_exchange(HEARD, SyncResult(NodeMeta("c", 2, NOON, NOON, 5, 9, leaving=False), in_sync=True))
+        api.bootstrap.on_joined(api.bootstrap.peers_to_join())
+    assert outcome(api.get("/readyz")) == (200, "ready")
+    api.store.start_draining()
+    assert outcome(api.get("/readyz")) == (503, "this node is stopping")
+
+
+CONTENT_SECURITY_POLICY = (
+    "default-src 'none'; script-src SCRIPTS; style-src STYLES; connect-src 'self'; img-src data:; base-uri 'none'; "
+    "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+)
+
+
+def hashes(element: str, page: str) -> str:
+    chunks = re.findall(rf"<{element}>(.*?)</{element}>", page, re.DOTALL)
+    return " ".join(f"'sha256-{b64encode(sha256(chunk.encode()).digest()).decode()}'" for chunk in chunks)
+
+
+def test_status_page_runs_its_own_scripts_only() -> None:
+    response = Api().get("/")
+    assert (response.status, response.content_type) == (200, "text/html; charset=UTF-8")
+    page = text_of(response)
+    policy = CONTENT_SECURITY_POLICY.replace("SCRIPTS", hashes("script", page))
+    assert response.headers == (
+        ("Content-Security-Policy", policy.replace("STYLES", hashes("style", page))),
+        ("X-Content-Type-Options", "nosniff"),
+        ("Referrer-Policy", "no-referrer"),
+        ("Cache-Control", "no-cache"),
+    )
+
+
+def test_status_page_is_a_single_document() -> None:
+    page = text_of(Api().get("/"))
+    assert page.count("<script>") == len([*(ROOT / "gossip" / "page").glob("*.js")]) > 0
+    assert page.count("<style>") == 1
+    references = r"<script src|<link rel=\"stylesheet|https?://(?!www\.w3\.org/2000/svg)| style=| on[a-z]+="
+    assert not re.search(references, page)
+
+
+@pytest.mark.slow
+def test_status_page_is_not_loaded_before_the_first_request() -> None:
+    code = (
+        "import gossip.node, gossip.frontends.http.reports.status as status; print(status._page.cache_info().currsize)"
+    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, cwd=ROOT)
+    assert done.stdout == "0\n"

@@ -1,0 +1,87 @@
+import json
+
+import pytest
+
+from gossip.frontends.http.access import AccessControl
+from gossip.frontends.http.formats.negotiation import with_json_errors
+from gossip.net.http.response import HttpError, Response
+from tests.support.fakes import request_of, text_of
+from tests.unit.frontends.http.api import Api, outcome
+from tests.unit.keyspace.cluster import Cluster
+from tests.unit.net.http.serving import connect, serving
+
+SENTENCE = "none of the keys asked for is in the map"
+
+
+def get(target: str, *headers: str, host: str = "localhost") -> Response:
+    """Returns the response of the client port."""
+    head = "\r\n".join((f"GET {target} HTTP/1.1", f"Host: {host}", *headers, "", ""))
+    request = request_of(head.encode())
+    try:
+        return with_json_errors(AccessControl(Api().route))(request.head).answer(request)
+    except HttpError as error:
+        return error.response
+
+
+@pytest.mark.parametrize(
+    ("target", "headers"),
+    [
+        ("/map/a?format=json", []),
+        ("/map?k=a&format=json", []),
+        ("/map/a", ["Accept: application/json"]),
+        ("/map?k=a", ["Accept: application/json", "User-Agent: curl/8"]),
+    ],
+)
+def test_client_that_asks_for_json_gets_json_errors(target: str, headers: list[str]) -> None:
+    response = get(target, *headers)
+    assert (response.status, response.content_type) == (404, "application/json")
+    assert json.loads(text_of(response)) == {"error": SENTENCE, "status": 404}
+
+
+@pytest.mark.parametrize(
+    ("target", "headers"),
+    [
+        ("/map/a", []),
+        ("/map?k=format=json", []),
+        ("/map/a?format=jsonp", ["Accept: */*"]),
+        # The Python client sends this Accept header without a User-Agent.
+        ("/map?k=a", ["Accept: application/json"]),
+    ],
+)
+def test_other_clients_get_plain_text(target: str, headers: list[str]) -> None:
+    response = get(target, *headers)
+    assert (outcome(response), response.content_type) == ((404, SENTENCE), "text/plain; charset=UTF-8")
+
+
+def test_invalid_request_gets_a_json_error_whichever_thread_it_needs() -> None:
+    """Some routes parse a request to choose its thread. An error during that check must also be returned as JSON."""
+    route = with_json_errors(AccessControl(Api().route))
+    head = b"POST /take?k=%zz&format=json HTTP/1.1\r\nHost: localhost\r\n\r\n"
+    with serving(route(request_of(head).head)) as server, connect(server) as client:
+        # The request is sent repeatedly, so that it is also served from the request cache.
+        for _ in range(3):
+            client.sendall(head)
+            status, _, body = client.recv(1000).partition(b"\r\n")
+            # Only the status code is compared, because Python versions differ in the reason phrase for 422.
+            assert status.startswith(b"HTTP/1.1 422 ")
+            assert body.endswith(b'write % itself as %25", "status": 422}\n')
+
+
+def test_refused_request_gets_a_json_error_and_its_headers() -> None:
+    response = get("/stats?format=json", host="evil.example")
+    assert (response.status, json.loads(text_of(response))["status"]) == (421, 421)
+
+
+def test_response_of_an_atomic_write_has_the_format_and_the_cors_headers_of_a_plain_one() -> None:
+    origin = "https://shop.example"
+    route = with_json_errors(AccessControl(Cluster(3).first.route, origins=[origin]))
+    head = f"PUT /map?k=a&wait=all&format=json HTTP/1.1\r\nHost: localhost\r\nOrigin: {origin}\r\nContent-Length: 0\r\n"
+    outcomes = []
+    for condition in ("If-None-Match: *\r\n", "If-None-Match: *\r\n", ""):
+        request = request_of(f"{head}{condition}\r\n".encode())
+        response = route(request.head).answer(request).completed()
+        assert [value for name, value in response.headers if name == "Access-Control-Allow-Origin"] == [origin]
+        exposed = dict(response.headers).get("Access-Control-Expose-Headers")
+        outcomes.append((response.status, response.content_type, exposed))
+    names = "ETag, Gossip-Confirmed"
+    assert outcomes == [(201, "", names), (412, "application/json", None), (204, "", names)]

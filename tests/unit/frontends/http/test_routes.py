@@ -1,0 +1,163 @@
+import pytest
+
+from gossip.frontends.http.routes import Route
+from gossip.frontends.services import Services
+from gossip.net.http.request import Request
+from gossip.net.http.response import Response, text_response
+from tests.support.fakes import request_of
+from tests.unit.frontends.http.api import Api, outcome
+
+
+def endpoint(name: str, method: str, path: str) -> Route:
+    def respond(services: Services, request: Request) -> Response:
+        return text_response(200, f"{name} of {services.name}")
+
+    return Route(method, path, respond)
+
+
+@pytest.fixture
+def api() -> Api:
+    return Api((
+        endpoint("get", "GET", "/map"),
+        endpoint("put", "PUT", "/map"),
+        endpoint("post", "POST", "/write"),
+        endpoint("below", "GET", "/all/"),
+        endpoint("page", "GET", "/"),
+    ))  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("method", "target", "name"),
+    [
+        ("GET", "/map", "get"), ("HEAD", "/map?k=a", "get"), ("PUT", "/map?", "put"), ("POST", "/write", "post"),
+        ("GET", "http://proxied/map?k=a", "get"), ("GET", "/all/", "below"), ("GET", "/all/of/it", "below"),
+        ("GET", "/", "page"), ("GET", "/?x", "page"), ("GET", "http://proxied", "page"),
+    ],
+)  # fmt: skip
+def test_request_reaches_the_endpoint_of_its_method_and_path(api: Api, method: str, target: str, name: str) -> None:
+    assert outcome(api.request(method, target)) == (200, f"{name} of pod-1")
+
+
+@pytest.mark.parametrize("target", ["/maps/", "/Map", "/%6dap", "//map", "*", "/write/x"])
+def test_unknown_path_is_answered_with_the_known_ones(api: Api, target: str) -> None:
+    assert outcome(api.get(target)) == (404, "no such path on this port; use one of /map, /write, /all/, /")
+
+
+@pytest.mark.parametrize(
+    ("method", "target", "allowed"),
+    [("DELETE", "/map", "GET, HEAD, PUT"), ("get", "/map", "GET, HEAD, PUT"), ("GET", "/write", "POST")],
+)
+def test_unknown_method_is_answered_with_the_allowed_ones(api: Api, method: str, target: str, allowed: str) -> None:
+    expected = text_response(405, f"this path supports {allowed} only", (("Allow", allowed),))
+    assert api.request(method, target) == expected
+
+
+@pytest.mark.parametrize(("path", "port"), [("/metrics", "health checks and metrics"), ("/healthz", "health checks")])
+def test_path_of_another_port_is_answered_with_that_port(path: str, port: str) -> None:
+    response = Api().get(path)
+    assert outcome(response)[0] == 404
+    assert outcome(response)[1].startswith(f"this path is on the port for {port}")
+
+
+@pytest.mark.parametrize("target", ["/map?k=a", "/map/a"])
+def test_body_that_readers_would_not_understand_is_refused(target: str) -> None:
+    api = Api()
+    assert outcome(api.put(target, b"\x1f\x8b", Content_Encoding="gzip"))[0] == 415
+    assert outcome(api.put(target, b"ab", Content_Range="bytes 0-1/5"))[0] == 400
+    assert api.store.get(b"a") is None
+    assert outcome(api.put(target, b"plain", Content_Encoding=""))[0] == 201
+    assert outcome(api.put(target, b"plain", Content_Encoding="identity"))[0] == 204
+
+
+@pytest.mark.parametrize("coding", ["utf-8", "UTF8", "binary", "ISO-8859-1", "none", "8bit", "identity, utf-8"])
+def test_content_encoding_that_is_no_compression_is_ignored(coding: str) -> None:
+    api = Api()
+    assert api.put("/map/a", b"plain", Content_Encoding=coding).status == 201
+    assert api.values() == {b"a": b"plain"}
+
+
+@pytest.mark.parametrize(
+    "coding", ["GZIP", "x-gzip", "deflate", "br", "zstd", "compress", "snappy", "utf-8, gzip", "aws-chunked"]
+)
+def test_compressed_body_is_refused(coding: str) -> None:
+    api = Api()
+    assert api.put("/map/a", b"packed", Content_Encoding=coding).status == 415
+    assert api.values() == {}
+
+
+@pytest.mark.parametrize(
+    ("content_range", "value"),
+    [("bytes 0-0/1", b"x"), ("bytes 0-4/5", b"whole"), ("Bytes=0-4/5", b"whole"), ("bytes */0", b"")],
+)
+def test_range_of_the_whole_value_is_stored(content_range: str, value: bytes) -> None:
+    api = Api()
+    assert api.put("/map/a", value, Content_Range=content_range).status == 201
+    assert api.values() == {b"a": value}
+
+
+@pytest.mark.parametrize(
+    "content_range",
+    [
+        "bytes 0-4/6",
+        "bytes 1-5/6",
+        "bytes 0-4/*",
+        "bytes 0-5/6",
+        "bytes */5",
+        "items 0-4/5",
+        "",
+        "bytes 0-4/" + "9" * 5000,
+    ],
+    ids=range(8),
+)
+def test_range_that_may_be_a_part_is_refused(content_range: str) -> None:
+    api = Api()
+    assert api.put("/map/a", b"whole", Content_Range=content_range).status == 400
+    assert api.values() == {}
+
+
+@pytest.mark.parametrize(
+    ("method", "target", "blocks"),
+    [
+        ("GET", "/map?k=a", False), ("GET", "/map?k=a&format=json", True), ("GET", "/map?" + "k=a&" * 101, True),
+        ("PUT", "/map?k=a", False), ("PUT", "/map?k=wait", False), ("PUT", "/map?k=a&wait=1", True),
+        ("PUT", "/map?k=a&%77ait=1", True), ("DELETE", "/map/a?wait=all", True), ("POST", "/map", True),
+        ("DELETE", "/map?k=a", False), ("DELETE", "/map?" + "k=a&" * 20, True),
+        ("POST", "/map?k=a&add=1", False), ("POST", "/map?k=a&add=1&wait=1", True), ("POST", "/add?k=a", False),
+    ],
+)  # fmt: skip
+def test_requests_that_take_long_or_wait_never_block_the_event_loop(method: str, target: str, blocks: bool) -> None:
+    head = f"{method} {target} HTTP/1.1\r\nHost: x\r\n\r\n"
+    api, request = Api(), request_of(head.encode())
+    assert (api.route(request.head).waits or api.leaves_event_loop(request)) is blocks
+
+
+@pytest.mark.parametrize(
+    ("method", "target", "size", "blocks"),
+    [
+        ("POST", "/take?k=flags/a", 65_536, False), ("POST", "/take?k=flags/a", 65_537, True),
+        ("POST", "/ofrep/v1/evaluate/flags/a", 4096, False), ("POST", "/ofrep/v1/evaluate/flags/a", 4097, True),
+    ],
+)  # fmt: skip
+def test_large_values_get_a_thread_where_they_take_long(method: str, target: str, size: int, blocks: bool) -> None:
+    api = Api()
+    api.put("/map/flags/a", bytes(size))
+    request = request_of(f"{method} {target} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
+    assert api.leaves_event_loop(request) is blocks
+
+
+def test_large_context_gets_a_thread() -> None:
+    api = Api()
+    for size, blocks in ((4096, False), (4097, True)):
+        request = request_of(
+            f"POST /ofrep/v1/evaluate/flags/a HTTP/1.1\r\nHost: x\r\nContent-Length: {size}\r\n\r\n".encode()
+            + b" " * size
+        )
+        assert api.leaves_event_loop(request) is blocks
+
+
+def test_read_leaves_the_event_loop_while_the_node_catches_up() -> None:
+    api, request = Api(), request_of(b"GET /map/a HTTP/1.1\r\nHost: x\r\n\r\n")
+    hold = api.bootstrap.hold_reads()
+    assert api.leaves_event_loop(request)
+    api.bootstrap.release_reads(hold)
+    assert not api.leaves_event_loop(request)

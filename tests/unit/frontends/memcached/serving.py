@@ -1,0 +1,73 @@
+"""An in-process node with a memcached port, and a scripted client for it."""
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+from gossip.frontends.connection.memory import ClientMemory
+from gossip.frontends.http.ports import open_client_port
+from gossip.frontends.memcached.connection import MemcachedConnection, open_memcached_port
+from gossip.frontends.memcached.items import Outcomes
+from gossip.metrics import Counter
+from gossip.net.server import Server
+from gossip.security.credentials import Credentials
+from gossip.settings import load_settings
+from tests.support.fake_socket import FakeSocket
+from tests.unit.frontends.connection.command_port import CommandPort
+from tests.unit.frontends.http.api import Api
+from tests.unit.net.http.serving import serve_on_this_thread
+
+NO_CREDENTIALS = Credentials(None, None, tuple)
+
+
+class Memcached(CommandPort):
+    protocol = "memcached"
+
+    def _connections(self, port):
+        return partial(MemcachedConnection, port, Outcomes()), self.metrics.commands
+
+    def clear(self) -> None:
+        self.store.delete([key for key, entry in self.store.items() if entry.value is not None])
+
+
+class _Client(FakeSocket):
+    """A fake client socket that delivers the given packets, and collects all replies in `received`."""
+
+    received = b""
+
+    def send(self, data: bytes) -> int:
+        self.received += data
+        return len(data)
+
+    sendall = send
+
+    def setblocking(self, _: bool) -> None:
+        pass
+
+    def setsockopt(self, *_: int) -> None:
+        pass
+
+
+def replies_to(packets: Iterable[bytes], **options: object) -> bytes:
+    """Returns a new node's replies to these packets. Serves the connection on the calling thread."""
+    client, cache = _Client(packets), Memcached(**options)
+    cache.server.server_close()
+    serve_on_this_thread(cache.connection_class(client, ("127.0.0.1", 1), cache.server))
+    return client.received
+
+
+serving = Memcached
+
+
+@contextmanager
+def opened(api: Api, **settings: str) -> Iterator[list[Server]]:
+    given = load_settings({}, {"CLIENT_PORT": "0", "CLIENT_HOST": "127.0.0.1", **settings})
+    clients = open_client_port(given, api.services, NO_CREDENTIALS)
+    servers = open_memcached_port(given, api.services, NO_CREDENTIALS, ClientMemory(Counter()), clients)
+    for server in servers:
+        server.start()
+    try:
+        yield servers
+    finally:
+        for server in servers + clients:
+            server.stop()

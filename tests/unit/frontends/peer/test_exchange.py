@@ -1,0 +1,342 @@
+import logging
+import socket
+import threading
+import zlib
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from gossip.atomic.messages import Request, Step, encode_request
+from gossip.frontends.peer.port import PEER_ROUTES
+from gossip.net.http.request import Endpoint
+from gossip.net.http.response import Response
+from gossip.security.signing import Signer
+from gossip.store.entries.attributes import encode_attributes
+from gossip.store.entries.entry import Entry
+from gossip.store.table import StoreLimits
+from gossip.sync.peers.admission import PeerAdmission
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import Message, message_limit
+from tests.support.fakes import NOON, make_anti_entropy, make_store, request_of, text_of
+from tests.unit.frontends.http.api import Api, outcome
+from tests.unit.net.http.serving import connect, serving, talk
+
+LIMITS = StoreLimits(peer_value_bytes=1000)
+
+
+class PeerApi(Api):
+    def __init__(self, signer: Signer | None = None, limits: StoreLimits = LIMITS) -> None:
+        super().__init__(PEER_ROUTES, limits=limits, signer=signer)
+
+    @property
+    def endpoint(self) -> Endpoint:
+        return self.route(request_of(request_bytes(b"")).head)
+
+    def send(self, message: Message | bytes, **headers: str) -> Response:
+        body = message if isinstance(message, bytes) else codec.encode(message)
+        return self.request("POST", "/exchange", body, **headers)
+
+
+@pytest.fixture
+def api() -> PeerApi:
+    return PeerApi()
+
+
+def opening(*entries: tuple[bytes, Entry], cluster: str = "test") -> Message:
+    """Returns the first message of an exchange by node 2."""
+    message = make_anti_entropy(make_store(2), cluster).opening_message()
+    message.entries = [*entries]
+    return message
+
+
+def differing() -> Message:
+    """Returns the first message of an exchange by a node that has an entry."""
+    store = make_store(2)
+    store.put(b"k", b"v")
+    return make_anti_entropy(store).opening_message()
+
+
+def test_message_is_answered_with_missing_entries(api: PeerApi) -> None:
+    api.store.put(b"k", b"v")
+    response = api.send(opening())
+    assert (response.status, response.content_type) == (200, "application/vnd.gossipcar.exchange")
+    assert codec.decode(b"".join(response.body)).entries == [(b"k", Entry(NOON, 1, b"v"))]
+    assert api.services.faults.counts == {}
+
+
+INVALID = {
+    "empty": (b"", 400, "malformed message"),
+    "other bytes": (b"<html>" * 20, 400, "malformed message"),
+    "truncated": (codec.encode(opening())[:-1], 400, "malformed message"),
+    "another cluster": (codec.encode(opening(cluster="other")), 403, "another cluster"),
+    "another version": (b"GC\x09" + codec.encode(opening())[3:], 415, "unknown protocol version"),
+}
+
+
+@pytest.mark.parametrize(("body", "status", "kind"), INVALID.values(), ids=INVALID.keys())
+def test_invalid_message_is_refused_and_counted(api: PeerApi, body: bytes, status: int, kind: str) -> None:
+    response = api.send(body)
+    assert response.status == status
+    assert len(text_of(response).splitlines()) == 1
+    assert api.services.faults.counts == {kind: 1}
+    assert api.services.metrics.exchanges_answered.total == 0
+
+
+def test_refusal_names_the_cluster_only_in_the_log(api: PeerApi, caplog: pytest.LogCaptureFixture) -> None:
+    assert outcome(api.send(opening(cluster="other"))) == (403, "this node belongs to another cluster")
+    assert "different clusters, 'other' and 'test'" in caplog.records[-1].error
+
+
+def test_permissive_node_accepts_no_signature_but_refuses_a_wrong_one() -> None:
+    api, body = PeerApi(Signer(lambda: [b"ours"], "test", permissive=True)), codec.encode(opening())
+
+    def status(secret: bytes) -> int:
+        _, signature = Signer(lambda: [secret], "test").sign_request("POST", "/exchange", "", body)
+        return api.send(body, Gossip_Proof=signature).status
+
+    assert (api.send(body).status, status(b"ours"), status(b"theirs")) == (200, 200, 401)
+    api.services.admission = PeerAdmission(api.services.peers, (), "10.0.0.1")
+    assert (api.send(body).status, status(b"ours"), status(b"theirs")) == (503, 200, 401)
+    assert api.send(body, Gossip_Proof="").status == 401
+    assert api.services.faults.counts["stranger refused"] == 1
+
+
+def test_node_that_dns_does_not_list_is_a_warning_only_after_a_minute(caplog) -> None:
+    caplog.set_level("INFO")
+    api, body = PeerApi(), codec.encode(opening())
+    api.services.admission = PeerAdmission(api.services.peers, (), "10.0.0.1", now=api.clock)
+    assert api.send(body, Gossip_Sender="10.0.0.9 token").status == 503
+    assert api.send(body).status == 503
+    api.clock.now += 60
+    assert api.send(body, Gossip_Sender="10.0.0.9 token").status == 503
+    assert [record.levelname for record in caplog.records] == ["INFO", "WARNING", "WARNING"]
+
+
+def test_message_over_the_limit_is_refused(api: PeerApi) -> None:
+    response = api.request("POST", "/exchange", Content_Length="2098153")
+    assert outcome(response) == (
+        413,
+        "the message is too long (limit 2098152 bytes); this port is for the messages of peers only",
+    )
+
+
+def test_truncated_message_with_the_largest_value_is_within_the_limit() -> None:
+    store = make_store(3, LIMITS)
+    store.merge((b"key%d" % number, Entry(NOON, 3, bytes(1000))) for number in range(1200))
+    message, _ = make_anti_entropy(store).answer(opening())
+    assert message.truncated
+    assert 500_000 < len(codec.encode(message)) <= message_limit(LIMITS)
+
+
+def test_bodies_are_compressed_if_the_peer_accepts_that(api: PeerApi) -> None:
+    api.store.put(b"k", b"again and " * 1000)
+    body = zlib.compress(codec.encode(opening((b"theirs", Entry(NOON, 2, b"and again " * 90)))))
+    response = api.send(body, Content_Encoding="deflate", Accept_Encoding="gzip, deflate")
+    assert response.headers == (("Accept-Encoding", "deflate"), ("Content-Encoding", "deflate"))
+    assert b"k" in dict(codec.decode(zlib.decompress(response.body[0])).entries)
+    assert api.store.entries == 2
+    metrics = api.services.metrics
+    assert (metrics.bytes_received.total, metrics.bytes_sent.total) == (len(body), len(response.body[0]))
+
+    plain = api.send(body, Content_Encoding="deflate")
+    assert plain.headers == (("Accept-Encoding", "deflate"),)
+    assert codec.decode(plain.body[0]).entries
+
+
+@pytest.mark.parametrize(
+    ("body", "coding", "status", "sentence"),
+    [
+        (b"not compressed", "deflate", 400, "it is not valid compressed data"),
+        (zlib.compress(bytes(2**22)), "deflate", 400, "it is too long (limit 2098152 bytes)"),
+        (b"", "br", 415, "the content coding is not supported; use deflate or none"),
+    ],
+)
+def test_body_that_cannot_be_decompressed_is_refused(
+    api: PeerApi, body: bytes, coding: str, status: int, sentence: str
+) -> None:
+    refusal = outcome(api.send(body, Content_Encoding=coding))
+    assert refusal[0] == status
+    assert sentence in refusal[1]
+
+
+@pytest.mark.parametrize("header", [{"Origin": "http://localhost"}, {"Origin": "null"}, {"Sec_Fetch_Site": "none"}])
+def test_browser_cannot_send_messages(api: PeerApi, header: dict[str, str]) -> None:
+    response = api.send(opening((b"k", Entry(NOON, 2, b"v"))), **header)
+    assert outcome(response) == (403, "the request comes from a web page; this port is for peers only")
+    assert api.store.get_stored(b"k") is None
+
+
+MESSAGE = codec.encode(opening())
+OTHER_SECRET = b"another secret of 30 bytes now"
+
+
+def signer(secret: bytes = b"a secret of 25 bytes here", cluster: str = "test") -> Signer:
+    return Signer(lambda: (secret,), cluster)
+
+
+def signature(body: bytes = MESSAGE, coding: str = "", by: Signer | None = None) -> str:
+    return (by or signer()).sign_request("POST", "/exchange", coding, body)[1]
+
+
+@pytest.fixture
+def signed_api() -> PeerApi:
+    return PeerApi(signer())
+
+
+def test_signed_message_gets_a_signed_answer(signed_api: PeerApi) -> None:
+    peer = signer()
+    challenge, proof = peer.sign_request("POST", "/exchange", "", MESSAGE)
+    response = signed_api.send(MESSAGE, Gossip_Proof=proof)
+    assert response.status == 200
+    peer.verify_response(challenge, dict(response.headers)["Gossip-Proof"], "", b"".join(response.body))
+
+
+def test_signature_is_for_the_compressed_body(signed_api: PeerApi) -> None:
+    body = zlib.compress(MESSAGE)
+    proof = signature(body, "deflate")
+    assert signed_api.send(body, Gossip_Proof=proof, Content_Encoding="deflate").status == 200
+
+
+BOMB = zlib.compress(bytes(2**22))
+
+
+@pytest.mark.parametrize(
+    ("body", "headers"),
+    [
+        (MESSAGE, dict),
+        (MESSAGE, lambda: {"Gossip_Proof": "no proof"}),
+        (MESSAGE, lambda: {"Gossip_Proof": signature(by=signer(OTHER_SECRET))}),
+        (MESSAGE, lambda: {"Gossip_Proof": signature(by=signer(cluster="other"))}),
+        (b"x" + MESSAGE[1:], lambda: {"Gossip_Proof": signature()}),
+        (BOMB, lambda: {"Gossip_Proof": signature(BOMB), "Content_Encoding": "deflate"}),
+        (b"x", lambda: {"Gossip_Proof": signature(by=signer(OTHER_SECRET)), "Content_Encoding": "br"}),
+    ],
+    ids=["missing", "malformed", "secret", "cluster", "body", "coding", "before the coding"],
+)
+def test_message_without_a_valid_signature_is_refused_unread(
+    signed_api: PeerApi, body: bytes, headers: Callable[[], dict[str, str]]
+) -> None:
+    response = signed_api.send(body, **headers())
+    assert (response.status, response.headers) == (401, (("WWW-Authenticate", "Gossip-Proof"),))
+
+
+def test_replayed_message_is_refused(signed_api: PeerApi) -> None:
+    proof = signature()
+    assert signed_api.send(MESSAGE, Gossip_Proof=proof).status == 200
+    assert outcome(signed_api.send(MESSAGE, Gossip_Proof=proof)) == (401, "the message was sent before")
+
+
+@pytest.mark.parametrize("proof", ["", signature(by=signer(OTHER_SECRET))], ids=["missing", "invalid"])
+def test_unauthenticated_client_is_refused_before_it_sends_a_body(
+    signed_api: PeerApi, proof: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    head = f"POST /exchange HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\nGossip-Proof: {proof}\r\n\r\n"
+    with (
+        caplog.at_level(logging.WARNING),
+        serving(signed_api.endpoint) as server,
+        socket.create_connection(("127.0.0.1", server.port), timeout=5) as client,
+    ):
+        client.sendall(head.encode())
+        assert client.recv(1000).startswith(b"HTTP/1.1 401 ")
+    assert [str(vars(record)["error"]).split(":")[0] for record in caplog.records] == ["from 127.0.0.1"]
+
+
+def push(*entries: tuple[bytes, Entry]) -> bytes:
+    """Returns a message that brings these entries, and asks for nothing."""
+    message = make_anti_entropy(make_store(2)).ping_message()
+    message.entries = [*entries]
+    return codec.encode(message)
+
+
+SMALL_PUSH = push((b"k", Entry(NOON, 2, b"v")))
+
+
+def request_bytes(body: bytes, **headers: str) -> bytes:
+    lines = ["POST /exchange HTTP/1.1", "Host: x", f"Content-Length: {len(body)}"]
+    lines += [f"{name.replace('_', '-')}: {value}" for name, value in headers.items()]
+    return "\r\n".join((*lines, "", "")).encode() + body
+
+
+def answering_thread(api: PeerApi, *pieces: bytes) -> str:
+    """Sends a request in these pieces. Returns the name of the thread that answers it with status 200."""
+    names: list[str] = []
+    answer = api.services.receiver.answer
+
+    def note_thread(*args: Any, **options: Any) -> bytes:
+        names.append(threading.current_thread().name)
+        return answer(*args, **options)
+
+    api.services.receiver.answer = note_thread  # type: ignore[method-assign]
+    with serving(api.endpoint) as server, connect(server) as client:
+        for piece in pieces[:-1]:
+            client.sendall(piece)
+            assert talk(server, b"?\r\n\r\n")  # the event loop has received the piece once it answers a later client
+        client.sendall(pieces[-1])
+        assert client.recv(1000).startswith(b"HTTP/1.1 200 ")
+    (name,) = names
+    return name
+
+
+@pytest.mark.parametrize(
+    ("body", "headers", "last_exchange", "on_event_loop"),
+    [
+        (SMALL_PUSH, {}, 990.0, True),
+        (push(), {}, 990.0, True),
+        (push((b"k", Entry(NOON, 2, bytes(900)))) + bytes(8000), {}, 990.0, False),
+        (zlib.compress(SMALL_PUSH), {"Content_Encoding": "deflate"}, 990.0, False),
+        (codec.encode(opening()), {}, 990.0, True),
+        (codec.encode(differing()), {}, 990.0, False),
+        (SMALL_PUSH, {}, 900.0, False),
+        (SMALL_PUSH, {}, None, False),
+    ],
+    ids=["push", "greeting", "large", "compressed", "in sync", "comparison", "long without a sync", "never in sync"],
+)
+def test_event_loop_answers_only_messages_that_take_no_time(
+    api: PeerApi, body: bytes, headers: dict[str, str], last_exchange: float | None, on_event_loop: bool
+) -> None:
+    api.services.gossiper.last_exchange = last_exchange
+    assert (answering_thread(api, request_bytes(body, **headers)) == "serve") == on_event_loop
+
+
+def test_event_loop_does_not_expire_values(api: PeerApi) -> None:
+    """There may be 100,000 of them, and others wait meanwhile."""
+    api.services.gossiper.last_exchange = 990.0
+    peer = make_store(2, wall=api.wall)
+    for store in (api.store, peer):
+        store.merge([(b"session", Entry(NOON, 3, b"v", encode_attributes(expiry=api.wall.now + 1)))])
+    api.wall.now += 2_000_000
+    request = request_bytes(codec.encode(make_anti_entropy(peer, "test").opening_message()))
+    assert answering_thread(api, request) != "serve"
+    assert answering_thread(api, request) == "serve"
+
+
+def test_sender_of_each_push_on_a_connection_is_known(api: PeerApi) -> None:
+    """Peers find new nodes by the address that messages come from."""
+    api.services.gossiper.last_exchange = 990.0
+    hosts: list[str] = []
+    api.services.receiver.answer = lambda _, host, briefly: hosts.append(host) or b""  # type: ignore
+    with serving(api.endpoint) as server, connect(server) as client:
+        for _ in range(3):
+            client.sendall(request_bytes(SMALL_PUSH))
+            assert client.recv(1000).startswith(b"HTTP/1.1 200 ")
+    assert hosts == ["127.0.0.1"] * 3
+
+
+def test_signed_push_that_arrives_in_pieces_is_no_replay(signed_api: PeerApi) -> None:
+    signed_api.services.gossiper.last_exchange = 990.0
+    request = request_bytes(SMALL_PUSH, Gossip_Proof=signature(SMALL_PUSH))
+    assert answering_thread(signed_api, request[:50], request[50:-10], request[-10:]) == "serve"
+
+
+def test_votes_leave_the_event_loop_once_one_has_carried_a_large_value() -> None:
+    api = PeerApi(limits=StoreLimits())
+    api.services.gossiper.last_exchange = 990.0
+    api.services.store.put(b"large", bytes(3 * 2**20))
+
+    def is_answered_on_event_loop(key: bytes) -> bool:
+        reserve = codec.decode(push())
+        reserve.atomic = encode_request(Request(Step.RESERVE, 1, NOON, [key], [0]))
+        return answering_thread(api, request_bytes(codec.encode(reserve))) == "serve"
+
+    assert [is_answered_on_event_loop(key) for key in (b"absent", b"large", b"absent")] == [True, True, False]

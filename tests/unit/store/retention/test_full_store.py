@@ -1,0 +1,74 @@
+"""A full store admits the changes that free room, or let it be freed, and so do its peers."""
+
+import pytest
+
+from gossip.clock import MICROS
+from gossip.keyspace.attributes import make_attributes
+from gossip.keyspace.policy import ALLKEYS_LRU, VOLATILE_LRU
+from gossip.store.entries.attributes import replace_last_use
+from gossip.store.errors import StoreFull
+from gossip.store.store import Store
+from gossip.store.table import StoreLimits
+from tests.support.fakes import FakeWallClock, exchange_between, make_store
+
+IN_A_MINUTE = FakeWallClock()() + 60 * MICROS
+
+
+def full_store() -> Store:
+    store = make_store(1, StoreLimits(store_bytes=1000))
+    store.put(b"k", b"12345")
+    store.add(b"counter", 1)
+    store.put(b"filler", bytes(1000 - len(b"filler") - store.total_bytes))
+    return store
+
+
+CHANGES = {
+    "TTL": lambda store: store.set_expiry(b"k", IN_A_MINUTE),
+    "TTL of a counter": lambda store: store.change_attributes(b"counter", lambda _: make_attributes(IN_A_MINUTE)),
+    "shorter value with a TTL": lambda store: store.write(b"k", b"1234", make_attributes(IN_A_MINUTE)),
+    "value as long": lambda store: store.write(b"k", b"54321", VOLATILE_LRU.without_ttl),
+    "delete of a counter": lambda store: store.delete([b"counter"]),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_full_store_and_an_overfull_peer_take_the_change(change: str) -> None:
+    store, peer = full_store(), make_store(2, StoreLimits(store_bytes=500))
+    assert not peer.merge(store.items()).refused
+    assert CHANGES[change](store)
+    assert not peer.merge(store.items()).refused
+    assert [peer.get(key) for key in (b"k", b"counter")] == [store.get(key) for key in (b"k", b"counter")]
+
+
+def test_full_store_refuses_a_longer_value_or_content_type() -> None:
+    store = full_store()
+    for value, attributes in ((b"123456", b""), (b"1234", make_attributes(content_type=b"text/plain"))):
+        with pytest.raises(StoreFull):
+            store.write(b"k", value, attributes)
+
+
+def test_overfull_peer_refuses_a_shorter_value_with_huge_attributes() -> None:
+    store, peer = full_store(), make_store(2, StoreLimits(store_bytes=500))
+    peer.merge(store.items())
+    entry, _ = store.write(b"k", b"1")
+    assert peer.merge([(b"k", entry._replace(attributes=bytes(10_000)))]).refused == {"full": 1}
+    assert peer.get(b"k").value == b"12345"
+
+
+def test_counter_that_is_evicted_as_its_promotion_arrives_leaves_no_shard() -> None:
+    wall = FakeWallClock()
+    store, peer = make_store(1, wall=wall), make_store(2, wall=wall)
+    store.add(b"hits", 1, VOLATILE_LRU.without_ttl)
+    store.change_attributes(b"hits", ALLKEYS_LRU.converted)
+    anchor = store.get_stored(b"hits")
+    promoted = anchor._replace(attributes=replace_last_use(anchor.attributes, wall.now + 1000))
+    wall.now += 2000
+    later, _ = store.write(b"later", b"1", ALLKEYS_LRU.without_ttl)
+    exchange_between(store, peer)
+    wall.now += 1000
+    for each in (store, peer):
+        each.cache.adopt_watermark(later.stamp, legacy_until=0, latest_time=wall.now)
+    peer.merge([(b"hits", promoted)])
+    exchange_between(store, peer)
+    assert (store.entries, peer.entries) == (1, 1)
+    assert store.fingerprint() == peer.fingerprint()

@@ -1,0 +1,76 @@
+"""A node that gossips with fake peers."""
+
+import random
+import time
+from collections.abc import Callable
+from types import SimpleNamespace
+
+from gossip.address import Address
+from gossip.logs import FaultReporter
+from gossip.metrics import Metrics
+from gossip.store.store import Store
+from gossip.sync.anti_entropy import AntiEntropy
+from gossip.sync.bootstrap import Bootstrap
+from gossip.sync.gossiper import Gossiper
+from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.peer_client import PeerClient
+from gossip.sync.wire import codec
+from tests.support.fakes import make_anti_entropy, make_store
+
+PEER, OTHER = Address("peer", 1), Address("other", 1)
+Answer = Callable[[bytes, float], bytes]
+"""Answers a message, as a peer does. The number is the timeout in seconds."""
+LOST = "no peer took everything over in time; writes that reached no other node are lost"
+
+
+class Node:
+    """A gossiper, and everything that it reports to."""
+
+    def __init__(
+        self,
+        peers: dict[Address, Answer],
+        interval: float = 3600.0,
+        seed: int = 1,
+        in_bulk_load: Callable[[], bool] = lambda: False,
+    ) -> None:
+        now = time.monotonic  # the fixture `process_clock` may have replaced it
+        self.store = make_store(1)
+        self.peers = Membership(lambda: list(peers), set(), random.Random(seed), now)
+        self.bootstrap = Bootstrap(self.peers, now=now)
+        self.anti_entropy = make_anti_entropy(self.store, seed=seed, bootstrap=self.bootstrap, now=now)
+        self.faults = FaultReporter()
+        self.metrics = Metrics()
+
+        def post(address: Address, message: bytes, timeout: float, fail_fast: bool = False) -> bytes:
+            return peers[address](message, timeout)
+
+        transport = SimpleNamespace(post=post)
+        client = PeerClient(self.peers, transport, self.faults, self.metrics, now, self.store.clock.wall)
+        self.gossiper = Gossiper(
+            self.store,
+            self.anti_entropy,
+            client,
+            self.bootstrap,
+            SimpleNamespace(in_bulk_load=in_bulk_load),
+            interval,
+            random.Random(seed),
+        )
+
+    def stop_after_write(self, timeout: float = 10) -> None:
+        self.store.put(b"late", b"write")
+        self.gossiper.stop(timeout)
+
+
+def answer_with(anti_entropy: AntiEntropy) -> Answer:
+    return lambda message, _: codec.encode(anti_entropy.answer(codec.decode(message))[0])
+
+
+def peer_with(store: Store) -> Answer:
+    return answer_with(make_anti_entropy(store))
+
+
+def fail_with(error: Exception) -> Answer:
+    def answer(message: bytes, timeout: float) -> bytes:
+        raise error
+
+    return answer

@@ -1,0 +1,208 @@
+"""The wire format, byte by byte, and what is refused. `test_codec_properties.py` has random messages."""
+
+import gc
+import random
+import struct
+import zlib
+
+import pytest
+
+from gossip.store.entries.entry import Entry
+from gossip.sync.wire import codec
+from gossip.sync.wire.codec import DecompressionError, compress, decompress
+from gossip.sync.wire.messages import (
+    BroadcastRange,
+    EvictionWatermark,
+    GcWatermark,
+    KeyDigest,
+    KeyVersion,
+    Message,
+    Newcomer,
+    NodeMeta,
+    SyncWindow,
+)
+
+SENDER = NodeMeta("c", 1, 2, 3, 4, 5, leaving=False)
+
+HEADER = (
+    b"GC\x01\x00"  # magic, version, flags
+    + struct.pack(">5Q", 1, 2, 3, 4, 5)  # node ID, time, latest time, fingerprint, largest value
+    + b"\0\0\0\0"  # refused entries
+    + b"\x01c"  # cluster
+)
+
+SUMMARIES, LISTINGS, WANTS, ENTRIES, RELAY_TO, RESERVED, SYNC_WINDOW, FORGOTTEN, EVICTED, NEWCOMERS = range(1, 11)
+
+
+def section(tag: int, content: bytes) -> bytes:
+    return struct.pack(">BI", tag, len(content)) + content
+
+
+def entry_record(key_length: int, value_length: int, attributes_length: int, kind: int) -> bytes:
+    return struct.pack(">QQHIHB", 1, 2, key_length, value_length, attributes_length, kind)
+
+
+ENCODED = {
+    "empty": (Message(SENDER), HEADER),
+    "flags": (
+        Message(SENDER._replace(leaving=True, starting=True, joining=True), opening=True, truncated=True),
+        b"GC\x01\x1f" + HEADER[4:],
+    ),
+    "refused": (Message(SENDER, refused=6), HEADER[:-3] + b"\6\x01c"),
+    "UTF-8 cluster": (Message(SENDER._replace(cluster="é")), HEADER[:-2] + b"\x02\xc3\xa9"),
+    "summary": (
+        Message(SENDER, child_hashes={3: tuple(range(16))}),
+        HEADER + section(SUMMARIES, struct.pack(">I16Q", 3, *range(16))),
+    ),
+    "listing": (
+        Message(SENDER, key_digests=[KeyDigest(9, {b"k": KeyVersion(7, 8), b"key": KeyVersion(5, 6)}, partial=True)]),
+        HEADER + section(LISTINGS, struct.pack(">IBI QIH QIH", 9, 1, 2, 7, 8, 1, 5, 6, 3) + b"kkey"),
+    ),
+    "wants": (Message(SENDER, wants=[b"a", b"bc"]), HEADER + section(WANTS, b"\0\x01a\0\x02bc")),
+    "entries": (
+        Message(SENDER, entries=[(b"k", Entry(1, 2, b"val", b"x")), (b"gone", Entry(1, 2, None))]),
+        HEADER
+        + section(ENTRIES, b"\0\0\0\x02" + entry_record(1, 3, 1, 0) + entry_record(4, 0, 0, 1) + b"kvalxgone"),
+    ),
+    "empty value": (
+        Message(SENDER, entries=[(b"k", Entry(1, 2, b""))]),
+        HEADER + section(ENTRIES, b"\0\0\0\x01" + entry_record(1, 0, 0, 0) + b"k"),
+    ),
+    "relay range": (
+        Message(SENDER, relay_to=BroadcastRange(7, 8, 9)),
+        HEADER + section(RELAY_TO, struct.pack(">3Q", 7, 8, 9)),
+    ),
+    "sync window": (
+        Message(SENDER._replace(sync_window=SyncWindow(7, 8))),
+        HEADER + section(SYNC_WINDOW, struct.pack(">2Q", 7, 8)),
+    ),
+    "forgotten deletes": (
+        Message(SENDER._replace(gc_watermark=GcWatermark(7, 8))),
+        HEADER + section(FORGOTTEN, struct.pack(">2Q", 7, 8)),
+    ),
+    "horizon": (
+        Message(SENDER._replace(eviction_watermark=EvictionWatermark(7, 8))),
+        HEADER + section(EVICTED, struct.pack(">2Q", 7, 8)),
+    ),
+    "newcomers": (
+        Message(SENDER, newcomers=[Newcomer(7, "10.0.0.1"), Newcomer(8, "fd00::1")]),
+        HEADER + section(NEWCOMERS, struct.pack(">Q", 7) + bytes(10) + b"\xff\xff\n\0\0\x01"
+                         + struct.pack(">Q", 8) + b"\xfd" + bytes(14) + b"\x01"),
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize(("message", "data"), ENCODED.values(), ids=ENCODED.keys())
+def test_message_has_the_documented_bytes(message: Message, data: bytes) -> None:
+    assert codec.encode(message) == data
+    assert codec.decode(data) == message
+
+
+@pytest.mark.parametrize("tag", [RESERVED, 200])
+def test_unknown_section_is_skipped(tag: int) -> None:
+    data = HEADER + section(tag, b"of another version") + section(WANTS, b"\0\x01a") + section(0, b"")
+    assert codec.decode(data) == Message(SENDER, wants=[b"a"])
+
+
+def test_repeated_sections_are_joined() -> None:
+    data = HEADER + section(WANTS, b"\0\x01a") + section(WANTS, b"\0\x01b")
+    assert codec.decode(data).wants == [b"a", b"b"]
+
+
+def test_unknown_flags_are_ignored() -> None:
+    assert codec.decode(b"GC\x01\xc1" + HEADER[4:]) == Message(SENDER, opening=True)
+
+
+@pytest.mark.parametrize("version", [0, 2, 255])
+def test_unknown_version_is_refused(version: int) -> None:
+    with pytest.raises(
+        codec.UnknownVersion, match=f"protocol version {version} is not supported; this node uses version 1"
+    ):
+        codec.decode(HEADER[:2] + bytes([version]) + HEADER[3:])
+
+
+def one_entry(record: bytes, content: bytes, count: int = 1) -> bytes:
+    return HEADER + section(ENTRIES, struct.pack(">I", count) + record + content)
+
+
+MALFORMED = {
+    "nothing": (b"", "ends 49 bytes too early"),
+    "other bytes": (b"<html>" + bytes(60), "not a Gossipcar message"),
+    "half a header": (HEADER[:20], "ends 29 bytes too early"),
+    "half a cluster": (HEADER[:-1], "ends 1 bytes too early"),
+    "cluster not UTF-8": (HEADER[:-1] + b"\xff", "malformed"),
+    "half a section header": (HEADER + b"\x01\0\0", "malformed"),
+    "section too long": (HEADER + struct.pack(">BI", WANTS, 2**32 - 1) + b"x", "ends 4294967294 bytes too early"),
+    "half a summary": (HEADER + section(SUMMARIES, bytes(131)), "a multiple of 132 bytes"),
+    "summary of a leaf": (HEADER + section(SUMMARIES, struct.pack(">I16Q", 4369, *[0] * 16)), "no children"),
+    "no such subtree": (HEADER + section(LISTINGS, struct.pack(">IBI", 69_905, 0, 0)), "there is no subtree 69905"),
+    "listing count": (HEADER + section(LISTINGS, struct.pack(">IBI", 0, 0, 2**32 - 1)), "too early"),
+    "listed key too long": (HEADER + section(LISTINGS, struct.pack(">IBIQIH", 0, 0, 1, 1, 1, 9) + b"k"), "8 bytes"),
+    "empty listed key": (HEADER + section(LISTINGS, struct.pack(">IBIQIH", 0, 0, 1, 1, 1, 0)), "a key is empty"),
+    "empty want": (HEADER + section(WANTS, b"\0\0"), "a key is empty"),
+    "want not UTF-8": (HEADER + section(WANTS, b"\0\x01\xff"), "malformed"),
+    "want beyond section": (HEADER + section(WANTS, b"\0\x02a") + section(WANTS, b"\0\x01b"), "1 bytes too early"),
+    "too many wants": (HEADER + section(WANTS, b"\0\1a" * 131_072), "has more than 131072 items"),
+    "too many newcomers": (HEADER + section(10, bytes(24 * 131_072)), "has more than 131072 items"),
+    "too many sections": (HEADER + section(99, b"") * 131_073, "has more than 131072 items"),
+    "too many listed keys": (
+        HEADER + section(LISTINGS, struct.pack(">IBI", 0, 0, 131_071) + struct.pack(">QIH", 1, 1, 1) * 131_071),
+        "has more than 131072 items",
+    ),
+    "entry count": (one_entry(b"", b"", count=2**32 - 1), "too early"),
+    "empty key": (one_entry(entry_record(0, 1, 0, 0), b"v"), "a key is empty"),
+    "key not UTF-8": (one_entry(entry_record(1, 0, 0, 0), b"\xc3"), "malformed"),
+    "value too long": (one_entry(entry_record(1, 2**32 - 1, 0, 0), b"kv"), "too early"),
+    "attributes too long": (one_entry(entry_record(1, 1, 9, 0), b"kv"), "ends 9 bytes too early"),
+    "tombstone with a value": (one_entry(entry_record(1, 1, 0, 1), b"kv"), "a tombstone with a value"),
+    "unknown kind": (one_entry(entry_record(1, 1, 0, 2), b"kv"), "unknown kind 2"),
+}
+
+
+@pytest.mark.parametrize(("data", "reason"), MALFORMED.values(), ids=MALFORMED.keys())
+def test_malformed_message_is_refused_with_a_reason(data: bytes, reason: str) -> None:
+    with pytest.raises(codec.MalformedMessage, match=reason):
+        codec.decode(data)
+
+
+@pytest.mark.slow
+def test_decoding_leaves_no_reference_cycles() -> None:
+    """Cycles would keep megabytes until the garbage collector runs, which is seldom."""
+    malformed, _ = MALFORMED["too many wants"]
+    gc.collect()
+    codec.decode(HEADER + section(WANTS, b"\0\1a" * 100))
+    with pytest.raises(codec.MalformedMessage):
+        codec.decode(malformed)
+    assert gc.collect() == 0
+
+
+NOISE = random.Random(1).randbytes(100_000)
+
+
+def test_repetitive_body_is_compressed() -> None:
+    body = b"key=value " * 1000
+    compressed = compress(body)
+    assert compressed is not None
+    assert len(compressed) < 200
+    assert decompress(compressed, 10_000) == body
+
+
+@pytest.mark.parametrize("body", [b"", b"x" * 1023, NOISE, b"x" * 20_000 + NOISE + b"x" * 20_000])
+def test_body_is_not_compressed_where_it_does_not_pay(body: bytes) -> None:
+    assert compress(body) is None
+
+
+@pytest.mark.parametrize(
+    ("body", "reason"),
+    [
+        (zlib.compress(bytes(10_001)), r"it is too long \(limit 10000 bytes\)"),
+        (zlib.compress(bytes(2**24), 9), r"it is too long \(limit 10000 bytes\)"),
+        (b"not compressed", "it is not valid compressed data"),
+        (zlib.compress(b"truncated")[:-1], "data missing or left over at its end"),
+        (zlib.compress(b"and more") + b"more", "data missing or left over at its end"),
+        (b"", "data missing or left over at its end"),
+    ],
+)
+def test_invalid_compressed_body_is_refused(body: bytes, reason: str) -> None:
+    with pytest.raises(DecompressionError, match=reason):
+        decompress(body, 10_000)

@@ -1,0 +1,331 @@
+"""Requests to peers: bytes to small servers that misbehave, and messages to fake peers."""
+
+import errno
+import random
+import socket
+import zlib
+from collections import deque
+from collections.abc import Callable
+
+import pytest
+
+from gossip.address import Address
+from gossip.frontends.peer.port import PEER_ROUTES
+from gossip.logs import FaultReporter
+from gossip.metrics import Metrics
+from gossip.security.signing import Signer
+from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.peer_client import PeerClient
+from gossip.sync.wire import codec
+from gossip.sync.wire.messages import (
+    NotAuthenticated,
+    OtherCluster,
+    PeerFault,
+    PeerIsSelf,
+    PeerNoResponse,
+    PeerRefused,
+    PeerUnreachable,
+    SignatureRejected,
+)
+from gossip.sync.wire.transport import Transport
+from tests.support.fakes import (
+    NOON,
+    FakeMonotonicClock,
+    FakeWallClock,
+    TinyServer,
+    answering,
+    make_anti_entropy,
+    make_store,
+    receive_request,
+    request_of,
+)
+from tests.unit.frontends.http.api import Api
+from tests.unit.net.http.serving import serving
+from tests.unit.sync.wire.servers import LIMIT, fault_of, http_answer
+
+COMPRESSED = "Content-Encoding: deflate"
+
+
+def make_signer() -> Signer:
+    return Signer(lambda: (b"a secret of 25 bytes here",), "test")
+
+
+def test_message_is_posted_and_the_answer_returned() -> None:
+    requests: list[bytes] = []
+
+    def act(connection: socket.socket) -> None:
+        requests.append(receive_request(connection))
+        connection.sendall(http_answer(b"the answer"))
+
+    with TinyServer(act) as peer:
+        assert Transport(LIMIT).post(peer.address, b"the message", 10) == b"the answer"
+    head, _, body = requests[0].partition(b"\r\n\r\n")
+    lines = head.decode().lower().split("\r\n")
+    assert lines[0] == "post /exchange http/1.1"
+    assert "content-type: application/vnd.gossipcar.exchange" in lines
+    assert body == b"the message"
+
+
+def test_answer_may_have_as_many_bytes_as_the_limit() -> None:
+    with TinyServer(answering(http_answer(bytes(1000)))) as peer:
+        assert Transport(LIMIT).post(peer.address, b"message", 10) == bytes(1000)
+    with TinyServer(answering(http_answer(bytes(1001)))) as peer:
+        assert fault_of(peer.address).endswith("it is too long: 1001 bytes (limit 1000)")
+
+
+@pytest.mark.parametrize(
+    ("status", "text", "kind", "reported"),
+    [
+        ("400 Bad Request", b"no, thank you\n", PeerRefused, "400: no, thank you"),
+        ("403 Forbidden", b"the clusters differ\n", OtherCluster, "403: the clusters differ"),
+        ("500 Oops", b"x" * 5000, PeerRefused, f"500: {'x' * 300}"),
+    ],
+)
+def test_error_is_reported_with_the_beginning_of_its_text(
+    status: str, text: bytes, kind: type[PeerFault], reported: str
+) -> None:
+    with TinyServer(answering(http_answer(text, status))) as peer:
+        assert fault_of(peer.address, kind=kind) == f"{peer.address} answered {reported}"
+
+
+def test_redirects_are_not_followed() -> None:
+    with TinyServer(answering(http_answer(b"secret"))) as other:
+        location = f"Location: http://{other.address}/elsewhere"
+        with TinyServer(answering(http_answer(b"", "302 Found", location))) as peer:
+            assert f"{peer.address} answered 302" in fault_of(peer.address)
+        assert other.connections == 0
+
+
+def test_proxies_in_the_environment_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
+    with TinyServer(answering(http_answer(b"proxy"))) as proxy, TinyServer(answering(http_answer(b"peer"))) as peer:
+        for name in ("http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"):
+            monkeypatch.setenv(name, f"http://{proxy.address}")
+        assert Transport(LIMIT).post(peer.address, b"message", 10) == b"peer"
+        assert proxy.connections == 0
+
+
+def test_refused_connection_means_that_the_peer_is_unreachable() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        address = Address("127.0.0.1", int(listener.getsockname()[1]))
+    assert fault_of(address, kind=PeerUnreachable) == f"{address} is not reachable: [Errno 111] Connection refused"
+
+
+@pytest.mark.parametrize("number", [errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ETIMEDOUT])
+def test_address_without_a_route_is_silent(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
+    def fail(address: Address, timeout: float) -> socket.socket:
+        raise OSError(number, "no route")
+
+    monkeypatch.setattr(socket, "create_connection", fail)
+    message = fault_of(Address("10.0.0.1", 1), kind=PeerNoResponse)
+    assert message == f"10.0.0.1:1 is not reachable: [Errno {number}] no route"
+
+
+MALFORMED = {
+    "nothing": b"",
+    "no HTTP": b"hello\r\n\r\n",
+    "binary": bytes(range(256)) * 4,
+    "endless header": b"HTTP/1.1 200 OK\r\nX: " + b"x" * 100_000,
+    "many headers": b"HTTP/1.1 200 OK\r\n" + b"X: x\r\n" * 1000 + b"\r\n",
+    "malformed chunk": b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nnonsense\r\n",
+    "no length": b"HTTP/1.1 200 OK\r\n\r\nthe answer",
+    "chunks": b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n",
+    "negative length": b"HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\nthe answer",
+    "truncated body": http_answer(b"the answer")[:-3],
+    "another status": b"HTTP/1.1 204 No Content\r\n\r\n",
+    "malformed status": b"HTTP/1.1 abc OK\r\n\r\n",
+}
+
+
+@pytest.mark.parametrize("answer", MALFORMED.values(), ids=MALFORMED.keys())
+def test_malformed_answer_is_a_peer_fault(answer: bytes) -> None:
+    with TinyServer(answering(answer)) as peer:
+        assert str(peer.address) in fault_of(peer.address)
+
+
+@pytest.mark.parametrize("status", ["200 OK", "500 Oops"])
+def test_chunk_of_negative_size_does_not_evade_the_limit(status: str) -> None:
+    """`http.client` reads a chunk of size -1 to the end of the connection, whatever limit it is given."""
+    sent = 0
+
+    def act(connection: socket.socket) -> None:
+        nonlocal sent
+        receive_request(connection)
+        connection.sendall(f"HTTP/1.1 {status}\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n".encode())
+        while sent < 100_000_000 and not peer.over.is_set():
+            sent += connection.send(bytes(100_000))
+
+    with TinyServer(act) as peer:
+        assert str(peer.address) in fault_of(peer.address, timeout=2.0)
+    assert sent < 20_000_000
+
+
+def test_messages_are_compressed_once_the_peer_accepts_that() -> None:
+    requests: list[bytes] = []
+
+    def act(connection: socket.socket) -> None:
+        requests.append(receive_request(connection))
+        connection.sendall(http_answer(b"answer", "200 OK", "Accept-Encoding: deflate"))
+
+    message, metrics = b"again and " * 1000, Metrics()
+    transport = Transport(LIMIT, metrics)
+    with TinyServer(act) as peer:
+        for body in (message, message, b"short"):
+            assert transport.post(peer.address, body, 10) == b"answer"
+    heads, bodies = zip(*(request.split(b"\r\n\r\n", 1) for request in requests), strict=True)
+    assert [b"Content-Encoding: deflate" in head for head in heads] == [False, True, False]
+    assert all(b"Accept-Encoding: deflate\r\n" in head for head in heads)
+    assert bodies[0] == message
+    assert zlib.decompress(bodies[1]) == message
+    assert metrics.bytes_sent.total == sum(map(len, bodies)), "as they cross the network"
+    assert metrics.bytes_received.total == 3 * len(b"answer")
+
+
+def test_compressed_answer_is_decompressed_within_the_limit() -> None:
+    with TinyServer(answering(http_answer(zlib.compress(b"x" * 1000), "200 OK", COMPRESSED))) as peer:
+        assert Transport(LIMIT).post(peer.address, b"message", 10) == b"x" * 1000
+    with TinyServer(answering(http_answer(zlib.compress(b"x" * 1001), "200 OK", COMPRESSED))) as peer:
+        assert fault_of(peer.address).endswith("it is too long (limit 1000 bytes)")
+    with TinyServer(answering(http_answer(b"no", "200 OK", COMPRESSED))) as peer:
+        assert "it is not valid compressed data" in fault_of(peer.address)
+
+
+def test_signed_messages_are_exchanged_compressed_or_not() -> None:
+    api = Api(PEER_ROUTES, signer=make_signer())
+    message = make_anti_entropy(make_store(2)).opening_message()
+    endpoint = api.route(request_of(b"POST /exchange HTTP/1.1\r\nHost: x\r\n\r\n").head)
+    with serving(endpoint) as server:
+        peer = Address("127.0.0.1", server.port)
+        transport = Transport(2_000_000, signer=make_signer())
+        for wants in ([], [b"again and " * 100 + bytes([number]) for number in range(65, 90)]):
+            message.wants = wants
+            assert codec.decode(transport.post(peer, codec.encode(message), 5)).sender.node_id == 1
+        with pytest.raises(SignatureRejected, match="answered 401: the request has no valid Gossip-Proof header"):
+            Transport(LIMIT).post(peer, codec.encode(message), 5)
+
+
+@pytest.mark.parametrize(
+    ("header", "reason"),
+    [
+        ("Other: x", "its answer has no signature; use the same PEER_SECRET_FILE on all nodes"),
+        (
+            f"Gossip-Proof: {'0' * 64}",
+            "the signature of its answer is from another secret or answer; use the same PEER_SECRET_FILE on all nodes",
+        ),
+        ("Gossip-Proof: é", "its answer has no signature; use the same PEER_SECRET_FILE on all nodes"),
+    ],
+)
+def test_answer_without_a_valid_signature_is_refused(header: str, reason: str) -> None:
+    with TinyServer(answering(http_answer(b"answer", "200 OK", header))) as peer:
+        fault = fault_of(peer.address, kind=NotAuthenticated, signer=make_signer())
+    assert fault == f"{peer.address} sent no valid answer: {reason}"
+
+
+def test_replayed_answer_is_refused() -> None:
+    peer_signer = make_signer()
+    answers: list[bytes] = []
+
+    def act(connection: socket.socket) -> None:
+        """Sends a valid answer to the first request, and the same one to the next."""
+        head = receive_request(connection).decode()
+        if not answers:
+            header = next(line for line in head.splitlines() if line.lower().startswith("gossip-proof: "))
+            challenge, _ = peer_signer.verify_request("POST", "/exchange", "", header.split(": ", 1)[1])
+            signature = peer_signer.sign_response(challenge, "", b"answer")
+            answers.append(http_answer(b"answer", "200 OK", f"Gossip-Proof: {signature}"))
+        connection.sendall(answers[0])
+
+    with TinyServer(act) as peer:
+        assert Transport(LIMIT, signer=make_signer()).post(peer.address, b"message", 5) == b"answer"
+        assert "from another secret or answer" in fault_of(peer.address, kind=NotAuthenticated, signer=make_signer())
+
+
+class Carrier:
+    """Brings messages to peers without a network."""
+
+    def __init__(self, post: Callable[..., bytes]) -> None:
+        self.post = post
+
+
+def test_reply_measures_the_round_trip_and_the_peers_clock() -> None:
+    now, wall = FakeMonotonicClock(1000.0), FakeWallClock(NOON)
+    peer = make_anti_entropy(make_store(2, wall=FakeWallClock(NOON + 5_200_000)))
+
+    def post(address: Address, message: bytes, timeout: float, fail_fast: bool = False) -> bytes:
+        now.now += 0.4
+        return codec.encode(peer.answer(codec.decode(message))[0])
+
+    client = PeerClient(Membership(list, (), random.Random(1)), Carrier(post), FaultReporter(), Metrics(), now, wall)
+    reply = client.send(Address("peer", 1), make_anti_entropy(make_store(1)).opening_message(), 1.0)
+    assert reply.message.sender.node_id == 2
+    assert reply.round_trip == pytest.approx(0.4)
+    assert reply.offset == 5_000_000, "the peer read its clock 0.2 s after the request was sent"
+
+
+def test_exchanged_entries_are_counted() -> None:
+    here, there, metrics = make_store(1), make_store(2), Metrics()
+    here.put(b"here", b"1")
+    here.put(b"here too", b"1")
+    there.put(b"there", b"1")
+    peer = make_anti_entropy(there)
+    transport = Carrier(lambda _, message, *__, **___: codec.encode(peer.answer(codec.decode(message))[0]))
+    client = PeerClient(Membership(list, (), random.Random(1)), transport, FaultReporter(), metrics)
+    client.send(Address("peer", 1), make_anti_entropy(here).push_message(deque([b"here", b"here too"])), 1.0)
+    client.send(Address("peer", 1), make_anti_entropy(make_store(3)).opening_message(), 1.0)
+    assert (metrics.entries_sent.total, metrics.entries_received.total) == (2, 3)
+
+
+def test_answer_says_whether_its_peer_gets_pushes() -> None:
+    stores = {Address("peer", number): make_store(number) for number in range(1, 4)}
+    own, healthy, stopping = stores
+    stores[stopping].start_draining()
+    pool = Membership(lambda: [*stores], (), random.Random(1))
+
+    def post(address: Address, message: bytes, timeout: float, fail_fast: bool = False) -> bytes:
+        return codec.encode(make_anti_entropy(stores[address]).opening_message())
+
+    client = PeerClient(pool, Carrier(post), FaultReporter(), Metrics())
+    message = make_anti_entropy(stores[own]).opening_message()
+    for _ in range(2):
+        assert client.send(healthy, message, 1.0).message.sender.node_id == 2
+        assert client.send(stopping, message, 1.0).message.sender.leaving
+        with pytest.raises(PeerIsSelf):
+            client.send(own, message, 1.0)
+    assert (pool.known(), pool.push_targets()) == ([healthy, stopping], [healthy])
+
+
+def test_failure_is_counted_and_makes_the_peer_back_off() -> None:
+    peer, other = Address("peer", 1), Address("other", 1)
+    faults, pool = FaultReporter(), Membership(lambda: [peer, other], (), random.Random(1))
+    PeerClient(pool, None, faults, Metrics()).failed(peer, PeerFault("no answer"))
+    assert faults.counts == {"exchange failed": 1}
+    assert pool.push_targets() == [other]
+
+
+def test_address_that_discovery_no_longer_gives_gets_no_entries_until_its_node_has_said_who_it_is() -> None:
+    peer, other, received = Address("10.0.0.1", 1), Address("10.0.0.2", 1), []
+    listed, now, stores = [peer, other], FakeMonotonicClock(), {peer: make_store(2)}
+    table = Membership(lambda: [*listed], (), random.Random(1), now)
+
+    def post(address: Address, message: bytes, timeout: float, fail_fast: bool = False) -> bytes:
+        received.append(len(codec.decode(message).entries))
+        return codec.encode(make_anti_entropy(stores[address]).ping_message())
+
+    store = make_store(1)
+    store.put(b"k", b"v")
+    client, anti_entropy = PeerClient(table, Carrier(post), FaultReporter(), Metrics()), make_anti_entropy(store)
+
+    def push() -> list[int]:
+        received.clear()
+        client.send(peer, anti_entropy.push_message(deque([b"k"])), 1.0)
+        return received
+
+    assert push() == [1]
+    listed.remove(peer)
+    assert push() == [1]
+    now.now += 1.1
+    assert push() == [0, 1]
+    now.now += 1.1
+    stores[peer] = make_store(7)
+    with pytest.raises(PeerUnreachable, match=r"the node at 10.0.0.1:1 has gone"):
+        push()
+    assert (received, table.known()) == ([0], [other])

@@ -1,0 +1,29 @@
+"""A whole node in the process of the test."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import requests
+
+from gossip.node import Node
+from gossip.settings import load_settings
+
+
+def make_node(**environ: str) -> Node:
+    loopback = {"CLIENT_HOST": "127.0.0.1", "CLIENT_PORT": "0", "PEER_HOST": "127.0.0.1", "PEER_PORT": "0"}
+    return Node(load_settings({}, {**loopback, "GOSSIP_INTERVAL": "0.05", **environ}))
+
+
+@contextmanager
+def running(**environ: str) -> Iterator[Node]:
+    node = make_node(**environ)
+    node.start()
+    try:
+        yield node
+    finally:
+        node.stop()
+
+
+def get_from_client_port(node: Node, path: str) -> tuple[int, str]:
+    response = requests.get(f"http://127.0.0.1:{node.servers['clients'][0].port}{path}", timeout=10)
+    return response.status_code, response.text
