@@ -102,7 +102,7 @@ def test_killed_node_is_reported_as_not_heard(nodes: list[RunningNode]) -> None:
 
 
 def test_paused_peer_does_not_stop_replication_and_catches_up() -> None:
-    with cluster([["--gossip-interval=0.05"]] * 3, in_sync=False) as (a, b, paused):
+    with cluster([["--gossip-interval=0.05"]] * 3) as (a, b, paused):
         os.kill(paused.process.pid, signal.SIGSTOP)
         a.put("key", b"1")
         wait_until(lambda: b.get("key") == b"key=1\n")
