@@ -10,6 +10,8 @@ Invariants:
 - Lazy sorting: up to `MAX_UNSORTED` new keys wait in a dict. They are then sorted into the index together, so a key
   whose time changes often is sorted once per batch, not once per change.
 - Total order: keys with the same time are sorted by their bytes, so bisection finds each of them.
+- No sparse blocks: each block but the first and the last has at least `MIN_BLOCK_LENGTH` keys. An array keeps its
+  memory when items are deleted one by one, so a key that stays behind would otherwise keep that of a whole block.
 """
 
 from array import array
@@ -25,6 +27,9 @@ MAX_UNSORTED = 500
 
 MAX_BLOCK_LENGTH = 1_000
 """Maximum number of keys in one block. A longer block is split in two."""
+
+MIN_BLOCK_LENGTH = 400
+"""A block that shrinks below this number of keys is merged with the next block."""
 
 
 @dataclass(slots=True, eq=False)
@@ -77,6 +82,8 @@ class TimeIndex:
                         del block.read_times[position]
                     if position == len(keys):
                         self._on_removed(at)
+                    if 0 < len(keys) < MIN_BLOCK_LENGTH and at + 1 < len(self._blocks):
+                        self._merge_with_next(at)
         if new_time:
             unsorted[key] = new_time
             if new_time < self._first_unsorted:
@@ -91,8 +98,7 @@ class TimeIndex:
         """
         if found := self._find(key, time):
             _, block, position = found
-            if not block.read_times:
-                block.read_times = array("Q", [0]) * len(block.keys)
+            block.read_times = _read_times(block)
             block.read_times[position] = read_time
 
     def read_time_of(self, key: bytes, time: UnixMicros) -> UnixMicros:
@@ -212,6 +218,19 @@ class TimeIndex:
         block.keys.insert(position, key)
         if block.read_times:
             block.read_times.insert(position, 0)
+        self._split_if_long(at)
+
+    def _merge_with_next(self, at: int) -> None:
+        """Replaces block number `at` and the next one by a new block, which has no spare memory."""
+        first, second = self._blocks[at : at + 2]
+        has_reads = first.read_times or second.read_times
+        read_times = _read_times(first) + _read_times(second) if has_reads else array("Q")
+        self._blocks[at : at + 2] = [_Block(first.times + second.times, first.keys + second.keys, read_times)]
+        del self._last_items[at]
+        self._split_if_long(at)
+
+    def _split_if_long(self, at: int) -> None:
+        block = self._blocks[at]
         length = len(block.keys)
         if length > MAX_BLOCK_LENGTH:
             half = length // 2
@@ -257,6 +276,11 @@ class ExpiryQueue(TimeIndex):
     def take(self, now: UnixMicros, limit: int) -> list[bytes]:
         """Removes and returns up to `limit` keys that are due to expire or be dropped, the earliest first."""
         return self.take_until(now // MICROS * MICROS, limit)
+
+
+def _read_times(block: _Block) -> "array[int]":
+    """Returns the read time of each key of a block; 0 for a key without one."""
+    return block.read_times or array("Q", [0]) * len(block.keys)
 
 
 def _position(block: _Block, time: UnixMicros, key: bytes) -> int:

@@ -17,6 +17,7 @@ def small_blocks() -> None:
     """Shrinks the index's blocks, so that a few keys fill several of them."""
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(time_index, "MAX_BLOCK_LENGTH", 4)
+        monkeypatch.setattr(time_index, "MIN_BLOCK_LENGTH", 2)
         monkeypatch.setattr(time_index, "MAX_UNSORTED", 5)
         yield
 
@@ -57,3 +58,14 @@ def test_index_has_what_was_added_in_order(history: list[tuple[str, bytes, int]]
         assert index.read_items((2, b"15"), time, 3) == found[:3]
     assert [index.time_at(rank) for rank in range(len(in_order) + 2)] == [0, *(at for at, _ in in_order), 0]
     assert all(index.read_time_of(name, at) == 77 * (name in read_keys) for at, name in in_order)
+
+
+def test_keys_that_stay_behind_keep_no_blocks_of_their_own() -> None:
+    """Each hundredth write is a key's last, as when its user has gone."""
+    index, latest = TimeIndex(), {}
+    for time in range(1, 5001):
+        key = b"gone-%d" % time if time % 100 == 0 else b"%d" % (time % 20)
+        index.move(key, latest.get(key, 0), time)
+        latest[key] = time
+    assert len(index.until(5000, 99)) == 70
+    assert len(index._blocks) <= 70 / 2 + 2
