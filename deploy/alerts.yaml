@@ -5,28 +5,24 @@ groups:
     rules:
       - alert: GossipcarMapEmptied
         # The fullest node counts, because new nodes are empty until they have copied the map. If one job of your
-        # Prometheus has several maps in a namespace, add a label that tells them apart. If most of its keys
-        # usually expire within an hour, use less than 0.1. The first part counts the keys that can't be evicted. The
-        # second counts all keys, for maps of sessions. It leaves out a drop that a running node has seen itself,
-        # because applications flush their caches.
+        # Prometheus has several maps in a namespace, add a label that tells them apart. The part after `unless` leaves
+        # out a drop that a node has seen itself, even if it has been replaced since: keys expire, and applications
+        # flush their caches.
         expr: |
-          max by (namespace, job) (gossipcar_store_entries - gossipcar_store_tombstones - gossipcar_cache_entries)
+          max by (namespace, job) (gossipcar_store_entries - gossipcar_store_tombstones)
             < 0.1 * max by (namespace, job) (
-              max_over_time((gossipcar_store_entries - gossipcar_store_tombstones - gossipcar_cache_entries)[1h:1m])
+              max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
             )
-          or (
-            max by (namespace, job) (gossipcar_store_entries - gossipcar_store_tombstones)
-              < 0.1 * max by (namespace, job) (
+          unless on (namespace, job) (
+            max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
+              > on (namespace, job) group_left () 0.1 * max by (namespace, job) (
                 max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
               )
-            unless on (namespace, job) (
-              max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
-                > on (namespace, job) group_left () 0.1 * max by (namespace, job) (
-                  max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
-                )
-              and gossipcar_store_entries
-              unless changes(process_start_time_seconds[1h]) > 0
-            )
+            and last_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
+              < on (namespace, job) group_left () 0.1 * max by (namespace, job) (
+                max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
+              )
+            unless changes(process_start_time_seconds[1h]) > 0
           )
         for: 2m
         labels:
@@ -149,7 +145,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} has reached {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}"
-          description: At 100 percent, clients get errors or have to wait. The doctor says what to do.
+          description: At 100 percent, clients get errors or wait, or pods run out of memory. The doctor says what to do.
           runbook_url: docs/runbook.md#gossipcarnearlimit
       - alert: GossipcarClockOff
         expr: gossipcar_clock_offset_seconds > gossipcar_clock_offset_limit_seconds / 2

@@ -37,11 +37,18 @@ tests:
               summary: "The map of lost has only 3 keys left"
               description: More than nine tenths of its keys have gone from all nodes within an hour.
               runbook_url: docs/runbook.md#gossipcarmapemptied
-          - exp_labels: {severity: critical, job: deleted, namespace: shop}
-            exp_annotations:
-              summary: "The map of deleted has only 0 keys left"
-              description: More than nine tenths of its keys have gone from all nodes within an hour.
-              runbook_url: docs/runbook.md#gossipcarmapemptied
+  - name: a rate limit that expires beside sessions, and a map that has expired before its pods were replaced
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_store_entries{job="limit", instance="a"}', values: 1000x4 1002 1002 1000x23}
+      - {series: 'gossipcar_store_tombstones{job="limit", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_cache_entries{job="limit", instance="a"}', values: 1000x4 1001 1001 1000x23}
+      - {series: 'gossipcar_store_entries{job="expired", instance="old"}', values: 1000x4 5x4 stale}
+      - {series: 'gossipcar_store_tombstones{job="expired", instance="old"}', values: 0x9 stale}
+      - {series: 'gossipcar_store_entries{job="expired", instance="new"}', values: _x9 5x21}
+      - {series: 'gossipcar_store_tombstones{job="expired", instance="new"}', values: _x9 0x21}
+    alert_rule_test:
+      - {alertname: GossipcarMapEmptied, eval_time: 20m, exp_alerts: []}
   - name: sessions that are lost with their pods, lost in a restart, kept in a rollout, and flushed after one
     interval: 1m
     input_series:
@@ -377,7 +384,7 @@ tests:
           - exp_labels: {severity: warning, job: shop, limit: value_bytes}
             exp_annotations:
               summary: shop has reached 85% of the limit value_bytes
-              description: At 100 percent, clients get errors or have to wait. The doctor says what to do.
+              description: At 100 percent, clients get errors or wait, or pods run out of memory. The doctor says what to do.
               runbook_url: docs/runbook.md#gossipcarnearlimit
       - {alertname: GossipcarNearLimit, eval_time: 20m, exp_alerts: []}
   - name: a node that sees a clock that is off, and one whose peers are a little apart
