@@ -1,5 +1,9 @@
 """The exceptions with which the store refuses a client's write."""
 
+from typing import TypeVar
+
+E = TypeVar("E", bound=Exception)
+
 
 class WriteRefused(Exception):
     """The store has refused a write, and is unchanged."""
@@ -27,3 +31,12 @@ class IsCounter(WriteRefused):
 
 class ConditionFailed(WriteRefused):
     """A conditional write was refused, because its condition does not hold for the key's current value."""
+
+
+def detached(error: E) -> E:
+    """Returns an error without its traceback and its context, so that it can be kept as a command's outcome.
+
+    Their frames refer to the outcome, a reference cycle, and hold the command's values.
+    """
+    error.__traceback__ = error.__context__ = error.__cause__ = None
+    return error

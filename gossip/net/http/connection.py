@@ -266,6 +266,7 @@ class Connection(PipelinedConnection):
         if head.method != "HEAD":
             stream.attach(self)
             raise stream
+        stream.with_traceback(None)  # its frames refer to the stream, a reference cycle
         self._queue_bytes((stream.head,))
 
     def _send(self, response: Response, head: RequestHead | None, connection: str, without_body: bool = False) -> None:

@@ -174,8 +174,8 @@ class StreamResponse(Takeover):
 
         The worker thread that handled the request calls this method once it has stopped using the connection.
         """
-        # Drop the reference to the connection, so that no reference cycle keeps the connection alive.
-        connection, self._connection = self._connection, None
+        # The connection and the traceback's frames refer to this response, and would form reference cycles.
+        connection, self._connection, self.__traceback__ = self._connection, None, None
         assert connection is not None
         self.start(connection, self)
 

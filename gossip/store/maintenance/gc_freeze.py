@@ -11,7 +11,8 @@ FREEZE_EVERY = 10_000
 class GcFreezer:
     """Calls `gc.freeze` periodically, so that the cyclic garbage collector stops scanning stored entries.
 
-    Entries are never part of a reference cycle. Scanning half a million of them would still stall the node for 80 ms.
+    Entries are never part of a reference cycle, but the collector visits even the packed ones. With a full map of
+    sessions under load, its longest pause is 100 to 160 ms without freezing, and 30 to 40 ms with it.
     """
 
     def __init__(self, table: Table) -> None:

@@ -7,6 +7,7 @@ In this module, `expires_at` is a time in microseconds since the Unix epoch, and
 
 import re
 from collections.abc import Sequence
+from functools import partial
 
 from gossip.clock import MICROS
 from gossip.frontends.redis.commands.arguments import is_int64, parse_integer
@@ -90,7 +91,7 @@ def set_expiry(database: Database, name: bytes, expires_at: int, condition: Cond
     try:
         if 0 < expires_at <= keyspace.now():
             return keyspace.delete([key], condition)
-        entry = keyspace.change_attributes(key, lambda old: keyspace.policy.with_expiry(old, expires_at), condition)
+        entry = keyspace.change_attributes(key, partial(keyspace.policy.with_expiry, expires_at=expires_at), condition)
     except ConditionFailed:
         return 0
     return int(entry is not None)

@@ -15,7 +15,7 @@ from gossip.keyspace.keys import InvalidKey, KeyProblem
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES
 from gossip.store.entries.collection import DamagedCollection, Fields
-from gossip.store.errors import StoreDraining, WriteRefused
+from gossip.store.errors import StoreDraining, WriteRefused, detached
 
 
 class CommandError(WriteRefused):
@@ -83,7 +83,7 @@ class WrongType(CommandError):
 def error_for(error: WriteRefused) -> CommandError:
     """Returns the error reply for an exception from the key-value map, the pub/sub broker or a command handler."""
     if isinstance(error, CommandError):
-        return error.with_traceback(None)  # the traceback's frames refer to the error, a reference cycle
+        return detached(error)
     if isinstance(error, InvalidKey):
         if error.problem is KeyProblem.NOT_UTF8:
             return Unsupported("keys must be UTF-8 here; encode binary ones, for example with base64")
