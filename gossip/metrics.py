@@ -309,6 +309,16 @@ def resident_bytes() -> int | None:
         return None
 
 
+def anonymous_bytes() -> int | None:
+    """Returns the resident memory without the pages of files, which the kernel can reclaim; None without /proc."""
+    try:
+        with open("/proc/self/statm", "rb") as pages:
+            _, resident, of_files, *_ = pages.read().split()
+    except OSError:
+        return None
+    return (int(resident) - int(of_files)) * os.sysconf("SC_PAGE_SIZE")
+
+
 def open_descriptors() -> int | None:
     """Returns the number of open files and sockets, or None if the system has no /proc."""
     try:

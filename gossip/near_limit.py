@@ -34,6 +34,7 @@ log = logging.getLogger("gossipcar.limits")
 class Limit(Enum):
     """A limit that warns. A member's name in lower case is its label in the metric and in `/stats`."""
 
+    MEMORY = "the container's memory", "raise the memory limit of all pods now, or they may be killed together"
     VALUE_BYTES = "the size of a value", "split the value, or raise MAX_VALUE_BYTES"
     COMMAND_SIZE = "the size of a command", "send fewer keys or values in each command"
     TRANSACTION_SIZE = "the size of a transaction", "split the transaction, or use a pipeline without MULTI"

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.write_record import Replicate, WriteRecord
 from gossip.logs import FaultReporter
+from gossip.memory_limit import MemoryLimit
 from gossip.metrics import Metrics
 from gossip.pubsub.broker import Broker
 from gossip.security.signing import Signer
@@ -45,6 +46,7 @@ class Services:
     peer_port_warning: str = ""
     """A warning that says who can use the peer port without a secret or certificate; empty if the port requires one, or
     listens only on loopback."""
+    memory_limit: MemoryLimit
     metrics: Metrics
     faults: FaultReporter
     connections: Callable[[], Mapping[str, int]]

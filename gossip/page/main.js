@@ -40,6 +40,7 @@ function showNode(stats, peers) {
   showNotice('incomplete', 'The map may be incomplete', stats.get('incompleteBecause'));
   showNotice('older-peers', 'Mixed releases', olderPeersWarning(peers));
   showNotice('near-limits', 'Near a limit within the last hour', formatNearLimits(stats.get('nearLimits')));
+  showNotice('memory-limit', 'Warning', stats.get('memoryLimitWarning'));
   showNotice('open-port', 'Warning', stats.get('peerPortWarning'));
 }
 

@@ -17,7 +17,7 @@ LAYERS = [
     ["address", "logs", "metrics", "near_limit", "client"],
     ["pod"],
     ["settings", "store"],
-    ["pubsub"],
+    ["memory_limit", "pubsub"],
     ["net", "security"],
     ["sync"],
     ["atomic"],
@@ -160,6 +160,7 @@ def test_benchmarks_import_only_the_support_of_the_tests() -> None:
 
 
 STANDARD_LIBRARY_ATTRIBUTES = {
+    "error": "__traceback__ __context__ __cause__",
     "_thread": "may_block",  # a threading.local
     "context": "check_hostname minimum_version verify_flags verify_mode",  # an ssl.SSLContext, as is `server`
     "server": "num_tickets options",

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from gossip import near_limit
-from gossip.cli.doctor.reports import check_memory
+from gossip.cli.doctor.reports import check_store
 from gossip.cli.doctor.usage import check_growth, check_near_limits
 from gossip.clock import MICROS
 from gossip.logs import LogHandler
@@ -151,11 +151,10 @@ def test_doctor_works_with_nodes_of_other_releases() -> None:
 
 
 @pytest.mark.parametrize(
-    ("fill", "cache_bytes", "warnings"), [("0.85", "30000", 1), ("0.79", "30000", 0), ("0.85", "61000", 0)]
+    ("fill", "unevictable", "warnings"), [("0.85", "0.55", 1), ("0.79", "0.55", 0), ("0.85", "0.24", 0)]
 )
-def test_doctor_warns_if_sessions_are_squeezed(fill: str, cache_bytes: str, warnings: int) -> None:
-    stats = {"bytes": "85000", "cacheBytes": cache_bytes, "entries": "20", "cacheEntries": "10", "fill": fill}
-    assert len([*check_memory(stats, 100_000)]) == warnings
+def test_doctor_warns_if_sessions_are_squeezed(fill: str, unevictable: str, warnings: int) -> None:
+    assert len([*check_store({"fill": fill, "unevictableFill": unevictable, "cacheEntries": "10"})]) == warnings
 
 
 def test_runbook_lists_each_limit() -> None:

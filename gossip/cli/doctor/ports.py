@@ -16,10 +16,10 @@ from gossip.cli.doctor.peers import PeerCheck, connection_problem
 from gossip.cli.doctor.reports import (
     check_agreement,
     check_atomic_commands,
-    check_memory,
     check_readiness,
     check_refusals,
     check_releases,
+    check_store,
 )
 from gossip.cli.doctor.usage import check_growth
 from gossip.client import Client, GossipcarError, RequestRefused
@@ -62,7 +62,7 @@ class PortCheck:
         self._peers = peers
         self.node_id: int | None = None
         """The ID of the node that listens on the peer port, if one does."""
-        self._stats: dict[str, str] = {}
+        self.stats: dict[str, str] = {}
         """The statistics of the node that listens on the client port; empty if the doctor got none."""
         self._serves_clients = False
         """Whether a node listens on the client port."""
@@ -119,9 +119,9 @@ class PortCheck:
                 self._serves_clients = True
                 yield ok(subject, f"a node runs here, at {url}")
                 stats, peers = reports
-                self._stats = stats
+                self.stats = stats
                 yield from check_readiness(stats)
-                yield from check_memory(stats, settings.max_store_bytes)
+                yield from check_store(stats)
                 yield check_agreement(peers)
                 yield from check_releases(peers)
                 yield from check_refusals(stats)
@@ -136,7 +136,7 @@ class PortCheck:
         for host in self._settings.peer_host if port else ():
             address = Address(_REACHABLE_AT.get(host, host), port)
             if self._would_be_stranger() and not connection_problem(address):
-                self.node_id = int(self._stats["origin"], 16)
+                self.node_id = int(self.stats["origin"], 16)
                 return ok(subject, "a node of this cluster runs here")
             try:
                 self.node_id = self._peers.contact(address).message.sender.node_id
@@ -164,7 +164,7 @@ class PortCheck:
     def _would_be_stranger(self) -> bool:
         """Returns whether a local node of this cluster accepts only the peers that its discovery lists, and so would
         refuse the `doctor` command's test message from loopback and log a warning."""
-        return self._settings.checks_admission and self._stats.get("cluster") == self._settings.cluster_name
+        return self._settings.checks_admission and self.stats.get("cluster") == self._settings.cluster_name
 
     def _may_be_node(self, address: Address, fault: PeerFault) -> bool:
         """Returns whether the program at `address`, which gave no valid reply, may be a node with other settings."""

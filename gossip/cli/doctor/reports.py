@@ -5,7 +5,6 @@ from typing import Any
 
 from gossip.cli.doctor import Finding, ok, warning, wrong
 from gossip.near_limit import WARN_FROM
-from gossip.store.table import StoreLimits
 from gossip.sync.peers.peer_stats import LASTING_SECONDS, SyncState
 
 _NEARLY_FULL = 0.9
@@ -26,31 +25,20 @@ _ATOMIC_FAILURES = {
 """The cause and the advice for each label in the statistics `failedAtomicCommands` and `atomicFallbacks`."""
 
 
-def check_memory(stats: Mapping[str, str], max_store_bytes: int) -> Iterator[Finding]:
-    """Yields a warning if values that can't be evicted nearly fill the running node's store, in bytes or in entries, or
-    leave little room for the evictable values of a store that is nearly full.
+def check_store(stats: Mapping[str, str]) -> Iterator[Finding]:
+    """Yields a warning if values that can't be evicted nearly fill the running node's store, or leave little room for
+    the evictable values of a store that is nearly full.
 
-    A full cache is healthy, because LRU eviction frees its space. Nodes before 0.6.0 don't report the cache's size.
+    A full cache is healthy, because LRU eviction frees its space. Nodes before 0.8.0 lack `unevictableFill`.
     """
-    size = int(stats["bytes"]) - int(stats.get("cacheBytes", 0)) - int(stats.get("tombstoneBytes", 0))
-    entries = int(stats["entries"]) - int(stats.get("cacheEntries", 0))
-    is_eviction_near = float(stats.get("fill", 0)) > WARN_FROM and stats.get("cacheEntries", "0") != "0"
-    for name, used in {
-        "bytes": size / max_store_bytes,
-        "entries": entries / StoreLimits(max_store_bytes).entries,
-    }.items():
-        if used >= _NEARLY_FULL:
-            advice = (
-                "give Redis keys TTLs or set EVICTION_POLICY=allkeys-lru, delete keys, or raise MAX_STORE_BYTES "
-                f"({max_store_bytes}) on all nodes"
-            )
-            yield warning("store", f"values that can't be evicted take {used:.0%} of the limit for {name}: {advice}")
-        elif used > _SQUEEZING and is_eviction_near:
-            yield warning(
-                "store",
-                f"values that can't be evicted take {used:.0%} of the limit for {name}, so sessions and cached values "
-                "are pushed out when the map is full: see docs/runbook.md#gossipcarsessionsatrisk",
-            )
+    used = float(stats.get("unevictableFill", 0))
+    problem = f"values that can't be evicted take {used:.0%} of the map"
+    if used >= _NEARLY_FULL:
+        advice = "give Redis keys TTLs or set EVICTION_POLICY=allkeys-lru, delete keys, or raise MAX_STORE_BYTES"
+        yield warning("store", f"{problem}: {advice} on all nodes")
+    elif used > _SQUEEZING and float(stats["fill"]) > WARN_FROM and stats["cacheEntries"] != "0":
+        effect = "so sessions and cached values are pushed out when the map is full"
+        yield warning("store", f"{problem}, {effect}: see docs/runbook.md#gossipcarsessionsatrisk")
 
 
 def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:

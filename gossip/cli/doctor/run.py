@@ -20,6 +20,7 @@ from gossip.cli.doctor.peers import NameLookup, PeerCheck
 from gossip.cli.doctor.ports import PortCheck
 from gossip.frontends.http.seeds import read_seeds
 from gossip.frontends.limits import files_needed, max_client_connections
+from gossip.memory_limit import MemoryLimit
 from gossip.net.limits import raise_open_files_limit
 from gossip.security.credentials import open_peer_port_warning
 from gossip.settings import (
@@ -73,6 +74,9 @@ def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
         return
     ports = PortCheck(settings, peers)
     yield from ports.check()
+    # A running node knows better: it may have other settings than the doctor, or another container.
+    if too_low := ports.stats.get("memoryLimitWarning", MemoryLimit(settings).warning):
+        yield warning("memory", too_low)
     if ports.has_other_settings:
         return  # further findings about the doctor's own settings would contradict the running node
     yield from check_scripts(settings)

@@ -56,6 +56,12 @@ class Capacity:
         memory = self._estimate_memory(size, entries)
         return max(size / self._table.max_bytes, entries / self._table.max_entries, memory / self.max_memory)
 
+    def unevictable_fill(self) -> float:
+        """Returns the fraction of the store that no eviction can free, by bytes or entries. Needs no lock."""
+        (size, entries), lru = self.live_usage(), self._lru
+        size, entries = size - lru.size - lru.shard_size, entries - lru.count - lru.shard_count
+        return max(size / self._table.max_bytes, entries / self._table.max_entries)
+
     def tombstones_fit(self) -> bool:
         """Returns whether the store can keep all of its tombstones in addition to its values."""
         table = self._table

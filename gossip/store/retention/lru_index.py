@@ -34,6 +34,8 @@ class LruIndex:
         """Number of cache entries."""
         self.size = 0
         """Bytes of the keys, values and attributes of all cache entries."""
+        self.shard_count = self.shard_size = 0
+        """Number and bytes of the counter shards that are evicted with a cache entry."""
         self.additions = 0
         """Number of cache entries that were added since the node started."""
         self.legacy_until: UnixMicros = 0
@@ -64,6 +66,10 @@ class LruIndex:
         `old_use` and `new_use` are the entries' last uses; 0 for an entry that is not a cache entry.
         """
         if key[0] == INTERNAL:  # counter shards are evicted together with their counter, not on their own
+            for entry, used, sign in ((old, old_use, -1), (new, new_use, 1)):
+                if entry and used:
+                    self.shard_count += sign
+                    self.shard_size += sign * entry_size(key, entry)
             return
         if old_use and new_use:
             self.size += growth

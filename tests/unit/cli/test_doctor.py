@@ -6,12 +6,16 @@ import pytest
 from gossip.address import Address
 from gossip.cli.doctor import warning, wrong
 from gossip.cli.doctor.peers import check_reply
-from gossip.cli.doctor.reports import check_agreement, check_memory, check_refusals, check_releases
+from gossip.cli.doctor.reports import check_agreement, check_refusals, check_releases, check_store
 from gossip.cli.doctor.run import check_scripts, check_waits
 from gossip.settings import load_settings
+from gossip.store.entries.attributes import encode_attributes
+from gossip.store.table import StoreLimits
 from gossip.sync.peers.peer_client import Reply
 from gossip.sync.wire.messages import Message, NodeMeta
 from tests.support.commands import doctor
+from tests.support.fakes import exchange_between, make_store, text_of
+from tests.unit.frontends.http.api import Api
 from tests.unit.whole_node import running
 
 
@@ -88,21 +92,31 @@ def test_agreement_with_peers(peers: dict[str, Any], level: str, text: str) -> N
     assert check_agreement(peers) == (level, "sync", f"the node here {text}")
 
 
-def test_nearly_full_memory_is_a_warning() -> None:
-    assert [*check_memory({"bytes": "89000", "entries": "1400"}, 100_000)] == []
-    advice = (
-        "give Redis keys TTLs or set EVICTION_POLICY=allkeys-lru, delete keys, or raise MAX_STORE_BYTES "
-        "(100000) on all nodes"
-    )
-    assert [*check_memory({"bytes": "91000", "entries": "1562"}, 100_000)] == [
-        ("warning", "store", f"values that can't be evicted take 91% of the limit for bytes: {advice}"),
-        ("warning", "store", f"values that can't be evicted take 100% of the limit for entries: {advice}"),
+def store_findings(api: Api) -> list[str]:
+    stats = dict(line.split("=", 1) for line in text_of(api.get("/stats")).splitlines())
+    return [text for _, _, text in check_store(stats)]
+
+
+@pytest.mark.parametrize(("counters", "warnings"), [(440, 0), (460, 1)])
+def test_map_that_counter_shards_nearly_fill_is_a_warning(counters: int, warnings: int) -> None:
+    api, peer = Api(limits=StoreLimits(store_bytes=64_000)), make_store(2)
+    for number in range(counters):
+        for store in (api.store, peer):
+            store.add(b"likes:%d" % number, 1)
+    exchange_between(peer, api.store)
+    assert store_findings(api) == warnings * [
+        "values that can't be evicted take 92% of the map: give Redis keys TTLs or set EVICTION_POLICY=allkeys-lru, "
+        "delete keys, or raise MAX_STORE_BYTES on all nodes"
     ]
 
 
-def test_full_cache_is_no_warning() -> None:
-    stats = {"bytes": "99000", "cacheBytes": "8000", "tombstoneBytes": "2000", "entries": "1562", "cacheEntries": "200"}
-    assert [*check_memory(stats, 100_000)] == []
+def test_full_cache_is_no_warning_even_if_it_holds_counters() -> None:
+    api = Api(limits=StoreLimits(store_bytes=5_000))
+    for number in range(100):
+        api.store.write(b"n%d" % number, b"0", encode_attributes(flags=0))
+        api.store.add(b"n%d" % number, 1)
+    assert api.store.cache.evictions > 0
+    assert store_findings(api) == []
 
 
 def test_running_peers_of_older_releases_are_a_warning() -> None:

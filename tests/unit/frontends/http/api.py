@@ -106,6 +106,7 @@ class Api:
             signer=signer,
             events=events,
             streamer=Streamer(events.start_turn, 10, 10.0, STREAM_MESSAGES),
+            memory_limit=SimpleNamespace(bytes=None, warning=""),
             metrics=metrics,
             faults=faults,
             connections=lambda: {"clients": 3, "peers": 4},

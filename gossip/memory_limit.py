@@ -1,0 +1,97 @@
+"""The container's memory limit: reads it from the cgroup, and warns if it is too low for a full map, or is near.
+
+All pods hold the same map, so they reach the limit together, and the map is lost with them. The node only warns. If it
+made its map smaller, one tight pod would evict in all pods; and a map that stays small needs no higher limit.
+"""
+
+import logging
+import math
+import os
+from contextlib import suppress
+
+from gossip import near_limit
+from gossip.metrics import anonymous_bytes
+from gossip.near_limit import Limit
+from gossip.settings import Settings
+from gossip.units import format_size
+
+OWN_CGROUPS_FILE, CGROUP_ROOT = "/proc/self/cgroup", "/sys/fs/cgroup"
+
+_MIB = 2**20
+_STORE_FACTOR, _BASE_BYTES = 6, 64 * _MIB
+"""A node needs this multiple of MAX_STORE_BYTES, plus these bytes (`docs/sizing.md`)."""
+_LARGE_VALUE_BYTES, _LARGE_VALUE_EXTRA_BYTES = 8 * _MIB, 128 * _MIB
+"""A MAX_VALUE_BYTES above 8 MiB needs 128 MiB more."""
+_UNLIMITED = 2**60
+"""Cgroup v1 shows the lack of a limit as a number above this."""
+
+log = logging.getLogger("gossipcar.limits")
+
+
+class MemoryLimit:
+    """The memory limit of this process. One thread calls `check`."""
+
+    def __init__(self, settings: Settings) -> None:
+        """Reads the limit."""
+        self._settings = settings
+        self._files = _find_limit_files()
+        self.bytes = _read_limit(self._files)
+        """The limit at the latest check; None if there is none. Kubernetes can change it while the pod runs."""
+        self._logged_warning = ""
+
+    @property
+    def warning(self) -> str:
+        """A sentence that says how to make a full map fit into the limit; empty if it fits."""
+        settings = self._settings
+        base = _BASE_BYTES + (_LARGE_VALUE_EXTRA_BYTES if settings.max_value_bytes > _LARGE_VALUE_BYTES else 0)
+        needed = math.ceil((_STORE_FACTOR * settings.max_store_bytes + base) / _MIB) * _MIB
+        if self.bytes is None or self.bytes >= needed:
+            return ""
+        advice = f"raise the limit to {format_size(needed)}"
+        fitting = (self.bytes - base) // _STORE_FACTOR // _MIB * _MIB
+        if fitting >= settings.max_value_bytes:
+            advice += f", or set MAX_STORE_BYTES={format_size(fitting)} on all pods"
+        else:
+            advice += "; a lower MAX_STORE_BYTES is not enough"
+        limit = format_size(self.bytes // _MIB * _MIB)
+        size = format_size(settings.max_store_bytes)
+        return f"the memory limit of {limit} can't hold a full map of {size}, so all pods may be killed: {advice}"
+
+    def check(self) -> None:
+        """Reads the limit again, logs a new `warning`, and reports how near the limit is. Call this each second."""
+        self.bytes = _read_limit(self._files)
+        if (warning := self.warning) and warning != self._logged_warning:
+            log.warning("the memory limit is too low", extra={"problem": warning})
+        self._logged_warning = warning
+        if self.bytes:
+            near_limit.note(Limit.MEMORY, anonymous_bytes() or 0, self.bytes)
+
+
+def _find_limit_files() -> list[str]:
+    """Returns the files with the memory limits of this process's cgroup and its ancestors, in cgroup v2 or v1.
+
+    A container often sees its own cgroup as the root, although its path in `OWN_CGROUPS_FILE` is longer. An ancestor's
+    limit may be shared with other processes, whose memory the node doesn't count.
+    """
+    files = []
+    with suppress(OSError, ValueError), open(OWN_CGROUPS_FILE, encoding="utf-8") as lines:
+        for line in lines:
+            _, controllers, path = line.rstrip("\n").split(":", 2)
+            if not controllers:
+                folder, name = CGROUP_ROOT, "memory.max"
+            elif "memory" in controllers.split(","):
+                folder, name = os.path.join(CGROUP_ROOT, "memory"), "memory.limit_in_bytes"
+            else:
+                continue
+            parts = [*filter(None, path.split("/"))]
+            files += [os.path.join(folder, *parts[:depth], name) for depth in range(len(parts) + 1)]
+    return [*filter(os.path.exists, files)]
+
+
+def _read_limit(files: list[str]) -> int | None:
+    """Returns the lowest limit in these files; None if there is none."""
+    limits = []
+    for name in files:
+        with suppress(OSError, ValueError), open(name, "rb") as file:  # cgroup v2 writes `max` for no limit
+            limits.append(int(file.read()))
+    return min((limit for limit in limits if limit < _UNLIMITED), default=None)
