@@ -5,5 +5,7 @@ reservation and one commit. `scheduler.py` forms the groups and drives them. The
 *coordinator* (`coordinator.py`). Every node, the coordinator included, is a *participant* (`participant.py`), which
 reserves a key for one group at a time. To a participant, a group is one command with several keys.
 
+`folding.py` submits jobs of the node itself, which keep counters small.
+
 No module here does I/O, so `tests/simulation/test_atomic.py` runs all of them on a simulated network.
 """

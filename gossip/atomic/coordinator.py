@@ -16,6 +16,7 @@ There is no leader, and nodes may disagree about the membership. Invariants:
 - Ballot above all: the ballot is above each entry that the command overwrites, and above each participant's floor. So
   the late write of a failed command never replaces the write of a command that ran after it.
 - Unbroken lease: a command stores nothing once a renewal shows that another command may have had its keys.
+- Fresh consent: a command that needs consent never renews its lease, and stores nothing near the lease's end.
 - No deadlock: a command that waits for one participant keeps no reservation at participants with higher node IDs.
 """
 
@@ -28,9 +29,9 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from gossip.address import Address
-from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoMajority
+from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoConsent, NoMajority
 from gossip.atomic.execution import Execution
-from gossip.atomic.messages import Request, Step, Vote
+from gossip.atomic.messages import NODE_COUNTS, Request, Step, Vote
 from gossip.atomic.participant import Entries, Participant, checksums, entry_keys
 from gossip.atomic.reservations import LEASE_SECONDS, MAX_HOLD_SECONDS, Reservations
 from gossip.atomic.turns import Turns
@@ -51,6 +52,9 @@ during which the link fails requests without sending them."""
 
 RENEW_AHEAD_SECONDS = 1.25
 """Seconds before its end at which a lease is renewed. This outlasts the second that a peer has for its ack."""
+
+FOLD_MARGIN_SECONDS = 1.25
+"""Seconds of its lease that a fold must have left when it is stored, so that its commit arrives within the lease."""
 
 COMMIT_SECONDS = 3.0
 """Seconds that a commit waits for acks at most. A peer that hangs is usually reported as failed after one second."""
@@ -150,16 +154,20 @@ class Coordinator:
         needs_majority: bool,
         deadline: float,
         is_contended: bool,
+        needs_consent: bool = False,
     ) -> None:
         """`deadline` is the time by which the keys must be reserved, in seconds on the monotonic clock. `is_contended`
-        says that other nodes probably ask for some of the keys, too."""
+        says that other nodes probably ask for some of the keys, too. `Job` describes `needs_consent`."""
         self._is_contended = is_contended
+        self._needs_consent = needs_consent
         self._node = node
         self._keys = keys
         self._command = command
         self._needs_majority = needs_majority
         self._deadline = deadline
         self._command_id = node.rng.getrandbits(64)
+        if needs_consent:
+            self._command_id += node.peers.node_count() % NODE_COUNTS - self._command_id % NODE_COUNTS
         self._ballot = 0
         self._lease_end = 0.0
         """A time before which no participant lets another command take the keys, in monotonic seconds."""
@@ -201,9 +209,9 @@ class Coordinator:
             self._shown_time = draft.shown_time
             if not draft.has_writes:
                 return []
-            if (yield from self._holds_keys()):
-                with self._node.isolate(self._keys):
-                    if not draft.is_outdated:
+            if self._needs_consent or (yield from self._holds_keys()):
+                with self._node.isolate(self._keys):  # may block, so the checks come after it
+                    if not draft.is_outdated and (not self._needs_consent or self._still_has_consent()):
                         return draft.apply()
 
     # Running
@@ -211,7 +219,7 @@ class Coordinator:
     def _execute(self, execution: Execution) -> Steps[None]:
         """Runs the command to its end, and meanwhile renews the lease for up to `MAX_HOLD_SECONDS`."""
         now = self._node.now
-        renews_until = now() + MAX_HOLD_SECONDS
+        renews_until = now() + (0 if self._needs_consent else MAX_HOLD_SECONDS)
         while not execution.is_done:
             seconds = max(RETRY_SECONDS, self._lease_end - RENEW_AHEAD_SECONDS - now())
             yield Execute(execution, seconds if self._grants and now() + seconds < renews_until else math.inf)
@@ -225,6 +233,12 @@ class Coordinator:
         if self._grants and self._node.now() < self._lease_end:
             return True
         return bool(self._grants) and (yield from self._renew())
+
+    def _still_has_consent(self) -> bool:
+        """Whether the nodes that have consented are still all nodes, and the commit can reach them in time."""
+        peers = self._node.peers
+        has_all = peers.has_all_peers() and len(self._grants) == peers.node_count()
+        return has_all and self._node.now() < self._lease_end - FOLD_MARGIN_SECONDS
 
     def _renew(self) -> Steps[bool]:
         """Repeats the reserve with the same ballot. Returns whether enough participants have held the keys throughout.
@@ -270,9 +284,15 @@ class Coordinator:
             if asks_one or len(replies) < len(voters) or not self._merge(answers):
                 continue
             grants, self._cluster_size = {reply.node_id for reply in answers}, 1 + node.peers.size()
-            if self._is_majority(grants):
+            if self._needs_consent:
+                if all(reply and reply.vote.consents for reply in replies.values()):
+                    return grants
+                # Retry once with the keys reserved: a running slow change can finish, and no new one starts.
+                if has_retried:
+                    raise NoConsent
+            elif self._is_majority(grants):
                 return grants
-            if self._needs_majority:
+            elif self._needs_majority:
                 failure = NoMajority
                 yield from self._release(self._asked)
             elif has_retried or not self._has_new_failure(replies):

@@ -21,6 +21,10 @@ class NoMajority(AtomicFailed):
         super().__init__("this pod can't reach a majority of the pods; nothing was written, so try again later")
 
 
+class NoConsent(AtomicFailed):
+    """A node has not consented to a fold. Nothing was written, and no client sees this error."""
+
+
 class EntriesRefused(AtomicFailed):
     """This node can't store a peer's newer entry for one of the keys, so the command would read an outdated value."""
 

@@ -17,7 +17,7 @@ from gossip.atomic.job import Job
 from gossip.net.blocking import blocking_allowed
 from gossip.net.errors import NeedsThread
 from gossip.store.draft import Draft
-from gossip.store.errors import WriteRefused
+from gossip.store.errors import WriteRefused, detached
 
 MAX_GROUP_JOBS, MAX_GROUP_KEYS, MAX_GROUP_KEYS_BYTES = 128, 256, 64 * 1024
 """The most jobs, keys, and bytes of keys in a group. A single job may have more keys."""
@@ -37,6 +37,7 @@ class Group:
         self.jobs = [first]
         self.keys = {*first.keys}
         self.needs_majority = first.needs_majority
+        self.needs_consent = first.needs_consent
         self.is_slow = first.is_slow
         self.has_script = first.is_script
         self.takes_more_keys = _may_share(first)
@@ -113,7 +114,7 @@ def _try(job: Job, draft: Draft, view: object) -> bool:
         job.is_slow = True
         return False
     except WriteRefused as error:
-        job.error = error.with_traceback(None)  # the traceback's frames refer to the job, a reference cycle
+        job.error = detached(error)
     except Exception as error:
         job.error = error
     if job.error and job.is_script:  # it could not start or has exceeded a limit, so more runs would only take long

@@ -24,6 +24,8 @@ class Job:
     takes_draft: bool = False
     """Whether the command gets the draft itself instead of a view."""
     needs_majority: bool
+    needs_consent: bool = False
+    """Whether each node must consent, as for a fold (`folding.py`). Such a job must be slow, so that it runs alone."""
     timeout_seconds: float
     """Seconds for which the job may wait for its keys."""
     is_slow: bool = False

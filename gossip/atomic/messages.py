@@ -13,9 +13,15 @@ from gossip.sync.wire.codec import MalformedMessage
 MAX_KEYS, MAX_KEYS_BYTES = 10_000, 256 * 1024
 """The most keys that one command can reserve, and the most bytes that these keys may have together."""
 
+NODE_COUNTS = 2**16
+"""The command ID of a fold, modulo this, is the number of nodes that its coordinator asks. Earlier releases would
+refuse a request with a field for that number."""
+
 _REQUEST = struct.Struct(">BQQH")  # step, command ID, ballot, number of keys
 _KEY = struct.Struct(">QH")  # checksum, length of the key
-_VOTE = struct.Struct(">??Q")  # is yes, is truncated, floor
+_VOTE = struct.Struct(">B?Q")  # answer, is truncated, floor
+_CONSENT = 2
+"""The answer of a vote that consents. Releases up to 0.7 send 0 or 1, and take each answer but 0 for a yes."""
 _INDEX = struct.Struct(">H")
 
 
@@ -51,6 +57,8 @@ class Vote(NamedTuple):
     """Indexes of the request's keys whose checksum differs at the participant. The ack carries their entries."""
     is_truncated: bool = False
     """Whether the entries of some differing keys did not fit into the ack."""
+    consents: bool = False
+    """For a yes to a reserve: whether the participant consents to a fold of the keys (`folding.py`)."""
 
 
 YES, NO = Vote(is_yes=True), Vote(is_yes=False)
@@ -100,7 +108,8 @@ def decode_request(data: bytes) -> Request:
 
 def encode_vote(vote: Vote) -> bytes:
     """Returns the content of the atomic section for a vote."""
-    return _VOTE.pack(vote.is_yes, vote.is_truncated, vote.floor) + b"".join(map(_INDEX.pack, vote.differing))
+    answer = _CONSENT if vote.consents else vote.is_yes
+    return _VOTE.pack(answer, vote.is_truncated, vote.floor) + b"".join(map(_INDEX.pack, vote.differing))
 
 
 _ENCODED_YES = encode_vote(YES)
@@ -111,10 +120,10 @@ def decode_vote(data: bytes, key_count: int) -> Vote:
     if data == _ENCODED_YES:
         return YES
     try:
-        is_yes, is_truncated, floor = _VOTE.unpack_from(data)
+        answer, is_truncated, floor = _VOTE.unpack_from(data)
         differing = [index for (index,) in _INDEX.iter_unpack(data[_VOTE.size :])]
     except struct.error as error:
         raise MalformedMessage(f"the vote on an atomic command is malformed: {error}") from None
     if differing and max(differing) >= key_count:
         raise MalformedMessage("the vote on an atomic command names a key that the request lacks")
-    return Vote(is_yes, floor, differing, is_truncated)
+    return Vote(answer > 0, floor, differing, is_truncated, consents=answer == _CONSENT)

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import AbstractContextManager
 from zlib import crc32
 
-from gossip.atomic.messages import NO, YES, Request, Step, Vote, decode_request, encode_vote
+from gossip.atomic.messages import NO, NODE_COUNTS, YES, Request, Step, Vote, decode_request, encode_vote
 from gossip.atomic.reservations import Holder, Reservations
 from gossip.atomic.turns import Turns
 from gossip.store.entries.entry import Entry
@@ -40,9 +40,12 @@ class Participant:
         anti_entropy: AntiEntropy,
         mutex: AbstractContextManager[object],
         on_release: Callable[[Collection[bytes]], object],
+        consents: Callable[[Collection[bytes], int], bool],
     ) -> None:
         """`mutex` is the lock around each operation of this node's clients on the keyspace. `on_release` gets the keys
-        of each release, and must not block."""
+        of each release. `consents` gets keys that were just reserved and a number of nodes, and returns whether this
+        node consents to a fold among that many nodes. Neither may block."""
+        self._consents = consents
         self._turns = turns
         self._on_release = on_release
         self._store = store
@@ -82,9 +85,13 @@ class Participant:
         if not self._reservations.reserve(request.keys, holder):
             self._turns.note_waiting(self._reservations.reserved_among(request.keys), node_id)
             return NO
-        self._store.observe_time(request.ballot)
+        accepts_ballot = self._store.observe_time(request.ballot)  # if not, this node would refuse a fold's entry
         floor = self._reservations.floor
-        return YES if floor < request.ballot else Vote(is_yes=True, floor=floor)
+        if floor >= request.ballot:
+            return Vote(is_yes=True, floor=floor)
+        if accepts_ballot and self._consents(request.keys, request.command_id % NODE_COUNTS):
+            return Vote(is_yes=True, consents=True)
+        return YES
 
 
 def entry_keys(store: Store, keys: Iterable[bytes]) -> list[bytes]:

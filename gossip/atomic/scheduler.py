@@ -39,7 +39,7 @@ from gossip.atomic.late_deletes import MAX_BATCH_KEYS, LateDeletes
 from gossip.atomic.round_trip import RoundTrip, Send
 from gossip.clock import MonotonicSeconds
 from gossip.store.draft import Draft
-from gossip.store.errors import StoreDraining, StoreFull, WriteRefused
+from gossip.store.errors import StoreDraining, StoreFull, WriteRefused, detached
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.push.group_commit import GATHER_SECONDS
 
@@ -192,7 +192,8 @@ class Scheduler:
         deadline = max(min([job.deadline for job in group.jobs]), now + MIN_ATTEMPT_SECONDS)
         is_contended = node.turns.is_contended(group.keys)
         run = partial(self._run, group)
-        coordinator = Coordinator(node, sorted(group.keys), run, group.needs_majority, deadline, is_contended)
+        keys = sorted(group.keys)
+        coordinator = Coordinator(node, keys, run, group.needs_majority, deadline, is_contended, group.needs_consent)
         running = _Running(group, coordinator.run())
         self._running[running] = None
         if not group.is_slow:
@@ -225,7 +226,7 @@ class Scheduler:
             commit: Commit = stop.value
             return commit
         except (KeysRefused, WriteRefused) as error:
-            return error.with_traceback(None)  # the traceback's frames refer to the error, a reference cycle
+            return detached(error)
         except Exception as error:
             return error
 

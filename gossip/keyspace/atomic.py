@@ -5,16 +5,20 @@ they get a `Keyspace`, as always. Only the executor calls this module, and decid
 """
 
 import logging
+import math
 import random
 import threading
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import TypeVar
 
 from gossip.atomic.coordinator import LocalNode, healthy_peers, is_majority
 from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoMajority, TooManyKeys
+from gossip.atomic.folding import Folder
 from gossip.atomic.job import Job
+from gossip.atomic.messages import NODE_COUNTS
 from gossip.atomic.participant import Participant
 from gossip.atomic.reservations import LEASE_SECONDS, Reservations
 from gossip.atomic.round_trip import Send
@@ -67,7 +71,9 @@ class AtomicCommands:
         """`locks` are those of the node's keyspace. `send` carries requests to the peers, and `wake` makes the same
         thread call `scheduler.step`."""
         reservations, turns = Reservations(time.monotonic), Turns(store.node_id, time.monotonic)
-        self.participant = Participant(store, reservations, turns, anti_entropy, locks.mutex, self._on_release)
+        self.participant = Participant(
+            store, reservations, turns, anti_entropy, locks.mutex, self._on_release, self._consents
+        )
         """Votes on the atomic commands of all nodes."""
         self._node = LocalNode(
             store=store,
@@ -91,6 +97,12 @@ class AtomicCommands:
         )
         self.scheduler = Scheduler(self._node, anti_entropy, environment)
         """Runs the atomic commands of this node's clients."""
+        self.folder = Folder(store, peers, self.scheduler.submit, time.monotonic, self._node.rng)
+        """Folds the shards that former nodes have left in counters."""
+        self._unguarded_changes: list[frozenset[bytes]] = []
+        """The keys of each running `despite_reservations` block."""
+        self._fold_lease_end = -math.inf
+        """When the lease of the latest fold ends here, in seconds on the monotonic clock."""
         self._locks = locks
         self.mutex = locks.mutex
         """The lock around each operation on the keyspace. No atomic command reads its keys here while it is held."""
@@ -99,6 +111,13 @@ class AtomicCommands:
 
     def _on_release(self, keys: Collection[bytes]) -> None:
         self.scheduler.on_release(keys)
+
+    def _consents(self, keys: Collection[bytes], nodes: int) -> bool:
+        peers = self._node.peers
+        if nodes != peers.node_count() % NODE_COUNTS or not peers.has_all_peers():
+            return False
+        self._fold_lease_end = time.monotonic() + LEASE_SECONDS  # first, so that a change or this vote sees the other
+        return all(changed.isdisjoint(keys) for changed in self._unguarded_changes.copy())
 
     # Commands without a reservation
 
@@ -132,14 +151,31 @@ class AtomicCommands:
     def run_when_unreserved(self, keys: Collection[bytes], operation: Callable[[], T]) -> T:
         """Returns the result of `operation`, a short increment or TTL change on the ordinary keyspace.
 
-        Blocks until no atomic command holds one of the keys, but at most for `FALLBACK_SECONDS`.
+        Blocks until no atomic command holds one of the keys, but after `FALLBACK_SECONDS` only for a fold.
         """
         reservations, deadline = self._node.reservations, time.monotonic() + FALLBACK_SECONDS
-        while True:
+        while time.monotonic() < deadline:
             reservations.wait_until_free(keys, deadline)
             with self._locks.lock(keys):
-                if not reservations.is_reserved(keys) or time.monotonic() >= deadline:
+                if not reservations.is_reserved(keys):
                     return operation()
+        with self.despite_reservations(keys), self._locks.lock(keys):
+            return operation()
+
+    @contextmanager
+    def despite_reservations(self, keys: Collection[bytes]) -> Iterator[None]:
+        """Lets the `with` block change keys on the ordinary keyspace, although atomic commands may hold them.
+
+        A fold would lose the block's increments. So this first blocks while a fold may hold one of the keys, and the
+        node consents to no further fold of them until the block ends.
+        """
+        own = frozenset(keys)
+        self._unguarded_changes.append(own)
+        try:
+            self._node.reservations.wait_until_free(own, self._fold_lease_end)
+            yield
+        finally:
+            self._unguarded_changes.remove(own)
 
     def run_alone(
         self, keys: Collection[bytes], command: Callable[[Keyspace], T], on_written: Callable[[list[bytes]], object]

@@ -218,7 +218,8 @@ class Executor:
         if is_slow:
             # A slow change can't hold the mutex, which votes need. So it may still meet a reservation that comes later.
             atomic.wait_until_unreserved(keys)
-            return change()
+            with atomic.despite_reservations(keys):
+                return change()
         with atomic.mutex:
             if not atomic.is_reserved(keys):
                 return change()
@@ -274,7 +275,8 @@ class Executor:
             keyspace = self.admit(effect, is_slow=True)
             if pending.is_atomic and isinstance(job.error, AtomicFailed):
                 self._atomic.note_fallback(type(job.error))
-            return job.command(keyspace)
+            with self._atomic.despite_reservations(job.keys):
+                return job.command(keyspace)
         if effect is ATOMIC and job.is_slow:  # only these commands fail for too many keys
             required = job.keys - job.optional_keys
             near_limit.note(Limit.ATOMIC_KEYS, len(required), MAX_KEYS)

@@ -182,7 +182,7 @@ class Keyspace:
 
     def is_counter(self, key: bytes) -> bool:
         """Whether a key is a counter (a PN-counter CRDT), whose value is the sum of one shard per node."""
-        return key in self._store.counter_keys
+        return self._store.is_counter(key)
 
     def is_flushable(self, key: bytes) -> bool:
         """Whether a Redis or memcached client wrote a key's value, so that flushing the cache deletes it."""

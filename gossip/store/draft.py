@@ -15,15 +15,15 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from gossip.clock import UnixMicros
-from gossip.store.counters.pn_counter import integer_of
+from gossip.store.counters.pn_counter import FOLD_ORIGIN, integer_of
 from gossip.store.entries.attributes import split_attributes
 from gossip.store.entries.entry import Entry, has_value
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
 from gossip.store.store import Condition, Store
 
-_SHARD_BYTES = 38
-"""The fewest bytes that a shard takes besides its key and its amount. A draft refuses no increment that the store would
-take, and so may exceed the store's limit by a few bytes, once."""
+_SHARD_BYTES = 19
+"""The fewest bytes that a shard takes besides its internal key and its amount. So a draft may exceed the store's
+limit by a few bytes per new shard, once."""
 
 _KEY_STATE_BYTES = 400
 """About the memory that a draft takes for the state of a key."""
@@ -51,6 +51,8 @@ class _Key(NamedTuple):
     """The write or delete that replaces the stored entry; None if the stored entry stays."""
     replays: tuple[_Increment | _ChangeAttributes, ...] = ()
     """The increments and TTL changes to make on the store, after `item` is stored."""
+    is_fold: bool = False
+    """Whether `item` is the total of the key's shards."""
 
     @property
     def is_changed(self) -> bool:
@@ -140,7 +142,7 @@ class Draft:
     def is_counter(self, key: bytes) -> bool:
         """Whether the key is a counter, with the draft's changes."""
         state = self._use(key)
-        return (state.item is None and key in self._store.counter_keys) or state.is_incremented
+        return (state.item is None and self._store.is_counter(key)) or state.is_incremented
 
     def is_changed(self, key: bytes) -> bool:
         """Whether any command has changed the key on this draft."""
@@ -210,7 +212,7 @@ class Draft:
             replays, increment = replays[:-1], last.amount + amount
         replays += (_Increment(increment, attributes),)
         self._set(key, _Key(entry, state.had_value, state.written_at, state.item, replays))
-        self._note_growth(len(key) + len(total) + _SHARD_BYTES)
+        self._note_growth(len(self._store.own_shard_key(key)) + len(total) + _SHARD_BYTES)
         return number + amount
 
     def change_attributes(self, key: bytes, change: _ChangeAttributes, condition: Condition | None) -> Entry | None:
@@ -226,6 +228,14 @@ class Draft:
         else:
             self._set(key, state._replace(entry=changed, replays=(*state.replays, change)))
         return changed
+
+    def fold(self, key: bytes) -> bool:
+        """Replaces a counter's shards by their total, even in a full store. Returns whether it did."""
+        state = self._use(key)
+        item = None if self.is_overtaken(key) else self._store.plan_fold(key)
+        if item:
+            self._set(key, state._replace(item=item, is_fold=True))
+        return item is not None
 
     def _note_growth(self, size: int) -> None:
         self._max_new_bytes += size
@@ -308,28 +318,37 @@ class Draft:
 
     def apply(self) -> list[bytes]:
         """Stores the draft's changes, and returns the changed keys. Raises StoreFull or StoreDraining."""
-        items = {key: state.item for key, state in self._keys.items() if state.item}
+        items = {key: state.item for key, state in self._keys.items() if state.item and not state.is_fold}
+        folds = {key: state.item for key, state in self._keys.items() if state.item and state.is_fold}
         replayed = {key: state for key, state in self._keys.items() if state.replays}
         with self._store.capacity.admit(self._sizes()):
-            self._store.write_at(self._stamp, items)
+            self._store.write_at(self._stamp, self._store.node_id, items)
+            if folds:
+                self._store.write_at(self._stamp, FOLD_ORIGIN, folds)
             for key, state in replayed.items():
                 self._replay(key, state)
-        return [*(items | replayed)]
+        return [*(items | folds | replayed)]
 
     def _sizes(self) -> dict[bytes, int]:
-        """Returns the sizes for `Capacity.admit`: of the written values, the deleted values, and the new counters.
+        """Returns the sizes for `Capacity.admit`: of the written values, the deleted values, and the new shards.
 
-        TTL changes and further increments take at most a few bytes per key, once, so even a full store admits them.
+        TTL changes and increments of an existing shard take a few bytes per key, once, so a full store admits them.
         """
-        sizes = {}
+        store, sizes = self._store, {}
         for key, state in self._keys.items():
-            if state.replays and state.is_incremented and (state.item or key not in self._store.counter_keys):
-                sizes[key] = _value_bytes(state) + _SHARD_BYTES
-            elif state.item:
+            if state.item and not state.is_fold:
                 value, attributes = state.item
-                if value is not None or ((stored := self._store.get_stored(key)) and stored.value is not None):
-                    sizes[key] = self._store.capacity.size_of(key, value, attributes)
+                if value is not None or self._has_stored_value(key):
+                    sizes[key] = store.capacity.size_of(key, value, attributes)
+            if state.replays and state.is_incremented:
+                shard_key = store.own_shard_key(key)
+                if not self._has_stored_value(shard_key):
+                    sizes[shard_key] = _value_bytes(state) + _SHARD_BYTES
         return sizes
+
+    def _has_stored_value(self, key: bytes) -> bool:
+        stored = self._store.get_stored(key)
+        return stored is not None and stored.value is not None
 
     def _replay(self, key: bytes, state: _Key) -> None:
         """Makes a key's increments and TTL changes, unless a write, a delete or its expiry has overtaken them."""

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from gossip.clock import MICROS, UnixMicros
 from gossip.metrics import ReplicationLag
 from gossip.store.counters.counter_buffer import CounterBuffer
-from gossip.store.counters.pn_counter import client_key
+from gossip.store.counters.pn_counter import client_key, integer_of
 from gossip.store.entries.attributes import has_revision, inherits_nothing, revision_of
 from gossip.store.entries.entry import (
     INTERNAL,
@@ -27,7 +27,6 @@ from gossip.store.entries.entry import (
     last_use,
     newest,
 )
-from gossip.store.entries.revisions import ANCHOR_VALUE
 from gossip.store.entries.tombstone_rules import absent_since, inherit_expiry, is_premature_tombstone, last_expiry
 from gossip.store.retention.eviction import LruEvictor
 from gossip.store.retention.expiry import Expiry
@@ -244,13 +243,14 @@ class Merger:
 
     def _frees_room(self, key: bytes, entry: Entry) -> bool:
         """Returns whether a peer's entry frees room, or lets it be freed: a TTL change, a delete, a shorter value, or
-        the anchor that holds a counter's TTL. A full store accepts it, although its attributes may take more bytes."""
+        a counter's anchor or fold. A full store accepts it, although its attributes may take more bytes."""
         if len(entry.attributes) > _MAX_FREEING_ATTRIBUTES_BYTES:
             return False
         old = self._table.find(key)
         if old and old.value is not None and len(entry.value or b"") <= len(old.value):
             return True
-        return entry.value in (None, ANCHOR_VALUE) and key in self._counters.shards.counter_keys
+        is_tombstone_or_integer = entry.value is None or integer_of(entry.value) is not None
+        return is_tombstone_or_integer and key in self._counters.shards.counter_keys
 
 
 def _records_shadowed_expiry(key: bytes, entry: Entry) -> bool:

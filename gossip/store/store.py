@@ -21,7 +21,7 @@ from gossip.clock import HybridClock, UnixMicros
 from gossip.near_limit import Limit
 from gossip.store.changes import Changes
 from gossip.store.counters.counter_buffer import CounterBuffer
-from gossip.store.counters.pn_counter import COUNTER, encode_shard
+from gossip.store.counters.pn_counter import COUNTER, encode_shard, is_fold
 from gossip.store.entries.attributes import (
     PERSISTENT,
     encode_attributes,
@@ -165,6 +165,13 @@ class Store:
             return None
         expiry = effective_expiry(stored)
         return stored if not expiry or self.clock.wall() < expiry else None
+
+    def is_counter(self, key: bytes) -> bool:
+        """Returns whether the key is a counter: it has shards, or its value comes from a fold."""
+        if key in self.counter_keys:
+            return True
+        entry = self._table.find(key)
+        return entry is not None and entry.value is not None and is_fold(entry)
 
     def touch(self, key: bytes) -> None:
         """Notes that a client has read the key's cache entry, which delays its LRU eviction. Takes no lock."""
@@ -319,6 +326,9 @@ class Store:
                 entry = encode_shard(shard)
                 entry = entry._replace(attributes=self.expiry.inherit(own_key, table.find(own_key), entry.attributes))
                 self._check_writable({own_key: (entry.value, entry.attributes)})
+                if plain and is_fold(plain):
+                    # The shard may overtake the fold's commit, and a peer without the base would read only the shard.
+                    self.outbox.add(key)
                 table.set_and_replicate(own_key, entry)
             if shard.is_cached:
                 self.touch(key)
@@ -332,7 +342,7 @@ class Store:
         """
 
         def change(entry: Entry) -> bytes:
-            if key in self.counter_keys:
+            if self.is_counter(key):
                 raise IsCounter
             return replace_expiry(entry.attributes, expiry)
 
@@ -463,8 +473,21 @@ class Store:
         base, _ = self._counters.shards.live_shards(key, stored, self.clock.wall())
         return base.stamp
 
-    def write_at(self, stamp: UnixMicros, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
-        """Writes items, given as key -> (value, attributes), with the timestamp `stamp`. The value None deletes.
+    def own_shard_key(self, key: bytes) -> bytes:
+        """Returns the internal key of the shard to which this node adds the increments of `key`."""
+        return self._counters.shards.own_key(COUNTER, key)
+
+    def shard_owners(self, key: bytes) -> list[int]:
+        """Returns the node ID of each shard of the counter `key`; an empty list if the key has no shards."""
+        return self._counters.shards.owners_of(key)
+
+    def plan_fold(self, key: bytes) -> tuple[bytes, bytes] | None:
+        """Returns the (value, attributes) that can replace the counter's shards; None if the key can't be folded."""
+        with self.lock:
+            return self._counters.shards.plan_fold(key, self.get_stored(key))
+
+    def write_at(self, stamp: UnixMicros, origin: int, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
+        """Writes items, given as key -> (value, attributes), with this timestamp and origin. The value None deletes.
 
         Skips each key that was written or flushed later than `stamp`. The caller has checked the capacity, and
         replicates the entries. Raises StoreDraining.
@@ -479,9 +502,9 @@ class Store:
                 if old and old.stamp >= stamp:
                     continue
                 if value is None:
-                    entry: Entry | None = Entry(stamp, self.node_id, None, self._tombstone_attributes(key, old))
+                    entry: Entry | None = Entry(stamp, origin, None, self._tombstone_attributes(key, old))
                 else:
-                    entry = Entry(stamp, self.node_id, value, self.expiry.inherit(key, old, attributes))
+                    entry = Entry(stamp, origin, value, self.expiry.inherit(key, old, attributes))
                     near_limit.note(Limit.VALUE_BYTES, len(value), self.limits.value_bytes, key)
                     if used := last_use(entry):
                         entry = self.cache.admit(key, entry, used, old)

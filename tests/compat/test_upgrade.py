@@ -315,6 +315,43 @@ def test_groups_and_nodes_of_0_6_0_take_turns_and_their_counters_add_up(
         wait_until(lambda: [*map(total, nodes)] == [b"450"] * 3, what="the sum at each node")
 
 
+def test_counters_that_grew_under_an_earlier_release_shrink_after_the_update_and_survive_a_rollback(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    def ask(node: RunningNode, *commands: tuple[object, ...]) -> list[object]:
+        with connected(node.redis_port) as client:
+            return client.pipeline(commands)
+
+    def replace(turn: int, root: Path) -> None:
+        nonlocal hits
+        nodes[turn].process.terminate()
+        assert nodes[turn].process.wait(timeout=30) == 0
+        nodes[turn] = stack.enter_context(start_node(ports[turn], ports, root, *flags))
+        wait_until(lambda: nodes[turn].is_ready() and are_in_sync(nodes), what="a cluster in sync")
+        hits += 1
+        assert ask(nodes[turn], ("INCR", "views"), ("INCR", "hits"), ("EXPIRETIME", "hits")) == [hits, hits, expiry]
+
+    def sizes() -> list[object]:
+        return [size for node in nodes for size in ask(node, ("MEMORY", "USAGE", "views"), ("MEMORY", "USAGE", "hits"))]
+
+    secret = tmp_path_factory.mktemp("secret") / "secret"
+    secret.write_text("a secret that only these nodes know")
+    old, flags = check_out("0.7.0", tmp_path_factory), ("--redis-port=0", f"--peer-secret-file={secret}")
+    ports, expiry, hits = free_ports(3), int(time.time()) + 3600, 0
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(start_node(port, ports, old, *flags)) for port in ports]
+        wait_until(lambda: are_in_sync(nodes), what="a cluster in sync")
+        assert ask(nodes[0], ("INCRBY", "hits", 0), ("EXPIREAT", "hits", expiry)) == [0, 1]
+        for turn, root in enumerate([old] * 4 + [ROOT] * 2):
+            replace(turn % 3, root)
+        assert min(sizes()) > 250
+        replace(0, ROOT)
+        wait_until(lambda: max(sizes()) < 150, what="folded counters")
+        for turn in range(3):
+            replace(turn, old)
+        assert [ask(node, ("MGET", "views", "hits")) for node in nodes] == [[[b"10", b"10"]]] * 3
+
+
 def test_sessions_and_counters_of_redis_clients_survive_a_rollback_and_an_update(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:

@@ -160,7 +160,7 @@ class CounterBuffer:
         """Updates the shards of the counter `name` to match its plain entry.
 
         Shards that add to the plain entry get its TTL. Superseded shards become tombstones, and those of an evicted
-        entry are removed.
+        entry or a fold are removed.
         """
         table, plain = self._table, self._table.find(name)
         if plain is None or self._is_rebasing:

@@ -28,6 +28,9 @@ Invariants:
   the revision as its base, is bound to it, and its timestamp grows by one per revision. So all nodes make the same
   entry, the shards of a node keep their order, and the entry beats the tombstone that an earlier release makes for the
   shard.
+- Folds: a *fold* writes a counter's total as its plain entry, with the origin `FOLD_ORIGIN` (see
+  `gossip.atomic.folding`). The shards that a fold supersedes leave no tombstones, which would pile up with each
+  replaced pod. All nodes have taken part in the fold, and the plain entry supersedes a late copy of a shard as well.
 
 To add a type of counter, add its type tag and a line to `COMBINE`. The function also combines a node's increment with
 that node's shard, so the order must not matter. A plain value that is not an integer counts as 0.
@@ -52,9 +55,20 @@ from gossip.store.entries.attributes import (
     has_revision,
     is_persistent,
     replace_expiry,
+    replace_last_use,
     revision_of,
+    split_attributes,
 )
-from gossip.store.entries.entry import INTERNAL, MAX_KEY_BYTES, MAX_ORIGIN, Entry, WriteId, has_value, write_of
+from gossip.store.entries.entry import (
+    INTERNAL,
+    MAX_KEY_BYTES,
+    MAX_ORIGIN,
+    Entry,
+    WriteId,
+    has_value,
+    last_use,
+    write_of,
+)
 from gossip.store.entries.revisions import ANCHOR_VALUE, anchor_base, revisions_between
 from gossip.store.entries.tombstone_rules import is_from_expiry
 
@@ -70,13 +84,15 @@ _PREFIX_BYTES = 19
 MAX_COUNTER_KEY_BYTES = MAX_KEY_BYTES - _PREFIX_BYTES
 """Maximum bytes in the key of a counter or rate limit, so that the longer keys of its shards still fit."""
 
+FOLD_ORIGIN = 0
+"""The origin of a plain entry that a fold has written, in place of a node ID."""
+
 MAX_DECODED = 1_000
 """Number of recently changed counters whose shards are cached in decoded form."""
 
-MAX_SHARED = 10_000
-"""Maximum number of distinct node lists that are interned, so that counters incremented by the same nodes share one
-list. A list names each node by the prefix of its shard's key."""
-
+MAX_SHARED, MAX_SHARED_LENGTH = 1_000, 16
+"""Maximum number and length of the node lists that are interned, so that counters incremented by the same nodes share
+one list. A list names each node by the prefix of its shard's key."""
 
 _SHARD_VALUE = re.compile(rb"(-?[0-9]{1,100}) ([0-9]{1,20})-([0-9a-f]{16})")
 """Matches the stored value of a shard: its amount, then the timestamp and origin of its base."""
@@ -185,8 +201,16 @@ def _decode_shard_attributes(attributes: bytes) -> tuple[UnixMicros, tuple[bool,
     return expiry_of(attributes), (is_cached, is_persistent(attributes), is_bound, revision, has_rebases(attributes))
 
 
-def superseded_shard(shard: Entry, plain: Entry) -> Entry:
-    """Returns the tombstone that replaces `shard` after `plain` has superseded it."""
+def is_fold(plain: Entry) -> bool:
+    """Returns whether a fold has written this plain entry."""
+    _, origin = write_of(plain)
+    return origin == FOLD_ORIGIN
+
+
+def superseded_shard(shard: Entry, plain: Entry) -> Entry | None:
+    """Returns the tombstone that replaces `shard` after `plain` has superseded it; None if it needs none."""
+    if is_fold(plain):
+        return None
     return Entry(stamp=max(shard.stamp, plain.stamp), origin=MAX_ORIGIN, value=None)
 
 
@@ -273,6 +297,10 @@ class CounterShards:
         """Returns the internal keys of all shards of the counter `name`; an empty list if `name` is not a counter."""
         return [prefix + name for prefix in self.counter_keys.get(name, ())]
 
+    def owners_of(self, name: bytes) -> list[int]:
+        """Returns the node ID in the key of each shard of the counter `name`."""
+        return [int(prefix[2:-1], 16) for prefix in self.counter_keys.get(name, ())]
+
     def shards_of(self, name: bytes) -> dict[bytes, CounterShard]:
         """Returns the shards of the counter `name` by their internal keys. The caller must not change the dict."""
         decoded = self._decoded.get(name)
@@ -323,6 +351,8 @@ class CounterShards:
 
     def _share(self, prefixes: tuple[bytes, ...]) -> tuple[bytes, ...]:
         """Returns the interned `prefixes`, so that counters with shards from the same nodes share one tuple."""
+        if len(prefixes) > MAX_SHARED_LENGTH:
+            return prefixes
         if prefixes not in self._shared:
             self._shared[prefixes] = prefixes
         return self._shared[prefixes]
@@ -404,6 +434,25 @@ class CounterShards:
         if not 0 < expiry <= now:
             counting.append(shard)
         return shard, combine([shard.amount for shard in counting]) if counting else 0
+
+    def plan_fold(self, key: bytes, plain: Entry | None) -> tuple[bytes, bytes] | None:
+        """Returns the (value, attributes) of a plain entry with the total, TTL and attributes of the counter `key`.
+
+        Returns None if there is none: the key is no counter, or its parts may expire at different times.
+        """
+        now = self._clock.wall()
+        base, shards = self.live_shards(key, plain, now)
+        start, total = _live_base(plain, base, now), self.read(key, plain)
+        if not shards or total is None or total.value is None:
+            return None
+        base_expires = start is not None and expiry_of(start.attributes) > 0
+        for shard in shards.values():
+            has_same_expiry = start is not None if shard.is_bound else not (shard.expiry or base_expires)
+            if not has_same_expiry:
+                return None
+        # Keep the last use, so that a concurrent flush or eviction still removes the counter.
+        attributes, _ = split_attributes(total.attributes)
+        return total.value, replace_last_use(attributes, max(last_use(start) if start else 0, total.stamp))
 
     def make_entry(self, key: bytes, _: Entry | None) -> Entry | None:
         """Returns the entry for this node's dirty shard; None if the shard was superseded since."""

@@ -65,6 +65,13 @@ addresses that discovery doesn't list. The limit bounds the damage by forged mes
 DNS_LAG_SECONDS = 60.0
 """How late discovery may list a new node: DNS caches may be 30 s old, and nodes look names up every 30 s."""
 
+VANISHED_SECONDS = 600.0
+"""How long a removed peer is assumed to run on, unless it has left or is dead. Kubernetes replaces the pods of a
+machine that is cut off, but can't stop them."""
+
+LEAVING_SECONDS = 1.0
+"""How long after its latest message a leaving peer may still send its last writes."""
+
 _RECHECK_SECONDS = 1.0
 """Seconds between checks whether failed discovery works again. Until it does, failed peers that were dropped from the
 peer list still count in the cluster size from which `wait=majority` is computed."""
@@ -127,6 +134,8 @@ class Membership:
         self._removed: BoundedDict[Address, Member] = BoundedDict(_MAX_REMEMBERED_NODES)
         """The last records of removed peers that may be behind a network partition, and so still count for
         majorities."""
+        self._former_peer_may_run_until = -math.inf
+        """The monotonic time until which a peer that no longer counts may still run: it has vanished, or is leaving."""
         self._is_isolated = False
         """Whether this node has logged that all its peers stopped answering without leaving. Reset by the next
         answer."""
@@ -214,6 +223,16 @@ class Membership:
         """
         return not self._current_view().size
 
+    def has_all_peers(self) -> bool:
+        """Returns whether this node reaches each peer that may have writes of its own: all peers are healthy, none is
+        leaving, and none has vanished within `VANISHED_SECONDS`."""
+        view = self._current_view()
+        return view.healthy >= view.possibly_running and self._now() > self._former_peer_may_run_until
+
+    def node_count(self) -> int:
+        """Returns the number of this node and its peers that count for a majority and may be running."""
+        return 1 + self._current_view().possibly_running
+
     def newcomers(self, except_node: int) -> list[Newcomer]:
         """Returns the nodes that joined within `DNS_LAG_SECONDS`, to be named to the joining node `except_node`, which
         may not find them in DNS yet."""
@@ -293,6 +312,7 @@ class Membership:
 
     def leaving(self, address: Address) -> None:
         """Records that the node at the address is leaving, but still runs."""
+        self._assume_peer_runs_for(LEAVING_SECONDS)
         self._update_member(address, lambda peer: peer.leaving(self._now()))
 
     def heard(self, sender: NodeMeta, host: str) -> None:
@@ -305,6 +325,8 @@ class Membership:
         if sender.node_id in view.alive_node_ids and not (sender.leaving or sender.joining):
             # Fast path: the sender is already recorded as alive.
             return
+        if sender.leaving:  # its address may be removed already
+            self._assume_peer_runs_for(LEAVING_SECONDS)
         if removed := view.removed_by_node.get(sender.node_id):
             self._heard_from_removed(sender, removed)
             view = self._current_view()
@@ -402,6 +424,8 @@ class Membership:
                     del self._peers[address]
                     if peer.node_id is not None and peer.failed_since_answer and peer.state is not State.LEFT:
                         self._removed[address] = peer
+                    if peer.node_id is not None and not peer.is_dead_or_left:
+                        self._assume_peer_runs_for(VANISHED_SECONDS)
                     continue
                 change_times.append(peer.unlisted_since + KEEP_UNLISTED_SECONDS)
             if peer.failures:
@@ -413,6 +437,10 @@ class Membership:
             listed=listed, peers=self._peers, removed=self._removed, own=own, now=now, valid_until=until
         )
         return self._view
+
+    def _assume_peer_runs_for(self, seconds: float) -> None:
+        with self._lock:
+            self._former_peer_may_run_until = max(self._former_peer_may_run_until, self._now() + seconds)
 
     def _expire_removed(self, now: float, is_dns_current: bool) -> list[float]:
         """Forgets the failed peers that were dropped from the peer list, once they should no longer count in the

@@ -78,16 +78,23 @@ class MembershipView:
 
     @cached_property
     def size(self) -> int:
-        """The number of peers that count for a majority.
+        """The number of peers that count for a majority."""
+        return _count_nodes(self._counting)
 
-        One node may have an IPv4 and an IPv6 address and answer at only one of them. So the result is the number of
-        known node IDs or of addresses in one IP family, whichever is greater.
-        """
-        peers = {address: peer for address, peer in self.peers.items() if peer.state is not State.LEFT}
-        peers |= self._removed
-        nodes = {peer.node_id for peer in peers.values()} - {None}
-        families = Counter(":" in address.host for address in peers)
-        return max(len(nodes), *families.values(), 0)
+    @cached_property
+    def possibly_running(self) -> int:
+        """Like `size`, but without dead addresses at which no node was ever known, such as unused ports in a list."""
+        peers = self._counting
+        return _count_nodes({at: peer for at, peer in peers.items() if peer.node_id or not peer.is_dead_or_left})
+
+    @cached_property
+    def healthy(self) -> int:
+        """The number of peers that writes wait for, and whose latest request, if any, has succeeded."""
+        return _count_nodes({at: peer for at, peer in self.peers.items() if peer.is_awaited and not peer.failures})
+
+    @cached_property
+    def _counting(self) -> dict[Address, Member]:
+        return {address: peer for address, peer in self.peers.items() if peer.state is not State.LEFT} | self._removed
 
     @cached_property
     def alive_node_ids(self) -> frozenset[int | None]:
@@ -111,6 +118,17 @@ class MembershipView:
     def removed_by_node(self) -> Mapping[int | None, list[Address]]:
         """The addresses of removed peers that still count for majorities, by node ID."""
         return _group((peer.node_id, address) for address, peer in self._removed.items())
+
+
+def _count_nodes(peers: dict[Address, Member]) -> int:
+    """Returns how many nodes may run at these addresses.
+
+    One node may have an IPv4 and an IPv6 address and answer at only one of them. So the result is the number of known
+    node IDs or of addresses in one IP family, whichever is greater.
+    """
+    nodes = {peer.node_id for peer in peers.values()} - {None}
+    families = Counter(":" in address.host for address in peers)
+    return max(len(nodes), *families.values(), 0)
 
 
 def _group(pairs: Iterable[tuple[T, Address]]) -> Mapping[T, list[Address]]:

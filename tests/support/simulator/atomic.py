@@ -18,6 +18,7 @@ from gossip.address import Address
 from gossip.atomic.coordinator import LocalNode
 from gossip.atomic.errors import Unconfirmed
 from gossip.atomic.execution import Execution
+from gossip.atomic.folding import Folder
 from gossip.atomic.job import Job
 from gossip.atomic.participant import Participant
 from gossip.atomic.reservations import Reservations
@@ -80,9 +81,12 @@ class World:
     def run(self, seconds):
         end = self.now + seconds
         while self._events and self._events[0][0] <= end:
-            self.now, _, action = heapq.heappop(self._events)
-            action()
+            self.step()
         self.now = end
+
+    def step(self):
+        self.now, _, action = heapq.heappop(self._events)
+        action()
 
     def pick(self):
         return self.rng.choice([*self.nodes.values()])
@@ -97,9 +101,9 @@ class World:
         for node in nodes or self.nodes.values():
             node.listed = tuple(self.nodes)
 
-    def join(self):
+    def join(self, source=None):
         """Starts a node as the bootstrap does: it copies the map, announces itself, and syncs once more."""
-        source, node = self.pick(), self.start_node()
+        source, node = source or self.pick(), self.start_node()
         self.update_dns([node])
         node.store.merge(source.store.items())
         for peer in self.nodes.values():
@@ -127,11 +131,11 @@ class World:
             pair for pair in itertools.permutations(self.nodes, 2) if (pair[0] in inside) != (pair[1] in inside)
         }
 
-    def heal(self):
+    def heal(self, seconds=30):
         """Ends all faults, lets the running commands finish, and syncs all nodes."""
         self.loss = self.lateness = self.duplication = 0.0
         self.cut = set()
-        self.run(30)
+        self.run(seconds)
         for first, second in [*itertools.permutations(self.nodes.values(), 2)] * 2:
             first.store.flush_counters()
             second.store.merge(first.store.items())
@@ -153,14 +157,19 @@ class Node:
         self.listed = ()
         """The addresses that DNS gives this node."""
         self._paused_until = self._frozen_seconds = 0.0
-        skew = world.rng.uniform(-world.skew_seconds, world.skew_seconds)
-        clock = HybridClock(lambda: NOON + round((world.now + skew) * MICROS), lambda: round(self.now() * MICROS))
+        self.skew_seconds = world.rng.uniform(-world.skew_seconds, world.skew_seconds)
+        clock = HybridClock(
+            lambda: NOON + round((world.now + self.skew_seconds) * MICROS), lambda: round(self.now() * MICROS)
+        )
         self.store = Store(world.rng.getrandbits(64), clock)
         self.peers = Membership(lambda: self.listed, {address}, world.rng, self.now, PORT)
         self.anti_entropy = make_anti_entropy(self.store, now=self.now)
         self.client = PeerClient(self.peers, None, FaultReporter(), Metrics(), self.now)
         reservations, turns = Reservations(self.now), Turns(self.store.node_id, self.now)
-        participant = Participant(self.store, reservations, turns, self.anti_entropy, nullcontext(), self._on_release)
+        self.reservations = reservations
+        participant = Participant(
+            self.store, reservations, turns, self.anti_entropy, nullcontext(), self._on_release, self.consents
+        )
         bootstrap, replicator = SimpleNamespace(is_ready=True), SimpleNamespace(relay=lambda message: None)
         self.receiver = Receiver(self.anti_entropy, self.client, bootstrap, replicator, participant.answer)
         local = LocalNode(
@@ -183,10 +192,19 @@ class Node:
             on_group=lambda: None,
         )
         self._scheduler = Scheduler(local, self.anti_entropy, environment)
+        self.folder = Folder(self.store, self.peers, self._scheduler.submit, self.now, world.rng)
         self._step_at = math.inf
         """The world's time of the scheduler's next step."""
         self.unfinished = 0
         self._after(world.rng.random(), self._gossip)
+        self._after(1.0, self._tick)
+
+    def consents(self, keys, nodes):
+        return nodes == self.peers.node_count() and self.peers.has_all_peers()
+
+    def _tick(self):
+        self.folder.tick()
+        self._after(1.0, self._tick)
 
     def now(self):
         return self.world.now - self._frozen_seconds

@@ -23,9 +23,9 @@ def test_request_survives_encoding(step, command_id, ballot, checksums):
     assert decode_request(encode_request(request)) == request
 
 
-@given(st.booleans(), numbers, st.lists(st.integers(0, 9), min_size=1, max_size=4), st.booleans())
-def test_vote_survives_encoding(is_yes, floor, differing, is_truncated):
-    vote = Vote(is_yes, floor, differing, is_truncated)
+@given(st.integers(0, 2), numbers, st.lists(st.integers(0, 9), min_size=1, max_size=4), st.booleans())
+def test_vote_survives_encoding(answer, floor, differing, is_truncated):
+    vote = Vote(answer > 0, floor, differing, is_truncated, consents=answer == 2)
     assert decode_vote(encode_vote(vote), key_count=10) == vote
 
 

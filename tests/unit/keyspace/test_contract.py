@@ -298,6 +298,19 @@ def test_full_map_refuses_each_command_that_would_grow_it(protocol: str, size: i
     assert api.values() == before
 
 
+@pytest.mark.parametrize("wanted", ["0", "all"])
+def test_increment_that_needs_a_new_shard_needs_room_for_it(protocol: str, wanted: str) -> None:
+    cluster = Cluster(2, StoreLimits(store_bytes=2000))
+    cluster.write(b"n", b"1")
+    with client_of(protocol, cluster.first, wanted) as here, client_of(protocol, cluster.last, wanted) as there:
+        assert there.increment(b"n") == OK
+        for node in cluster.nodes:
+            node.store.merge(cluster.last.store.items())
+        cluster.write(b"ballast", bytes(1980 - cluster.first.store.total_bytes))
+        assert (here.increment(b"n"), there.increment(b"n")) == (FULL, OK)
+    assert cluster.values(b"n")[1] == b"3"
+
+
 # Concurrent clients
 
 

@@ -601,3 +601,37 @@ def test_peer_is_picked_while_others_fail_and_answer() -> None:
         stopping.set()
         thread.join()
         sys.setswitchinterval(switch_seconds)
+
+
+@pytest.mark.parametrize(("state", "seconds"), [(State.UNREACHABLE, 600), (State.DEAD, 55)])
+def test_removed_peer_is_missed_for_as_long_as_it_may_run(state: State, seconds: int) -> None:
+    table = Table(A, B)
+    table.succeeded(B, 2)
+    assert table.has_all_peers()
+    table.cut_off(B, state=state)
+    assert not table.has_all_peers()
+    table.listed = (A,)
+    assert not table.has_all_peers()
+    table.clock.now += seconds - 0.1
+    assert not table.has_all_peers()
+    table.clock.now += 0.2
+    assert table.has_all_peers()
+
+
+def test_leaving_peer_is_missed_while_it_sends_its_last_writes() -> None:
+    table = Table(A, B)
+    table.succeeded(B, 2)
+    table.listed = (A,)
+    for _ in range(3):
+        table.heard(sender(leaving=True), B.host)
+        table.clock.now += 0.9
+        assert not table.has_all_peers()
+    table.clock.now += 0.2
+    assert table.has_all_peers()
+
+
+@pytest.mark.parametrize(("state", "has_all"), [(State.DEAD, True), (State.UNREACHABLE, False)])
+def test_address_without_a_known_node_is_missed_unless_no_process_listens(state: State, has_all: bool) -> None:
+    table = Table(A, B)
+    table.cut_off(B, state=state)
+    assert table.has_all_peers() is has_all

@@ -1,0 +1,168 @@
+"""Folds counters: replaces the shards that former nodes have left behind by the counter's total.
+
+Each process increments a shard of its own (`gossip.store.counters.pn_counter`), so a lasting counter would grow with
+each replaced pod. A *fold* is an atomic command that writes the total as the plain entry, which supersedes all shards.
+
+A node that lacks this entry adds to superseded shards, and these increments are lost. So a fold needs the *consent* of
+each node, which is part of its vote. A node consents if all of these hold; nodes of releases up to 0.7 never do:
+
+- It reaches all its peers (`Membership.has_all_peers`), and counts as many nodes as the coordinator asks.
+- It will accept the fold's timestamp.
+- It will increment none of the keys before the commit or the end of the lease.
+
+Two races remain. In both, a node makes increments without the fold's entry, and loses them when that entry arrives:
+
+- A partition or a pause of over a second begins between the votes and the commit.
+- A pod runs on, although all nodes have long removed it from their membership.
+
+`docs/architecture.md` says why the other possible design is less safe.
+
+Invariants:
+
+- Rare: a counter is folded once it has `MAX_FORMER_SHARDS` shards of former nodes.
+- One folder, usually: the node with the lowest ID begins a *pass* over the counters when the nodes change. The other
+  nodes look only every `PASS_SECONDS`. Concurrent folds are safe, because they reserve their keys.
+- Bounded: a tick examines and folds a limited number of shards, in batches that run one after the other.
+"""
+
+import logging
+import random
+from collections.abc import Callable, Collection, Iterable, Iterator, Set
+from functools import partial
+
+from gossip.atomic.job import Job
+from gossip.atomic.messages import MAX_KEYS_BYTES
+from gossip.clock import MonotonicSeconds
+from gossip.store.draft import Draft
+from gossip.store.store import Store
+from gossip.sync.peers.membership import Membership
+
+MAX_FORMER_SHARDS = 4
+"""Number of former nodes' shards from which a counter is folded."""
+
+PASS_SECONDS = 300.0
+"""Seconds between two passes while the nodes stay the same. These passes find the counters that an earlier pass could
+not fold. After failures in a row, the interval starts at a second, and doubles up to this."""
+
+EXAMINED_PER_TICK, BATCHES_PER_TICK = 20_000, 20
+"""The most shards that a tick examines, in about 10 ms, and the most batches that it submits."""
+
+BATCH_SHARDS = 500
+"""A batch ends with the counter at which it reaches this many shards. Each node drops them in about 10 ms."""
+
+RESERVE_SECONDS = 1.0
+"""Seconds that a batch tries to get its keys. Clients may wait for some of them meanwhile."""
+
+_NOT_YET = "counters can't be folded yet"
+
+log = logging.getLogger("gossipcar.folding")
+
+
+class Folder:
+    """Finds the counters with too many shards of former nodes, and folds them. One thread calls `tick`."""
+
+    def __init__(
+        self,
+        store: Store,
+        peers: Membership,
+        submit: Callable[[Iterable[Job]], object],
+        now: Callable[[], MonotonicSeconds],
+        rng: random.Random,
+    ) -> None:
+        """`submit` passes jobs to the node's scheduler."""
+        self._store = store
+        self._peers = peers
+        self._submit = submit
+        self._now = now
+        self._rng = rng
+        self._nodes: Set[int] = frozenset()
+        """The IDs of the running nodes at the latest tick, this node's included."""
+        self._next_pass_at = now() + PASS_SECONDS
+        self._retry_seconds = 1.0
+        self._unexamined: list[bytes] = []
+        """The keys of the counters that the running pass has not reached yet."""
+        self._jobs: list[Job] = []
+        """The batches of the latest tick."""
+        self._folded = 0
+        """Number of counters that were folded since the last log line."""
+
+    def tick(self) -> None:
+        """Begins or continues a pass, if one is due. Call this each second while the node has the whole map."""
+        if not all(job.is_done for job in self._jobs):
+            return
+        self._note_outcomes()
+        if not self._peers.has_all_peers():
+            if self._store.counter_keys and self._now() >= self._next_pass_at + PASS_SECONDS:
+                self._next_pass_at = self._now()
+                log.info(_NOT_YET, extra={"cause": "a peer doesn't answer, or has vanished"})
+            return
+        self._follow_nodes()
+        if not self._unexamined and self._now() >= self._next_pass_at:
+            keys = [*self._store.counter_keys]
+            first = self._rng.randint(0, len(keys))  # so that a batch that keeps failing doesn't end each pass
+            self._unexamined, self._next_pass_at = keys[first:] + keys[:first], self._now() + PASS_SECONDS
+        for batch in self._batches():
+            self._jobs.append(_new_job(batch, previous=self._jobs[-1] if self._jobs else None))
+            if len(self._jobs) == BATCHES_PER_TICK:
+                break
+        if self._jobs:
+            self._submit(self._jobs)
+
+    def _follow_nodes(self) -> None:
+        own_id = self._store.node_id
+        nodes = {own_id, *(node for node in self._peers.awaited() if isinstance(node, int))}
+        if nodes != self._nodes:
+            self._nodes, self._retry_seconds = nodes, 1.0
+            self._next_pass_at = min(self._next_pass_at, self._now() + (0 if own_id == min(nodes) else PASS_SECONDS))
+
+    def _note_outcomes(self) -> None:
+        jobs, self._jobs = self._jobs, []
+        results = [job.result for job in jobs if isinstance(job.result, int)]
+        self._folded += sum(results)
+        if len(results) < len(jobs):
+            self._next_pass_at = min(self._next_pass_at, self._now() + self._retry_seconds)
+            self._retry_seconds = min(2 * self._retry_seconds, PASS_SECONDS)
+            if not results:
+                self._unexamined = []
+                log.info(_NOT_YET, extra={"cause": "a peer has not consented, or the counters were busy"})
+        elif jobs:
+            self._retry_seconds = 1.0
+        if self._folded and not self._unexamined:
+            log.info("folded the shards of former pods", extra={"counters": self._folded})
+            self._folded = 0
+
+    def _batches(self) -> Iterator[list[bytes]]:
+        """Takes counters out of `_unexamined`, and yields the keys of those that need a fold, in batches."""
+        batch: list[bytes] = []
+        examined = shards = key_bytes = 0
+        while self._unexamined and examined < EXAMINED_PER_TICK:
+            key = self._unexamined.pop()
+            owners = self._store.shard_owners(key)
+            examined += 1 + len(owners)
+            if sum(owner not in self._nodes for owner in owners) >= MAX_FORMER_SHARDS and self._store.plan_fold(key):
+                batch.append(key)
+                shards, key_bytes = shards + len(owners), key_bytes + len(key)
+                if shards >= BATCH_SHARDS or key_bytes >= MAX_KEYS_BYTES // 2:
+                    yield batch
+                    batch, shards, key_bytes = [], 0, 0
+        if batch:
+            yield batch
+
+
+def _new_job(keys: Collection[bytes], previous: Job | None) -> Job:
+    return Job(
+        keys={*keys},
+        command=partial(_fold, keys),
+        takes_draft=True,
+        needs_majority=False,
+        needs_consent=True,
+        timeout_seconds=RESERVE_SECONDS,
+        is_slow=True,
+        previous=previous,
+        is_answered=True,  # no client takes the outcome, so the next batch need not wait for one
+    )
+
+
+def _fold(keys: Iterable[bytes], draft: Draft) -> int:
+    """Folds the counters that still have shards, and returns their number."""
+    return sum(map(draft.fold, keys))
