@@ -30,7 +30,7 @@ SUBCOMMANDS = {
     "memory": "memory per entry, and the resources of an idle node, also beside another git revision",
     "sessions": "memory of a node by the number of Redis sessions",
     "full-map": "memory of a node whose map is full",
-    "soak": "checks that memory, file descriptors and threads stay flat for hours",
+    "ageing": "checks that an old node costs what a new one costs, in memory and CPU",
     "cache-hits": "hit ratio of a full cache, beside memcached and an exact LRU",
     "peers": "CPU of membership operations, and size of DNS answers, with thousands of peers",
     "simulate": "simulated spread of a write in clusters of up to 10,000 nodes",

@@ -37,7 +37,7 @@ TINY_RUNS = {
     "memory": ["--max-entries=1000"],
     "sessions": ["--counts", "0", "100"],
     "full-map": ["--mebibytes=1"],
-    "soak": ["--minutes=0.2", "--nodes=2", "--rate=20", "--deletes=5"],
+    "ageing": ["transactions", "--hours=1", "--scale=0.05"],
     "cache-hits": ["--reads=1000"],
     "peers": ["--sizes=10", "--records=10"],
     "simulate": ["--max-nodes=100", "--max-runs=1"],

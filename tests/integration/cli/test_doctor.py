@@ -13,11 +13,11 @@ import pytest
 import requests
 
 from tests.support.authority import Authority
+from tests.support.clock import SteppedClock
 from tests.support.commands import COMMAND, DoctorReport, doctor, doctor_process
 from tests.support.fakes import TinyServer, answering
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
-from tests.system.chaos.clock import SteppedClock
 
 
 @pytest.fixture(scope="module")

@@ -6,11 +6,11 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.support.clock import SteppedClock
 from tests.support.cluster import are_in_sync, peers_flag
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.resp import connected
-from tests.system.chaos.clock import SteppedClock
 
 NOW = "local time = redis.call('TIME') local micros = time[1] * 1e6 + time[2] "
 

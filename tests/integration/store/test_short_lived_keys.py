@@ -1,4 +1,4 @@
-"""Keys that expire or are deleted don't fill the map. `bench/soak.py` runs the same load for as long as you like."""
+"""Keys that expire or are deleted don't fill the map."""
 
 import pytest
 import requests

@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
+from tests.support.clock import SteppedClock
 from tests.support.cluster import peers_flag
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
-from tests.system.chaos.clock import SteppedClock
 
 
 def test_peers_get_the_writes_of_a_node_whose_clock_was_two_hours_ahead(tmp_path: Path) -> None:

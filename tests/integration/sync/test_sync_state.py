@@ -7,10 +7,10 @@ from typing import Any
 
 import requests
 
+from tests.support.clock import SteppedClock
 from tests.support.cluster import BackgroundWrites, cluster, have_equal_stores, peers_flag
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
-from tests.system.chaos.clock import SteppedClock
 
 
 def report(node: RunningNode) -> dict[str, Any]:

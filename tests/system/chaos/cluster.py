@@ -14,9 +14,9 @@ from gossip.store.table import StoreLimits
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import KeyDigest, Message, NodeMeta, PeerFault
 from gossip.sync.wire.transport import Transport
+from tests.support.clock import SteppedClock
 from tests.support.netns.network import PEER_PORT, Network
 from tests.support.nodes import RunningNode
-from tests.system.chaos.clock import SteppedClock
 from tests.system.chaos.history import (
     CACHED,
     Contents,

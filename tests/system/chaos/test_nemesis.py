@@ -12,9 +12,9 @@ from gossip.address import Address
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message, NodeMeta, PeerFault
 from gossip.sync.wire.transport import Transport
+from tests.support.clock import SteppedClock
 from tests.support.netns.network import PEER_PORT, Network, iptables_or_skip
 from tests.support.nodes import wait_until
-from tests.system.chaos.clock import SteppedClock
 from tests.system.chaos.cluster import read_entries
 from tests.system.chaos.delay_proxy import DelayProxies
 from tests.system.chaos.nemesis import FAULT_INTERVAL, KILL, MAX_SECONDS, QUIET_PERIOD, QUIET_SECONDS, schedule
