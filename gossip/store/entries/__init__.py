@@ -1,1 +1,1 @@
-"""What the table holds: an entry, its attributes, its value types, and the rules that order entries."""
+"""The contents of the table: an entry, its attributes, its value types, and the rules that order entries."""
