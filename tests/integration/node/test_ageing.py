@@ -75,7 +75,8 @@ def test_old_node_costs_what_a_new_one_costs(policy: str, workload: str, tmp_pat
     early, late = hours[4:8], hours[8:]
     excess = [min(hour.old_memory - hour.new_memory for hour in some) for some in (early, late)]
     assert excess[1] < excess[0] + LEAK_BYTES
-    assert min(hour.old_handles for hour in late) <= max(hour.old_handles for hour in early)
+    # Idle threads and connections vary by up to three. A leak of one per hour would show as five.
+    assert min(hour.old_handles for hour in late) <= max(hour.old_handles for hour in hours[:4]) + 3
     assert min(hour.entries_per_increment for hour in late) <= 1.25 * min(hour.entries_per_increment for hour in early)
     most = [max(some, key=lambda hour: hour.keys) for some in (early, late)]
     assert most[1].map_bytes / most[1].keys <= 1.25 * most[0].map_bytes / most[0].keys
