@@ -38,7 +38,7 @@ def shards(world):
 
 def with_former_shards(seed, count):
     """Returns a world whose counter has 100 from each of three nodes, and 1000 from each of `count` former nodes."""
-    world = World(seed, skew_seconds=5)
+    world = World(seed, skew_seconds=5, folds=True)
     for node in world.nodes.values():
         add_plainly(node, 100)
     world.heal()
@@ -62,7 +62,7 @@ def run_until_a_fold_is_stored(world):
 
 @pytest.mark.parametrize("stop", [World.leave, World.crash])
 def test_busy_counter_stays_exact_and_small_through_rollouts(seed, stop):
-    world, plain, atomic, most_shards = World(seed, skew_seconds=5), 0, [], 0
+    world, plain, atomic, most_shards = World(seed, skew_seconds=5, folds=True), 0, [], 0
 
     def increment(draft):
         return draft.add(KEY, 1, PERSISTENT, None, None)

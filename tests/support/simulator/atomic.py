@@ -58,7 +58,9 @@ class Outcome:
 class World:
     """The nodes, the network between them, and the time."""
 
-    def __init__(self, seed, nodes=3, skew_seconds=0.0):
+    def __init__(self, seed, nodes=3, skew_seconds=0.0, folds=False):
+        self.folds = folds
+        """Whether the nodes fold counters."""
         self.rng = random.Random(seed)
         self.now = 1000.0
         self.skew_seconds = skew_seconds
@@ -197,7 +199,8 @@ class Node:
         """The world's time of the scheduler's next step."""
         self.unfinished = 0
         self._after(world.rng.random(), self._gossip)
-        self._after(1.0, self._tick)
+        if world.folds:
+            self._after(1.0, self._tick)
 
     def consents(self, keys, nodes):
         return nodes == self.peers.node_count() and self.peers.has_all_peers()
