@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+import yaml
 
 from gossip.client import Client
 from tests.packaging.docs.kubernetes_api import KubernetesApi
@@ -170,8 +171,11 @@ def test_runbook(cluster: Cluster) -> None:
     (reasons,) = [output for command, output in printed.items() if 'msg="entry ' in command]
     assert 'msg="entry withheld"' in reasons
     assert node.get("report/1") is None
-    assert cluster.container["resources"]["limits"]["memory"] == "832Mi"
-    assert {"name": "MAX_STORE_BYTES", "value": "128Mi"} in cluster.container["env"]
+    assert cluster.container["resources"]["limits"]["memory"] == "448Mi", "the next apply would undo a command's change"
+    _, _, section = RUNBOOK.read_text().partition("## Make room in a full map")
+    larger = yaml.safe_load(section.split("```yaml")[1].split("```")[0])
+    assert larger["resources"]["limits"] == {"memory": "832Mi"}
+    assert larger["env"] == [{"name": "MAX_STORE_BYTES", "value": "128Mi"}]
     assert ("Pod", "POD") not in cluster.api.objects
     assert cluster.api.objects["Node", "MACHINE"]["spec"] == {"unschedulable": True}
 
