@@ -84,11 +84,18 @@ class HostNode(RunningNode):
     Requests to it use that host's loopback.
     """
 
-    def __init__(self, network: "Network", host: int, environ: dict[str, str], root: Path) -> None:
+    def __init__(
+        self, network: "Network", host: int, environ: dict[str, str], root: Path, python_flags: Sequence[str]
+    ) -> None:
         self.network = network
         self.host = host
         super().__init__(
-            environ=environ, prefix=network.command_prefix(host), client_port=80, peer_port=PEER_PORT, root=root
+            environ=environ,
+            prefix=network.command_prefix(host),
+            client_port=80,
+            peer_port=PEER_PORT,
+            root=root,
+            python_flags=python_flags,
         )
 
     def put(self, key: str, value: bytes) -> int:
@@ -199,10 +206,12 @@ class Network:
         """Returns the lines for the DNS server's hosts file that make the Service name resolve to `hosts`."""
         return [f"{self.address(host)} {NAME}" for host in hosts]
 
-    def node(self, host: int, environ: dict[str, str] | None = None, root: Path = ROOT) -> HostNode:
+    def node(
+        self, host: int, environ: dict[str, str] | None = None, root: Path = ROOT, python_flags: Sequence[str] = ()
+    ) -> HostNode:
         """Starts a node on a host, with the code in `root`. The node is killed when the network is torn down."""
         settings = {"SERVICE_DNS_NAME": "gossip", "GOSSIP_INTERVAL": "0.2", **(environ or {})}
-        node = HostNode(self, host, settings, root)
+        node = HostNode(self, host, settings, root, python_flags)
         self._cleanup.callback(node.kill)
         return node
 

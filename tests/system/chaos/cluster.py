@@ -17,6 +17,7 @@ from gossip.sync.wire.transport import Transport
 from tests.support.clock import SteppedClock
 from tests.support.netns.network import PEER_PORT, Network
 from tests.support.nodes import RunningNode
+from tests.support.timeouts import endless
 from tests.system.chaos.history import (
     CACHED,
     Contents,
@@ -126,7 +127,8 @@ class Cluster:
         self._current[host] = run
         self.runs.append(run)
         environ = {"MY_POD_IP": self._network.address(host), **self._settings, **self._clocks[host].environ}
-        run.node = self._network.node(host, environ)
+        # The checker compares each process's shard with its additions, and can't follow a fold. So nodes make none.
+        run.node = self._network.node(host, environ, python_flags=endless("gossip.atomic.folding.MAX_FORMER_SHARDS"))
         with self._network.at(host):
             process, _ = read_entries([])
         self._history.append(Started(process, since))
