@@ -23,6 +23,9 @@ class Pod:
         self.node = stack.enter_context(node)
         self.pid = node.process.pid
         self.redis = stack.enter_context(connected(node.redis_port, seconds=60))
+        self.probes = stack.enter_context(connected(node.redis_port, seconds=60))
+        """A client of database 1, whose keys outlast a workload's FLUSHDB."""
+        self.probes.ask("SELECT", 1)
         memcached = stack.enter_context(socket.create_connection(("127.0.0.1", node.memcached_port), 60))
         self._memcached = stack.enter_context(memcached.makefile("rwb"))
 

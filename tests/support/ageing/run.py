@@ -113,9 +113,13 @@ class AgeingCluster:
         wait_until(is_settled, 120, "pods in sync")
 
     def _await_folds(self) -> None:
-        redis, keys = self.pods[0].redis, [key for workload in self._workloads for key in workload.counters]
-        commands = [("MEMORY", "USAGE", key) for key in keys]
-        wait_until(lambda: max(redis.pipeline(commands), default=0) <= FOLDED_BYTES, 120, "folded counters", pause=0.2)
+        pod = self.pods[0]
+        commands = [("MEMORY", "USAGE", key) for workload in self._workloads for key in workload.counters]
+
+        def are_folded() -> bool:
+            return max([pod.probes.ask("MEMORY", "USAGE", PROBE), *pod.redis.pipeline(commands)]) <= FOLDED_BYTES
+
+        wait_until(are_folded, 120, "folded counters", pause=0.2)
         self._settle()
 
     def _measure_increments(self, count: int) -> tuple[float, float]:
@@ -125,9 +129,9 @@ class AgeingCluster:
             seconds = sum(pod.cpu_seconds() for pod in self.pods)
             return sum(int(pod.node.stats()["nEntriesOut"]) for pod in self.pods), seconds
 
-        redis = self.pods[0].redis
+        redis = self.pods[0].probes
         for pod in self.pods:
-            pod.redis.ask("INCR", PROBE)
+            pod.probes.ask("INCR", PROBE)
         self._settle()
         entries, seconds = Counter[str](), Counter[str]()
         for key in (PROBE, "probe:new") * (count // _TURN):  # in turns, because the machine's speed varies
