@@ -127,7 +127,8 @@ class Cluster:
         self._current[host] = run
         self.runs.append(run)
         environ = {"MY_POD_IP": self._network.address(host), **self._settings, **self._clocks[host].environ}
-        # The checker compares each process's shard with its additions, and can't follow a fold. So nodes make none.
+        # No folds: a partition can make one lose additions (docs/guarantees.md), and the checker allows no such loss.
+        # test_atomic.py has folds in rollouts and kills.
         run.node = self._network.node(host, environ, python_flags=endless("gossip.atomic.folding.MAX_FORMER_SHARDS"))
         with self._network.at(host):
             process, _ = read_entries([])

@@ -1,4 +1,7 @@
-"""Pods race for the same keys through rollouts, kills and partitions: no double winner, and no lost `HSET`."""
+"""Pods race for the same keys through rollouts, kills and partitions: no double winner, and no lost `HSET`.
+
+In rollouts and kills they also increment a counter, which is folded meanwhile, and must stay exact.
+"""
 
 import itertools
 import random
@@ -59,6 +62,8 @@ class Pod:
                 if "" in (won, added):  # the node was killed
                     return
                 race.replies += [(job, won), ((key, field), added)]
+                if race.has_counter:
+                    race.increments.append(client.ask("INCR", "counter"))
 
     def stop_application(self):
         self.is_stopping = True
@@ -68,10 +73,10 @@ class Pod:
 class Race:
     """Three pods behind a DNS cache, and the replies that their applications have got."""
 
-    def __init__(self, network, environ, operations):
-        self.network, self.environ, self._operations = network, environ, operations
+    def __init__(self, network, environ, operations, has_counter):
+        self.network, self.environ, self._operations, self.has_counter = network, environ, operations, has_counter
         self.numbers, self._hosts = itertools.count(), itertools.cycle(range(HOSTS))
-        self.replies, self.pods = [], []
+        self.replies, self.increments, self.pods = [], [], []
 
     def start(self):
         self.network.dns.run(hosts=self.network.records(*range(PODS)), ttl=5)
@@ -153,14 +158,27 @@ class Race:
         print(f"{len(self.replies)} operations, {len(winners)} jobs won, {len(acked)} fields; errors: {dict(errors)}")
         return errors
 
+    def is_folded(self):
+        return any("folded the shards" in pod.node.log for pod in self.pods)
+
+    def check_counter(self):
+        """Asserts that no number was given twice, and that each increment with a reply counts once at each pod."""
+        numbers = [reply for reply in self.increments if isinstance(reply, int)]
+        assert [number for number, count in Counter(numbers).items() if count > 1] == []
+        for pod in self.pods:
+            with (client := pod.connect()).stream:
+                assert len(numbers) <= client.ask("INCRBY", "counter", 0) <= len(self.increments)
+        print(f"{len(numbers)} of {len(self.increments)} increments got a number")
+
 
 @pytest.fixture
 def start_race(tmp_path, request):
     """Returns a function that starts a race of 1,500 operations, or of 10,000 in the full run."""
     races = []
 
-    def start(**environ):
-        races.append(race := Race(network, environ, 10_000 if request.config.getoption("--full") else 1_500))
+    def start(has_counter=False, **environ):
+        operations = 10_000 if request.config.getoption("--full") else 1_500
+        races.append(race := Race(network, environ, operations, has_counter))
         race.start()
         return race
 
@@ -176,11 +194,16 @@ def start_race(tmp_path, request):
 def test_rollouts_and_kills(start_race, tmp_path, has_secret):
     secret = tmp_path / "secret"
     secret.write_text("0123456789abcdef" * 4)
-    race, rng = start_race(**{"PEER_SECRET_FILE": str(secret)} if has_secret else {}), random.Random(1)
-    while not race.is_over:
+    environ = {"PEER_SECRET_FILE": str(secret)} if has_secret else {}
+    race, rng, former_pods = start_race(has_counter=True, **environ), random.Random(1), 0
+    while not race.is_over or former_pods < 4:
         race.replace_oldest_pod()
         race.kill_and_restart(rng)
+        former_pods += 2
+    wait_until(race.is_folded, 60, "a fold")
+    race.go_on()
     assert race.check().total() <= len(race.replies) / 100
+    race.check_counter()
 
 
 def test_partitions_and_kills_with_majority(start_race):

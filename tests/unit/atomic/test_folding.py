@@ -1,6 +1,8 @@
 """A fold replaces the shards of a counter by its total, and clients see no difference."""
 
 import threading
+import time
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -189,6 +191,23 @@ def test_fold_needs_the_consent_of_each_node(fault):
     cluster.last.services.peers.succeeded(Address("10.0.0.2", 46747), 2)
     fold(cluster)
     assert shards(cluster) == [0, 0, 0]
+
+
+def test_fold_that_waits_for_a_transaction_until_its_lease_ends_stores_nothing(monkeypatch):
+    cluster, waits = Cluster(2), []
+    leave_shards(cluster, range(11, 15))
+    scheduler = cluster.first.atomic.scheduler
+    node = scheduler._node
+
+    def isolate(keys):
+        """The fold isolates its keys twice: to read them, and to store the total. The second time takes 2 s."""
+        waits.append(2 if waits else 0)
+        return node.isolate(keys)
+
+    monkeypatch.setattr(scheduler, "_node", replace(node, isolate=isolate, now=lambda: time.monotonic() + sum(waits)))
+    fold(cluster)
+    assert waits[:2] == [0, 2]
+    assert shards(cluster) == [4, 4], "the peer would have made increments before the commit arrived"
 
 
 def test_slow_transaction_that_does_not_wait_loses_no_increment_to_a_fold():
