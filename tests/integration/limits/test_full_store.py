@@ -60,16 +60,17 @@ def test_refused_entries_are_accepted_once_there_is_space() -> None:
             assert [small.get(f"k{number}") is not None for number in range(15)] == [False] * 6 + [True] * 9
 
 
-def test_half_a_million_tombstones_take_bounded_memory() -> None:
+def test_flood_of_tombstones_takes_bounded_memory(is_full_run: bool) -> None:
     """The limit is one entry for each 64 bytes, and 1.5 times that with tombstones. Each takes 308 bytes of memory."""
-    expected = 25 + 150_000 * 308 // 2**20
+    limit, flood = (100_000, 520_000) if is_full_run else (25_000, 160_000)
+    expected = 25 + round(1.5 * limit * 308 / 2**20)
     started = time.monotonic()
-    with RunningNode(f"--max-store-bytes={64 * 100_000}") as node:
+    with RunningNode(f"--max-store-bytes={64 * limit}") as node:
         node.put("kept", b"1")
-        for first in range(0, 520_000, 40_000):
+        for first in range(0, flood, 40_000):
             assert status_of(node.peer_port, post(messages.tombstones(first, 40_000))) == 200
         metrics = requests.get(f"{node.peer_url}/metrics", timeout=10).text
-        assert int(re.findall(r"^gossipcar_store_entries (\d+)$", metrics, re.MULTILINE)[0]) <= 150_000
+        assert int(re.findall(r"^gossipcar_store_entries (\d+)$", metrics, re.MULTILINE)[0]) <= 1.5 * limit
         assert_below(memory_mib(node, "VmHWM"), expected + MESSAGE_MIB, "MiB of peak memory")
         assert node.get("kept") == b"kept=1\n"
         assert write(node, "PUT", "new") == 201

@@ -1,5 +1,3 @@
-from collections.abc import Iterator
-
 import pytest
 
 from tests.integration.metrics.scraping import Scrape, scrape
@@ -7,7 +5,7 @@ from tests.support.nodes import RunningNode, wait_until
 
 
 @pytest.fixture(scope="session")
-def scraped() -> Iterator[Scrape]:
+def scraped() -> Scrape:
     """The metrics of a node that has received one entry from its peer and is in sync with it."""
     with (
         RunningNode() as first,
@@ -16,4 +14,4 @@ def scraped() -> Iterator[Scrape]:
         assert first.put("key", b"value") == 201
         wait_until(lambda: second.get("key"), what="the write to arrive")
         wait_until(lambda: 'exchanges_begun_total{result="agreed"} 0' not in scrape(second).text, what="a sync")
-        yield scrape(second)
+        return scrape(second)

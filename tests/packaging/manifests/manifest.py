@@ -28,7 +28,7 @@ POD_FIELDS = {"metadata.namespace": "shop", "metadata.name": "pod-1", "status.po
 Document = dict[str, Any]
 
 
-class _StrictLoader(yaml.SafeLoader):
+class _StrictLoader(yaml.CSafeLoader):
     """Rejects duplicate keys, as Kubernetes does."""
 
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Hashable, Any]:
