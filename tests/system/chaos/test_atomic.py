@@ -158,7 +158,7 @@ class Race:
         print(f"{len(self.replies)} operations, {len(winners)} jobs won, {len(acked)} fields; errors: {dict(errors)}")
         return errors
 
-    def is_folded(self):
+    def has_folded(self):
         return any("folded the shards" in pod.node.log for pod in self.pods)
 
     def check_counter(self):
@@ -195,13 +195,18 @@ def test_rollouts_and_kills(start_race, tmp_path, has_secret):
     secret = tmp_path / "secret"
     secret.write_text("0123456789abcdef" * 4)
     environ = {"PEER_SECRET_FILE": str(secret)} if has_secret else {}
-    race, rng, former_pods = start_race(has_counter=True, **environ), random.Random(1), 0
-    while not race.is_over or former_pods < 4:
+    race, rng = start_race(has_counter=True, **environ), random.Random(1)
+
+    def replace_two_pods():
         race.replace_oldest_pod()
         race.kill_and_restart(rng)
-        former_pods += 2
-    wait_until(race.is_folded, 60, "a fold")
+
+    replace_two_pods()
+    replace_two_pods()
+    wait_until(race.has_folded, 60, "the fold of the four former pods' shards")
     race.go_on()
+    while not race.is_over:
+        replace_two_pods()
     assert race.check().total() <= len(race.replies) / 100
     race.check_counter()
 
