@@ -17,6 +17,7 @@ from functools import cached_property, partial
 from typing import NoReturn, TypeVar
 
 from gossip.clock import MonotonicSeconds
+from gossip.net.body import receive_body
 from gossip.net.connection import RECEIVE_BYTES
 from gossip.net.errors import ClientGone, NeedsThread, Overloaded
 from gossip.net.http.parser import BARE_LF, FIELD_LINE, check_partial_head, target_too_long
@@ -203,15 +204,9 @@ class Reader:
             data = self._buffer[self._position : end]
             self._position = end
             return data
-        # A list of small chunks would take many times the memory, and a bytearray would have to be copied at the end.
-        body = io.BytesIO(bytes(count))
-        filled = body.write(self._buffer[self._position :])
-        view = body.getbuffer()
-        while filled < count:
-            filled += self._receive("body", partial(self._socket.recv_into, view[filled:]))
-        view.release()
+        body = receive_body(self._buffer[self._position :], count, self._receive_into)
         self._buffer, self._position = b"", 0
-        return body.getvalue()
+        return body
 
     def read_chunked(self, limit: int, too_large: str) -> bytes:
         """Returns a decoded chunked body (RFC 9112, section 7.1), without chunk extensions and trailers.
@@ -290,6 +285,9 @@ class Reader:
     def _receive_more(self, part: str) -> None:
         received = self._receive(part, partial(self._socket.recv, RECEIVE_BYTES))
         self._buffer, self._position = self._buffer[self._position :] + received, 0
+
+    def _receive_into(self, missing: memoryview) -> int:
+        return self._receive("body", partial(self._socket.recv_into, missing))
 
     def _receive(self, part: str, receive: Callable[[], _Received]) -> _Received:
         """Calls the socket operation `receive` under the deadline of the current head or body, and returns its result.

@@ -8,7 +8,6 @@
   per second could block a thread for days.
 """
 
-import io
 import socket
 import ssl
 import threading
@@ -17,6 +16,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from gossip.address import Address
+from gossip.net.body import receive_body
 from gossip.sync.wire.http_heads import ResponseHead, body_length, parse_head
 from gossip.sync.wire.messages import LARGE_MESSAGE_BYTES, SECONDS_PER_BYTE
 from gossip.sync.wire.sockets import READ, WRITE, ready_sockets
@@ -132,15 +132,13 @@ class PeerConnection:
         """Returns a body of `length` bytes that begins with the bytes received so far."""
         if length <= len(received):
             return received[:length]
-        whole = io.BytesIO(bytes(length))  # unlike a bytearray, it becomes bytes without a copy
-        filled = whole.write(received)
-        with whole.getbuffer() as view:
-            while filled < length:
-                count = self._call(self._socket.recv_into, view[filled:], READ)
-                if not count:
-                    raise ValueError(f"it ends {length - filled} bytes too early")
-                filled += count
-        return whole.getvalue()
+        return receive_body(received, length, self._receive_into)
+
+    def _receive_into(self, missing: memoryview) -> int:
+        count = self._call(self._socket.recv_into, missing, READ)
+        if not count:
+            raise ValueError(f"it ends {len(missing)} bytes too early")
+        return count
 
     def _read_error(self, received: bytes, length: int) -> bytes:
         """Returns the text of an error response; no bytes if the text doesn't arrive, since the status says enough."""
