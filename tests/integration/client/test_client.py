@@ -2,8 +2,8 @@
 
 import doctest
 import functools
-import os
 import re
+import signal
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -228,24 +228,26 @@ def test_closed_watch_no_longer_counts_as_a_watcher() -> None:
         wait_until(lambda: can_watch(client))
 
 
+def sockets_to(port: int) -> int:
+    """Returns how many sockets that a process still holds are connected to this port, or were."""
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    return len({row[9] for row in rows if row[2] == f"0100007F:{port:04X}"} - {"0"})  # a closed socket has inode 0
+
+
 def test_connections_of_a_burst_are_closed_soon_after_the_node_has_closed_them() -> None:
-    together = threading.Barrier(20)
-
-    with RunningNode("--idle-seconds=1") as node, Client(node.url, timeout=10) as client:
-
-        def read(_: int) -> None:
-            together.wait()
-            client.get("a")
-
+    with RunningNode("--idle-seconds=1") as node, Client(node.url, timeout=60) as client:
+        stop(node)  # so that no read ends, and leaves its connection to the next
         with ThreadPoolExecutor(20) as pool:
-            list(pool.map(read, range(20)))
-        before = len(os.listdir("/proc/self/fd"))
+            reads = pool.map(client.get, ["a"] * 20)
+            wait_until(lambda: sockets_to(node.client_port) == 20)
+            node.process.send_signal(signal.SIGCONT)
+            assert list(reads) == [None] * 20
 
-        def has_closed_most() -> bool:
+        def has_closed_the_spare_ones() -> bool:
             client.get("a")
-            return len(os.listdir("/proc/self/fd")) < before - 5
+            return sockets_to(node.client_port) == 1
 
-        wait_until(has_closed_most)
+        wait_until(has_closed_the_spare_ones)
 
 
 @pytest.mark.parametrize(

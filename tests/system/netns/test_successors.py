@@ -20,11 +20,13 @@ def test_successors_that_dns_lists_late_are_one_cluster_from_their_first_request
     assert 'msg="handed over"' in last.log
     wait_until(lambda: "looking for other new nodes" in first.readiness().text)
 
+    network.drop(1, "-p udp --sport 53")  # or the first node might find the second before DNS lists both
     network.dns.hosts(*network.records(2))
     second = start(2)
     wait_until(second.is_ready)
     assert not first.is_ready()
     network.dns.hosts(*network.records(1, 2))
+    network.drop(1)
     wait_until(first.is_ready, 20)
     assert first.put_everywhere("lock", b"1") == 1
     wait_until(lambda: second.get("session", "lock") == b"session=ann\nlock=1\n")
