@@ -1,7 +1,8 @@
-"""The option `--full`, the npm packages, the settings of property tests, and the rule that CI skips no test."""
+"""The option `--full`, shared fixtures, the settings of property tests, and the rule that CI skips no test."""
 
 import gc
 import os
+import time
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,6 +11,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from gossip import near_limit
+from tests.support.fakes import FakeMonotonicClock
 from tests.support.programs import copy_web_programs
 
 
@@ -90,3 +92,14 @@ def is_full_run(request: pytest.FixtureRequest) -> bool:
 def packages(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with copies of the web programs beside the test, and with the packages of `tests/package.json`."""
     return copy_web_programs(request.path.parent, tmp_path_factory.mktemp("npm"))
+
+
+@pytest.fixture
+def process_clock(monkeypatch: pytest.MonkeyPatch) -> FakeMonotonicClock:
+    """Replaces `time.monotonic`, so that no code compares a fake time with the machine's uptime.
+
+    Parameters that default to it, and `gossip.metrics.monotonic`, were bound at import, so pass this clock to them.
+    """
+    clock = FakeMonotonicClock()
+    monkeypatch.setattr(time, "monotonic", clock)
+    return clock

@@ -1,5 +1,6 @@
 """A terminal emulator that understands the few control sequences of the demo."""
 
+import codecs
 import os
 import pty
 import re
@@ -11,6 +12,8 @@ from contextlib import contextmanager
 from tests.support.nodes import ROOT, wait_until
 
 _OUTPUT = re.compile(r"\x1b\[(?P<at>\d+);1H|\x1b(?P<code>\[2J|\[J|\[K|7|8)|(?P<control>[\r\n])|(?P<text>[^\x1b\r\n]+)")
+_UNFINISHED = re.compile(r"\x1b(\[[\d;]*)?\Z")
+"""The beginning of a control sequence whose rest comes with the next read."""
 
 
 class Screen:
@@ -22,16 +25,22 @@ class Screen:
         self._lines = [""] * 24
         self._row = self._column = 0
         self._saved = (0, 0)
+        self._decoder = codecs.getincrementaldecoder("utf-8")()
+        self._unfinished = ""
 
     def type(self, text: str) -> None:
         os.write(self._terminal, text.encode())
 
     def wait_for(self, pattern: str, seconds: float = 20.0) -> re.Match[str]:
         """Waits until the screen's text matches the regular expression `pattern`, and returns the match."""
-        wait_until(lambda: re.search(pattern, self.text, re.MULTILINE), seconds, f"{pattern!r} on\n{self.text}\n")
-        found = re.search(pattern, self.text, re.MULTILINE)
-        assert found
-        return found
+        found: list[re.Match[str]] = []
+
+        def is_shown() -> bool:
+            found.extend(re.finditer(pattern, self.text, re.MULTILINE))
+            return bool(found)
+
+        wait_until(is_shown, seconds, f"{pattern!r} on\n{self.text}\n")
+        return found[0]
 
     @property
     def text(self) -> str:
@@ -45,10 +54,13 @@ class Screen:
                 break
             if not printed:
                 break
-            self._print(printed.decode())
+            self._print(self._unfinished + self._decoder.decode(printed))
         return "\n".join(line.rstrip() for line in self._lines)
 
     def _print(self, text: str) -> None:
+        unfinished = _UNFINISHED.search(text)
+        self._unfinished = unfinished[0] if unfinished else ""
+        text = text.removesuffix(self._unfinished)
         pieces = list(_OUTPUT.finditer(text))
         assert "".join(piece[0] for piece in pieces) == text
         for piece in pieces:

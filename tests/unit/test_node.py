@@ -94,8 +94,8 @@ def test_requests_wait_while_a_stale_node_copies_the_map_again() -> None:
         with running(PEERS=address(peer), GOSSIP_INTERVAL="3600") as node:
             assert get_from_client_port(node, "/map?k=k") == (200, "k=v\n")
             for _ in range(3):
-                node._bootstrap.restart()  # as `StalenessGuard` does after hours without a peer
-                node.store.drop_before(node.store.clock.latest, 0)
+                node.store.drop_before(node.store.clock.latest, 0)  # as `StalenessGuard` does after hours alone
+                node._bootstrap.restart()
                 assert get_from_client_port(node, "/map?k=k") == (200, "k=v\n")
 
 

@@ -13,16 +13,16 @@ from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.unit.net.http.serving import (
     GET,
-    IMPATIENT,
     LAST_GET,
     LAST_PUT,
     PUT,
     bodies,
     connect,
     connect_with_small_buffer,
+    let_time_pass,
+    send_apart,
     serving,
     statuses,
-    talk,
 )
 
 
@@ -47,9 +47,12 @@ def test_client_that_sends_an_unwanted_body_receives_the_response() -> None:
     [(b"", []), (b"GET /", [408]), (GET, [200]), (PUT[:-1], [408])],
     ids=["nothing", "half a head", "idle after a request", "half a body"],
 )
-def test_slow_client_is_disconnected(raw: bytes, expected: list[int]) -> None:
-    with serving(limits=IMPATIENT) as server:
-        assert statuses(talk(server, raw)) == expected
+def test_slow_client_is_disconnected(raw: bytes, expected: list[int], process_clock) -> None:
+    with serving() as server, connect(server) as client:
+        send_apart(server, client, [raw])
+        for _ in range(2):
+            let_time_pass(server, process_clock, 75)
+        assert statuses(receive_all(client)) == expected
 
 
 def test_pipelined_requests_are_only_answered_as_fast_as_the_client_reads() -> None:

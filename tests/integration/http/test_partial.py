@@ -1,4 +1,4 @@
-"""HTTP requests that arrive in several chunks: the cases that take real time, such as timeouts."""
+"""HTTP requests that arrive in several chunks: their time limits, sizes and durations."""
 
 import time
 
@@ -15,6 +15,9 @@ from tests.unit.net.http.serving import (
     bodies,
     connect,
     counted,
+    echo,
+    echo_in_thread,
+    let_time_pass,
     send_apart,
     serving,
     statuses,
@@ -47,25 +50,29 @@ def test_client_cannot_extend_the_time_limit_by_sending_slowly(begun: bytes, byt
     assert bodies(response) == [b"the %b didn't arrive in time; send it faster\n" % what.encode()]
 
 
-def test_body_has_as_much_time_as_the_head() -> None:
-    with serving(limits=Limits(request_seconds=1.5)) as server, connect(server) as client:
-        for chunk in (LAST_PUT[:10], LAST_PUT[10:-3], LAST_PUT[-3:]):
-            client.sendall(chunk)
-            time.sleep(0.9)
-        assert bodies(receive_all(client)) == [b"value"]
-
-
-def test_partial_request_is_not_an_idle_connection() -> None:
-    with serving(limits=Limits(idle_seconds=0.1)) as server, connect(server) as client:
-        client.sendall(LAST_PUT[:-3])
-        time.sleep(1.2)  # the event loop looks for idle connections every 0.5 s
+def test_body_has_as_much_time_as_the_head(process_clock) -> None:
+    with serving(limits=Limits(request_seconds=10)) as server, connect(server) as client:
+        for chunk in (LAST_PUT[:10], LAST_PUT[10:-3]):
+            send_apart(server, client, [chunk])
+            let_time_pass(server, process_clock, 9)
         client.sendall(LAST_PUT[-3:])
         assert bodies(receive_all(client)) == [b"value"]
 
 
-def test_connection_with_half_an_empty_line_is_idle() -> None:
-    with serving(limits=IMPATIENT) as server, connect(server) as client:
+def test_partial_request_is_not_an_idle_connection(process_clock) -> None:
+    with serving(limits=Limits(idle_seconds=1)) as server, connect(server) as client:
+        send_apart(server, client, [LAST_PUT[:-3]])
+        for _ in range(2):
+            let_time_pass(server, process_clock, 2)
+        client.sendall(LAST_PUT[-3:])
+        assert bodies(receive_all(client)) == [b"value"]
+
+
+def test_connection_with_half_an_empty_line_is_idle(process_clock) -> None:
+    with serving(limits=Limits(idle_seconds=20, request_seconds=10)) as server, connect(server) as client:
         send_apart(server, client, [b"\r", b"\n"])
+        for _ in range(2):
+            let_time_pass(server, process_clock, 20)
         assert receive_all(client) == b""
 
 
@@ -89,16 +96,17 @@ def test_size_of_a_head_in_chunks_is_limited(step: int) -> None:
     assert statuses(response) == [431]
 
 
-def test_duration_includes_the_arrival_of_all_chunks() -> None:
-    with serving() as server, connect(server) as client, connect(server) as other:
-        for _ in range(2):
-            client.sendall(PUT[:-1])
-            time.sleep(0.3)
-            other.sendall(GET)
-            assert statuses(other.recv(1000)) == [200]
+@pytest.mark.parametrize("endpoint", [echo, echo_in_thread], ids=["on the event loop", "on a worker"])
+def test_duration_includes_the_arrival_of_all_chunks_but_no_idle_time(endpoint, process_clock, monkeypatch):
+    monkeypatch.setattr("gossip.metrics.monotonic", process_clock)
+    with serving(endpoint) as server, connect(server) as client:
+        for count in (2, 4):
+            process_clock.now += 5
+            send_apart(server, client, [PUT[:-1]])
+            counted(server, count - 1)
+            process_clock.now += 0.25
             client.sendall(PUT[-1:])
             assert statuses(client.recv(1000)) == [200]
-        counted(server, 4)
+            counted(server, count)
         durations, seconds = server.requests.durations
-    assert sum(durations[10:]) == 2, "two took 0.1 s or longer"
-    assert seconds >= 0.6
+    assert (sum(durations[10:]), seconds) == (2, 0.5), "two took 0.1 s or longer"

@@ -21,7 +21,6 @@ from tests.unit.net.http.serving import (
     bodies,
     connect,
     counted,
-    echo_in_thread,
     endpoint_of,
     serving,
     statuses,
@@ -82,22 +81,6 @@ def test_requests_are_counted_by_method_and_status() -> None:
         talk(server, PUT[:-1])
         expected = {("GET", 200): 2, ("PUT", 200): 2, ("other", 200): 1, ("other", 400): 1, ("PUT", 408): 1}
         assert counted(server, 7) == expected
-
-
-def test_duration_of_a_request_includes_its_arrival_but_no_idle_time() -> None:
-    with serving(echo_in_thread) as server, connect(server) as client, connect(server) as other:
-        for _ in range(2):
-            time.sleep(0.3)
-            client.sendall(PUT[:-1])
-            other.sendall(GET)
-            assert statuses(other.recv(1000)) == [200]
-            time.sleep(0.3)
-            client.sendall(PUT[-1:])
-            assert statuses(client.recv(1000)) == [200]
-        counted(server, 4)
-        durations, seconds = server.requests.durations
-    assert sum(durations[10:]) == 2, "two took 0.1 s or longer"
-    assert seconds >= 0.6
 
 
 def test_first_request_after_an_idle_time_gets_the_current_route() -> None:

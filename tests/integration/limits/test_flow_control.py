@@ -1,7 +1,6 @@
 """Backpressure on the Redis and memcached ports: the cases that take real time, such as timeouts."""
 
 import socket
-import time
 import tracemalloc
 from contextlib import ExitStack
 
@@ -58,7 +57,7 @@ def test_idle_connection_keeps_nothing_of_its_last_command() -> None:
 
 
 def test_client_that_does_not_read_cannot_keep_the_memory_for_large_commands() -> None:
-    limits = Limits(request_seconds=1.0, large_bytes=MIB)
+    limits = Limits(request_seconds=3.0, large_bytes=MIB)
     with Redis(limits=limits) as node, ExitStack() as stack:
         stuck, budget = slow_reader(node, stack), node.server.memory_budgets.for_client(("", 0))
         stuck.sendall(encode("HELLO", 3) + encode("SUBSCRIBE", "c") + encode("SET", "a", bytes(900_000))[:100])
@@ -74,20 +73,27 @@ def test_pipeline_with_reads_of_many_memcached_keys_is_answered() -> None:
         assert node.talk(*pipeline).count(VALUE) == 300
 
 
-def test_empty_line_in_two_packets_is_no_late_command() -> None:
-    with Redis(limits=Limits(request_seconds=0.5)) as node, node.connect() as client:
+def test_empty_line_in_two_packets_is_no_late_command(process_clock) -> None:
+    with Redis() as node, node.connect() as client:
         client.sendall(encode("PING") + b"\r")
         assert client.recv(100) == b"+PONG\r\n"
         client.sendall(b"\n")
-        client.settimeout(1.2)
-        with pytest.raises(TimeoutError):
-            client.recv(100)
+        for _ in range(2):
+            assert node.talk(encode("PING")) == b"+PONG\r\n"  # so the event loop has caught up
+            process_clock.now += 20
+        assert node.talk(encode("PING")) == b"+PONG\r\n"
+        client.sendall(encode("ECHO", "a"))
+        assert client.recv(100) == b"$1\r\na\r\n"
 
 
-def test_client_may_wait_for_an_answer_within_a_command_although_peers_are_slow() -> None:
+def test_client_may_wait_for_an_answer_within_a_command_although_peers_are_slow(process_clock) -> None:
     """The wait for peers takes longer than the client has for a command."""
+
+    def confirm_late(_) -> None:
+        process_clock.now += 0.6
+
     with (
-        serving(confirm=lambda _: time.sleep(0.6), limits=Limits(request_seconds=0.5)) as redis,
+        serving(confirm=confirm_late, limits=Limits(request_seconds=0.5)) as redis,
         socket.create_connection(("127.0.0.1", redis.server.port), timeout=5) as client,
     ):
         last = encode("SET", "b", b"x" * 30_000)

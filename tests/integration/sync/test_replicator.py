@@ -127,7 +127,9 @@ def test_write_for_all_reconnects_only_if_peers_could_run_out_of_connections(pee
         assert (node.metrics.links_opened.total > peers) == reconnects
 
 
-def test_writes_are_pipelined_while_acks_are_outstanding():
+def test_writes_are_pipelined_while_acks_are_outstanding(monkeypatch):
+    monkeypatch.setattr("gossip.sync.push.group_commit.ACK_SECONDS", 3600)
+
     def ack_after_three_requests(connection):
         received = b""
         while received.count(b"POST /exchange") < 3:

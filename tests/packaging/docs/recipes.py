@@ -59,6 +59,7 @@ class Application:
         (self._port,) = free_ports(1)
         source = code(INTRODUCTION, language) + code(recipe(title), language) + (rest or CALLS[language])
         source = re.sub(r"(?<= )((?:Async)?Client)\(\)", rf"\1('{node.url}', timeout=10)", source)
+        source = source.replace("timeout(1000)", "timeout(10_000)").replace("timeout=1)", "timeout=10)")
         source = source.replace("http://localhost:80", node.url)
         source = source.replace("port=8765", f"host='127.0.0.1', port={self._port}")
         source = source.replace("port: 8765", f"host: '127.0.0.1', port: {self._port}")

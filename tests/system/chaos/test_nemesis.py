@@ -56,10 +56,11 @@ def test_running_process_sees_each_clock_step(tmp_path: Path) -> None:
         assert process.stdout
         for ahead in (0.0, 10.0, -10.0, 0.0):
             clock.set(ahead)
+            before = time.time()
             process.stdin.write("\n")
             process.stdin.flush()
             times = map(float, process.stdout.readline().split())
-            assert all(abs(shown - time.time() - ahead) < 2 for shown in times)
+            assert [before - 0.1 < shown - ahead < time.time() + 0.1 for shown in times] == [True, True]
         process.stdin.close()
 
 

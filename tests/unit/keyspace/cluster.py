@@ -1,14 +1,16 @@
 """Nodes in this process that call each other's receivers directly, so that atomic commands run their real protocol."""
 
 from collections.abc import Callable
+from unittest import mock
 
 from gossip.address import Address
-from gossip.atomic import scheduler
+from gossip.atomic import reservations, scheduler
 from gossip.atomic.messages import Request, Step, decode_request
 from gossip.keyspace import executor
 from gossip.store.table import StoreLimits
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import NodeMeta, SyncResult
+from tests.support.timeouts import ENDLESS
 from tests.unit.frontends.http.api import Api
 
 STRANGER = 99
@@ -80,9 +82,10 @@ class Cluster:
             node.store.merge([(key, entry)])
 
     def hold(self, key: bytes, step: Step = Step.RESERVE, nodes: list[Api] | None = None) -> None:
-        """Reserves a key at these or all nodes for a stalled coordinator; with `Step.RELEASE`, releases it."""
-        for node in nodes or self.nodes:
-            node.atomic.participant.vote(STRANGER, Request(step, 1, 1, [key], [0]))
+        """Reserves a key at these or all nodes for another coordinator, until a call with `Step.RELEASE`."""
+        with mock.patch.object(reservations, "LEASE_SECONDS", ENDLESS):
+            for node in nodes or self.nodes:
+                node.atomic.participant.vote(STRANGER, Request(step, 1, 1, [key], [0]))
 
     def steal(self, key: bytes, node_id: int) -> None:
         """Makes a node forget the first node's reservation of a key, as if its lease had ended."""

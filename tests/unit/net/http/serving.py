@@ -12,12 +12,12 @@ from gossip.net.http.request import BodyLimit, Endpoint, Request
 from gossip.net.http.response import HttpError, Response
 from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
-from tests.support.fakes import receive_all
+from tests.support.fakes import FakeMonotonicClock, receive_all
 from tests.support.nodes import wait_until
 
 EXPECTING_PUT = b"PUT / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 5\r\nConnection: close\r\n\r\n"
 
-IMPATIENT = Limits(request_seconds=0.1, idle_seconds=0.1, drain_seconds=0.1)
+IMPATIENT = Limits(request_seconds=0.1)
 
 GET = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
 LAST_GET = b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
@@ -124,5 +124,14 @@ def send_apart(server: HttpServer, client: socket.socket, chunks: Iterable[bytes
     with connect(server) as other:
         for chunk in chunks:
             client.sendall(chunk)
+            other.sendall(GET)
+            assert statuses(other.recv(1000)) == [200]
+
+
+def let_time_pass(server: HttpServer, clock: FakeMonotonicClock, seconds: float) -> None:
+    """Moves the `process_clock`, and returns once the event loop has looked for connections that have timed out."""
+    clock.now += seconds
+    with connect(server) as other:
+        for _ in range(2):  # the loop looks after its first response
             other.sendall(GET)
             assert statuses(other.recv(1000)) == [200]

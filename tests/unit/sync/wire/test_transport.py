@@ -295,7 +295,7 @@ def test_answer_says_whether_its_peer_gets_pushes() -> None:
 
 def test_failure_is_counted_and_makes_the_peer_back_off() -> None:
     peer, other = Address("peer", 1), Address("other", 1)
-    faults, pool = FaultReporter(), Membership(lambda: [peer, other], (), random.Random(1))
+    faults, pool = FaultReporter(), Membership(lambda: [peer, other], (), random.Random(1), FakeMonotonicClock())
     PeerClient(pool, None, faults, Metrics()).failed(peer, PeerFault("no answer"))
     assert faults.counts == {"exchange failed": 1}
     assert pool.push_targets() == [other]
