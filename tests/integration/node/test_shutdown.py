@@ -86,6 +86,7 @@ def test_signal_stops_the_node_whichever_thread_receives_it() -> None:
 
 
 def test_second_signal_exits_at_once(busy_node: RunningNode) -> None:
+    assert busy_node.put("a", b"1") == 201  # so that it has something to hand over
     busy_node.process.terminate()
     wait_until(lambda: busy_node.put("a", b"1") == 503)
     busy_node.process.terminate()
