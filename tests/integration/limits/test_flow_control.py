@@ -1,6 +1,7 @@
-"""Backpressure on the Redis and memcached ports: the cases that take real time, such as timeouts."""
+"""Backpressure on the Redis and memcached ports: timeouts, and the cases that need much data."""
 
 import socket
+import threading
 import tracemalloc
 from contextlib import ExitStack
 
@@ -88,16 +89,19 @@ def test_empty_line_in_two_packets_is_no_late_command(process_clock) -> None:
 
 def test_client_may_wait_for_an_answer_within_a_command_although_peers_are_slow(process_clock) -> None:
     """The wait for peers takes longer than the client has for a command."""
-
-    def confirm_late(_) -> None:
-        process_clock.now += 0.6
-
+    confirmed = threading.Event()
     with (
-        serving(confirm=confirm_late, limits=Limits(request_seconds=0.5)) as redis,
+        serving(confirm=lambda _: confirmed.wait(60), limits=Limits(request_seconds=0.5)) as redis,
         socket.create_connection(("127.0.0.1", redis.server.port), timeout=5) as client,
+        socket.create_connection(("127.0.0.1", redis.server.port), timeout=5) as other,
     ):
         last = encode("SET", "b", b"x" * 30_000)
         client.sendall(encode("SET", "a", "1") + last[:20_000])
+        for _ in range(4):
+            other.sendall(encode("PING"))
+            assert other.recv(100) == b"+PONG\r\n"  # so the event loop has caught up
+            process_clock.now += 0.6
+        confirmed.set()
         assert client.recv(100) == b"+OK\r\n"
         client.sendall(last[20_000:])
         assert client.recv(100) == b"+OK\r\n"
