@@ -1,7 +1,7 @@
 """The container's memory limit: reads it from the cgroup, and warns if it is too low for a full map, or is near.
 
-All pods hold the same map, so they reach the limit together, and the map is lost with them. The node only warns. If it
-made its map smaller, one tight pod would evict in all pods; and a map that stays small needs no higher limit.
+All pods hold the same map, so they reach the limit together, and the map is lost with them. The node only warns. It
+doesn't shrink its map, because its evictions would apply to all pods. It still starts, because the map may never fill.
 """
 
 import logging

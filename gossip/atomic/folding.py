@@ -6,23 +6,19 @@ each replaced pod. A *fold* is an atomic command that writes the total as the pl
 A node that lacks this entry adds to superseded shards, and these increments are lost. So a fold needs the *consent* of
 each node, which is part of its vote. A node consents if all of these hold; nodes of releases up to 0.7 never do:
 
-- It reaches all its peers (`Membership.has_all_peers`), and counts as many nodes as the coordinator asks.
+- It reaches all its peers (`Membership.has_all_peers`), and its count of nodes equals the coordinator's.
 - It will accept the fold's timestamp.
-- It will increment none of the keys before the commit or the end of the lease.
+- It will increment none of the folded counters before the commit or the end of the lease.
 
-Two races remain. In both, a node makes increments without the fold's entry, and loses them when that entry arrives:
-
-- A partition or a pause of over a second begins between the votes and the commit.
-- A pod runs on, although all nodes have long removed it from their membership.
-
-`docs/architecture.md` says why the other possible design is less safe.
+Two races can still lose increments: see "Races with a fold" in `docs/guarantees.md`. `docs/architecture.md` says why
+moving the shards instead is less safe.
 
 Invariants:
 
 - Rare: a counter is folded once it has `MAX_FORMER_SHARDS` shards of former nodes.
-- One folder, usually: the node with the lowest ID begins a *pass* over the counters when the nodes change. The other
-  nodes look only every `PASS_SECONDS`. Concurrent folds are safe, because they reserve their keys.
-- Bounded: a tick examines and folds a limited number of shards, in batches that run one after the other.
+- Usually one node folds: the node with the lowest ID begins a *pass* over the counters when the nodes change. The
+  other nodes look only every `PASS_SECONDS`. Concurrent folds are safe, because they reserve their keys.
+- Bounded: a call of `tick` examines and folds a limited number of shards, in batches that run one after the other.
 """
 
 import logging
@@ -38,7 +34,7 @@ from gossip.store.store import Store
 from gossip.sync.peers.membership import Membership
 
 MAX_FORMER_SHARDS = 4
-"""Number of former nodes' shards from which a counter is folded."""
+"""A counter is folded once it has this many shards of former nodes."""
 
 PASS_SECONDS = 300.0
 """Seconds between two passes while the nodes stay the same. These passes find the counters that an earlier pass could
@@ -48,7 +44,7 @@ EXAMINED_PER_TICK, BATCHES_PER_TICK = 20_000, 20
 """The most shards that a tick examines, in about 10 ms, and the most batches that it submits."""
 
 BATCH_SHARDS = 500
-"""A batch ends with the counter at which it reaches this many shards. Each node drops them in about 10 ms."""
+"""Shards per batch; its last counter may exceed this. A node drops a batch's shards in about 10 ms."""
 
 RESERVE_SECONDS = 1.0
 """Seconds that a batch tries to get its keys. Clients may wait for some of them meanwhile."""
