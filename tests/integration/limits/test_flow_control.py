@@ -97,10 +97,10 @@ def test_client_may_wait_for_an_answer_within_a_command_although_peers_are_slow(
     ):
         last = encode("SET", "b", b"x" * 30_000)
         client.sendall(encode("SET", "a", "1") + last[:20_000])
-        for _ in range(4):
+        for seconds in (0, 0.6, 0, 0):  # less than the second for which a write waits
             other.sendall(encode("PING"))
             assert other.recv(100) == b"+PONG\r\n"  # so the event loop has caught up
-            process_clock.now += 0.6
+            process_clock.now += seconds
         confirmed.set()
         assert client.recv(100) == b"+OK\r\n"
         client.sendall(last[20_000:])
