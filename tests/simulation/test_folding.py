@@ -89,7 +89,7 @@ def test_busy_counter_stays_exact_and_small_through_rollouts(seed, stop):
 def test_fold_that_fails_is_tried_again_soon(seed):
     world = with_former_shards(seed, 4)
     coordinator, objector, _ = sorted(world.nodes.values(), key=lambda node: node.store.node_id)
-    objector.peers.leaving(Address("10.0.0.99", 1))
+    objector.peers.leaving(Address("10.0.0.99", 1), 99)
     coordinator.folder._next_pass_at = 0
     coordinator.folder.tick()
     world.run(0.9)

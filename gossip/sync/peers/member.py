@@ -59,9 +59,13 @@ class Member(NamedTuple):
     """Why the node at the address refused the latest request (`PeerFault.refusal`); empty if it did not."""
     is_leaving: bool = False
     """In the state LEFT: whether the node still runs, so that a new node can copy its map."""
+    leaver_id: int | None = None
+    """ID of the node that has said that it is leaving. It never stays, so its late packets don't revive the address."""
 
     def answered(self, node_id: int, now: float) -> "Member":
         """Returns the membership record after the node with this ID has answered a request: alive, without failures."""
+        if node_id == self.leaver_id:
+            return self
         return self._reset(node_id)._replace(state=State.ALIVE, last_answer=now)
 
     def heard(self, node_id: int | None, joining: bool, now: float) -> "Member":
@@ -71,6 +75,8 @@ class Member(NamedTuple):
         A message makes `wait=all` writes wait for a failed peer again, but only `MAX_REVIVALS` times until the peer
         answers a request. A message of a `joining` node, which has just started or was paused, isn't counted.
         """
+        if node_id is not None and node_id == self.leaver_id:
+            return self
         if joining:
             is_new = self.failures > 0 or node_id != self.node_id
             peer = self._reset(node_id) if is_new else self
@@ -104,9 +110,9 @@ class Member(NamedTuple):
             is_leaving=False,
         )
 
-    def leaving(self, now: float) -> "Member":
+    def leaving(self, node_id: int | None, now: float) -> "Member":
         """Returns the peer's membership record after its node has said that it is leaving."""
-        return self.failed(State.LEFT, now)._replace(is_leaving=True)
+        return self.failed(State.LEFT, now)._replace(is_leaving=True, leaver_id=node_id)
 
     @property
     def has_answered(self) -> bool:

@@ -310,10 +310,10 @@ class Membership:
         `refusal` is the cause if a running node refused the request."""
         self._update_member(address, lambda peer: peer.failed(state, self._now(), refusal))
 
-    def leaving(self, address: Address) -> None:
-        """Records that the node at the address is leaving, but still runs."""
+    def leaving(self, address: Address, node_id: int | None) -> None:
+        """Records that the node `node_id` at the address is leaving, but still runs."""
         self._assume_peer_runs_for(LEAVING_SECONDS)
-        self._update_member(address, lambda peer: peer.leaving(self._now()))
+        self._update_member(address, lambda peer: peer.leaving(node_id, self._now()))
 
     def heard(self, sender: NodeMeta, host: str) -> None:
         """Records an incoming message from the IP address `host`: its sender is running, joining or leaving.
@@ -349,7 +349,7 @@ class Membership:
                 self._update_member(address, self._revive_if_restarted)
         for address in sender_addresses:
             if sender.leaving:
-                self.leaving(address)
+                self.leaving(address, sender.node_id)
             else:
                 self._update_member(address, lambda peer: peer.heard(sender.node_id, sender.joining, self._now()))
 

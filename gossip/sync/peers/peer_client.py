@@ -140,7 +140,7 @@ class PeerClient:
             self.peers.mark_self(address)
             raise PeerIsSelf(f"{address} leads to this node itself")
         if peer.leaving:
-            self.peers.leaving(address)
+            self.peers.leaving(address, peer.node_id)
         else:
             self.peers.succeeded(address, peer.node_id)
 
@@ -181,7 +181,8 @@ class PeerClient:
         peer = self.peers[address]
         has_left = _has_left(peer, fault)
         if has_left and peer.is_leaving and not isinstance(fault, PeerUnreachable):
-            self.peers.leaving(address)  # it may only be busy; it has gone once it accepts no connection
+            # It may only be busy; it has gone once it accepts no connection.
+            self.peers.leaving(address, peer.leaver_id)
         else:
             self.peers.failed(address, State.LEFT if has_left else fault.state, fault.refusal)
         if has_left or _may_be_starting(peer, fault):

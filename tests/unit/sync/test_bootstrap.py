@@ -237,7 +237,7 @@ def test_lookups_stay_frequent_until_discovery_lists_the_node_or_for_a_minute() 
 
 def test_node_that_copies_from_a_leaving_peer_meets_the_other_new_nodes_before_it_is_ready() -> None:
     case = Case(A, search_seconds=40)
-    case.pool.leaving(A)
+    case.pool.leaving(A, 1)
     case.exchange(A, SyncResult(LEAVING, in_sync=True))
     assert case.missing_after(30) == LOOKS_FOR_NEW_NODES
     case.found = [A, B, OWN]
@@ -248,7 +248,7 @@ def test_node_that_copies_from_a_leaving_peer_meets_the_other_new_nodes_before_i
 
 def test_node_that_copies_from_a_leaving_peer_starts_although_discovery_never_lists_it() -> None:
     case = Case(A, search_seconds=40)
-    case.pool.leaving(A)
+    case.pool.leaving(A, 1)
     case.exchange(A, SyncResult(LEAVING, in_sync=True))
     assert (case.missing_after(39.9), case.missing_after(40)) == (LOOKS_FOR_NEW_NODES, None)
 
@@ -269,7 +269,7 @@ def test_node_that_starts_beside_peers_that_it_cannot_reach_says_so_until_it_has
 
 def test_node_copies_from_a_leaving_peer_while_that_runs_and_says_if_it_has_gone_too_early() -> None:
     case = Case(A, OWN)
-    case.pool.leaving(A)
+    case.pool.leaving(A, 1)
     case.receive(600_000, LEAVING)
     assert (case.missing_after(30), case.sync.next_peer()) == (WAITS_FOR_THE_MAP, A)
     case.fail(A, REFUSED)

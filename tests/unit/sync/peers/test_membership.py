@@ -337,6 +337,26 @@ def test_leaving_peer_gets_nothing_until_another_node_sends_from_its_address() -
     assert table.push_targets() == [A, B]
 
 
+def test_late_packets_of_a_leaving_peer_do_not_bring_it_back() -> None:
+    table = Table(A, B)
+    table.succeeded(A, 1)
+    table.heard(sender(1, leaving=True), A.host)
+    table.succeeded(A, 1)
+    assert table.push_targets() == [B]
+    table.heard(sender(1), A.host)
+    assert table.push_targets() == [B]
+    table.succeeded(A, 2)
+    assert table.push_targets() == [A, B]
+
+
+def test_peer_that_is_mistaken_for_a_leaving_node_of_its_host_comes_back() -> None:
+    table = Table(A)
+    table.succeeded(A, 1)
+    table.heard(sender(7, leaving=True), A.host)
+    table.succeeded(A, 1)
+    assert table.push_targets() == [A]
+
+
 def test_node_id_tells_which_peer_of_a_shared_host_is_leaving() -> None:
     first, second = Address("10.0.0.1", 1), Address("10.0.0.1", 2)
     table = Table(first, second)
