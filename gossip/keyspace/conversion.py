@@ -174,16 +174,13 @@ class Converter:
 
     def _convert(self, keys: Sequence[bytes]) -> bool:
         """Converts a batch. Returns False if other commands have kept its keys busy. Raises WriteRefused."""
-        job = self._executor.run(partial(_convert_on, keys), keys, ATOMIC, is_slow=True)
-        assert isinstance(job, Pending), "a slow atomic command is always a job"
-        self._executor.submit([job])
-        job.wait()
+        pending = self._executor.run(partial(_convert_on, keys), keys, ATOMIC, is_slow=True)
+        assert isinstance(pending, Pending), "a slow atomic command is always a job"
+        pending.start()
         try:
-            job.result()
+            pending.result()
         except KeysBusy:
             return False
-        finally:
-            self._executor.dismiss(job)
         return True
 
 

@@ -1,6 +1,7 @@
-"""The effects that a front end can name for a command. `executor.py` decides what follows from each."""
+"""What a front end says about a command: its effect and its traits. `executor.py` decides what follows from them."""
 
 from enum import IntEnum, auto
+from typing import NamedTuple
 
 
 class Effect(IntEnum):
@@ -13,8 +14,12 @@ class Effect(IntEnum):
     """The command doesn't use the map, as PING."""
     OVERWRITE = auto()
     """The command writes without regard to the stored values, as SET."""
+    DELETE = auto()
+    """The command deletes keys, and may assume that each has a value if the node can't know yet, as HTTP's DELETE."""
     READ = auto()
-    """The reply depends on the stored values, but no written value does, as with GET."""
+    """The command only reads, as GET."""
+    READ_WRITE = auto()
+    """The command reads or lists keys, and writes. But no written value depends on a stored one, as with FLUSHDB."""
     IN_PLACE = auto()
     """The command changes a value's TTL, as EXPIRE. Such changes at several nodes converge."""
     INCREMENT = auto()
@@ -22,7 +27,7 @@ class Effect(IntEnum):
     CHECKED = auto()
     """The command deletes a value or changes its TTL, and reports what it has found, as DEL and PERSIST.
 
-    It works on the local replica, but is exact only if it is atomic. Writes of a few keys get this effect, too.
+    It works on the local replica, but is exact only if it is atomic.
     """
     CONDITIONAL = auto()
     """The write depends on the stored value, as with SET NX. The client's wait setting says whether it is atomic."""
@@ -31,4 +36,24 @@ class Effect(IntEnum):
 
 
 # Looking a member up in its enum is too slow for the fast paths.
-NONE, OVERWRITE, READ, IN_PLACE, INCREMENT, CHECKED, CONDITIONAL, ATOMIC = Effect
+NONE, OVERWRITE, DELETE, READ, READ_WRITE, IN_PLACE, INCREMENT, CHECKED, CONDITIONAL, ATOMIC = Effect
+
+
+class Traits(NamedTuple):
+    """The properties of a command beyond its effect."""
+
+    is_script: bool = False
+    """Whether the command runs a client's code."""
+    is_transaction: bool = False
+    """Whether the command consists of several. On the local replica, it checks the capacity only by upper bounds."""
+    shows_version: bool = False
+    """Whether the reply may have the version of a value: an ETag or a CAS ID."""
+    is_quiet: bool = False
+    """Whether the client reads no reply to a success, as with memcached's `noreply`."""
+    changes_session: bool = False
+    """Whether the client's next command may depend on the result, as on a SELECT within a transaction."""
+    held_bytes: int = 0
+    """Memory that the command holds until it is answered, beyond its own arguments: the commands of a transaction."""
+
+
+PLAIN, SCRIPT, SHOWS_VERSION = Traits(), Traits(is_script=True), Traits(shows_version=True)

@@ -1,39 +1,45 @@
 """The executor: the one place that decides how a client's command runs, for HTTP, Redis and memcached.
 
-A front end names the command's keys, its `Effect`, and whether its own work is slow. The executor decides:
+A front end names the command's keys, its `Effect` and `Traits`, and whether its own work is slow. The executor decides:
 
 | effect      | waits for the bootstrap | is atomic                                    | with a fallback |
 | ----------- | ----------------------- | -------------------------------------------- | --------------- |
 | NONE        | no                      | no                                           |                 |
-| OVERWRITE   | no                      | no                                           |                 |
+| OVERWRITE   | no                      | if it has a few keys (see below)             | yes             |
+| DELETE      | no                      | with all or majority, after the bootstrap    | yes             |
 | READ        | yes                     | no                                           |                 |
+| READ_WRITE  | yes                     | no                                           |                 |
 | IN_PLACE    | yes                     | no                                           |                 |
 | INCREMENT   | yes                     | with all or majority, and ATOMIC_COUNTERS=on | yes             |
 | CHECKED     | yes                     | with all or majority                         | yes             |
 | CONDITIONAL | yes                     | with all or majority                         | if too large    |
 | ATOMIC      | yes                     | always                                       | no              |
 
+Plain writes are merged key by key, so two of them on the same keys could each win some. An overwrite, or a transaction
+that writes, is therefore atomic like a DELETE if it uses 2 to 100 keys. More keys stay plain, which is much faster.
+
 An atomic command runs on a draft, with its keys reserved at all nodes. It becomes a job, and its client gets a
 `Pending`. If the reservation fails, a command with a *fallback* runs on the local replica instead.
 
 A plain command runs on the local replica; from IN_PLACE on, only while no atomic command has reserved its keys. It may
-become a job with a fallback, too: if its keys are reserved, or if it follows a job in a pipeline.
+become a job with a fallback, too: if its keys are reserved, or if it follows a job in the client's `Pipeline`.
 
 A command gets a worker thread if it is slow or has to block (`gossip.net.blocking`). The reply to a write then waits
-for the acks that the client's wait setting asks for: a job has them when it is done, and for a plain write the
-connection holds the reply back if `needs_acks` says so.
+for the acks that the client's wait setting asks for. A `Pending` includes that wait. A connection with a pipeline holds
+the replies to plain writes back itself if `needs_acks` says so, so that they share one wait.
 
 Invariants:
 
-- Decide first: NeedsThread and NotBootstrapped are raised before the command has changed anything.
+- Decide first: NeedsThread, MustWait and NotBootstrapped are raised before the command has changed anything.
 - Bootstrap first: whether a node is alone is decided after its bootstrap, because it may not know its peers before.
 - At most once: a command falls back only if its job has written nothing.
+- Same reply: the path of a command doesn't change its reply (`tests/unit/keyspace/test_parity.py`).
 - One path: a node without peers runs CONDITIONAL and ATOMIC commands on a draft, too, and skips only the reservation.
   Its increments and deletes need no draft, because its replica is the only one.
 """
 
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -42,14 +48,28 @@ from gossip.atomic.errors import AtomicFailed, NoMajority, TooManyKeys, Unconfir
 from gossip.atomic.job import Job
 from gossip.atomic.messages import MAX_KEYS, MAX_KEYS_BYTES, fit_one_reservation
 from gossip.keyspace.atomic import FALLBACK_SECONDS, RESERVE_SECONDS, AtomicCommands, NeedsReservation
-from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, NONE, READ, Effect
+from gossip.keyspace.effect import (
+    ATOMIC,
+    CHECKED,
+    CONDITIONAL,
+    DELETE,
+    IN_PLACE,
+    INCREMENT,
+    NONE,
+    OVERWRITE,
+    PLAIN,
+    READ,
+    Effect,
+    Traits,
+)
 from gossip.keyspace.keys import is_valid
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
-from gossip.keyspace.pending import Pending
+from gossip.keyspace.pending import Pending, PendingAcks, PendingJob
+from gossip.keyspace.pipeline import MustWait, Pipeline
 from gossip.keyspace.write_record import WAIT_SECONDS, WriteRecord
 from gossip.near_limit import Limit
 from gossip.net.blocking import require_worker
-from gossip.store.errors import StoreDraining, WriteRefused
+from gossip.store.errors import StoreDraining, StoreFull, WriteRefused
 from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.peers.membership import Membership
 from gossip.sync.push.acks import Acks
@@ -74,16 +94,8 @@ class Client(NamedTuple):
     """Gets the number of writes that too few peers have acked, and the number of peers that did ack."""
     before_bootstrap_wait: Callable[[], object] = lambda: None
     """Lets the connection send the replies to earlier commands first. May block."""
-
-
-class Traits(NamedTuple):
-    """The properties of a command that matter only if it becomes a job. `Job` describes them."""
-
-    is_script: bool = False
-    shows_version: bool = False
-
-
-PLAIN, SCRIPT, SHOWS_VERSION = Traits(), Traits(is_script=True), Traits(shows_version=True)
+    ack_seconds: float | None = None
+    """The timeout for acks, if the client has a single command. Its plain write is then a `Pending`, too."""
 
 
 class Executor:
@@ -112,6 +124,9 @@ class Executor:
         self._wait = client.wait if client else "0"
         self._least_atomic = ATOMIC if self._wait not in _ONE_WINNER else INCREMENT if atomic_counters else CHECKED
         """The lowest effect with which this client's commands are atomic."""
+        self._ack_seconds = client.ack_seconds if client else None
+        self.pipeline = Pipeline(atomic.scheduler)
+        """The client's unanswered commands. `run` puts each further command behind them."""
 
     def for_client(self, client: Client) -> "Executor":
         """Returns an executor that records one client's writes, and follows its wait setting."""
@@ -119,22 +134,28 @@ class Executor:
         return Executor(keyspace, self._atomic, self._bootstrap, self._peers, self._atomic_counters, client)
 
     def close(self) -> None:
-        """Drops the reference to the client's connection, a cycle that would never be collected after `gc.freeze`."""
-        self._client = None
+        """Forgets a client that has gone. Its commands that have started still run."""
+        self.pipeline.close()
+        self._client = None  # refers to the connection, a cycle that would never be collected after `gc.freeze`
 
     # Running a command
 
     def admit(self, effect: Effect, is_slow: bool = False) -> Keyspace:
         """Returns the local replica once a command may use it. Raises NeedsThread or NotBootstrapped.
 
-        Up to READ, this is all that `run` does, so such a command may use the result directly. Any other command may
-        only read it, to find out its own keys, effect or size.
+        A command that `needs_only_admission` may use the result directly. Any other command may only read it, to find
+        out its own keys, effect or size.
         """
         if not self._bootstrap.serves_reads and effect >= READ:
             self._await_bootstrap()
         if is_slow or (self._long_transactions and effect is not NONE):
             require_worker()
         return self._keyspace
+
+    def needs_only_admission(self, effect: Effect, key_count: int) -> bool:
+        """Whether `run` would add nothing to `admit`: for a read, or an overwrite of one key, in an empty pipeline."""
+        is_simple = effect is READ or (effect <= OVERWRITE and key_count <= 1)
+        return is_simple and not self.pipeline.unanswered and self._ack_seconds is None
 
     def run(
         self,
@@ -144,15 +165,58 @@ class Executor:
         is_slow: bool = False,
         traits: Traits = PLAIN,
     ) -> T | Pending[T]:
-        """Returns the result of `command`, which gets the local replica or a draft; or a job to `submit`.
+        """Returns the outcome of `command`, which gets the local replica or a draft: its result, or a `Pending`.
 
         `is_slow` says that the command may take more than about a millisecond. On a draft, `command` may be called
-        several times and on another thread, so it must change nothing else. Raises NeedsThread or WriteRefused.
+        several times and on another thread, so it must change nothing else. Raises NeedsThread, MustWait or
+        WriteRefused.
         """
-        keyspace, atomic = self.admit(effect, is_slow), self._atomic
+        self.admit(effect, is_slow)
+        if effect < CONDITIONAL:
+            effect = self._adjusted(effect, len(keys), traits)
+        if self.pipeline.unanswered:
+            if is_slow:
+                raise MustWait
+            previous = self.pipeline.job_before(keys, is_atomic=effect >= self._least_atomic)
+            return self._new_job(command, keys, effect, is_slow, traits, previous)
+        try:
+            outcome = self._run_now(command, keys, effect, is_slow, traits)
+        except StoreFull:
+            if not (traits.is_transaction and effect is not ATOMIC and fit_one_reservation(keys)):
+                raise
+            outcome = self._run_now(command, keys, ATOMIC, is_slow, traits)  # a draft knows the real sizes
+        if self._ack_seconds is None or isinstance(outcome, Pending):
+            return outcome
+        return self._with_ack_wait(outcome, keys)
+
+    def read_delay_reason(self) -> str | None:
+        """Returns why `admit` would make a read wait now, or None. For streams, which poll instead of blocking."""
+        return self._bootstrap.read_delay_reason()
+
+    def _await_bootstrap(self) -> None:
+        require_worker()
+        if self._client:
+            self._client.before_bootstrap_wait()
+        if reason := self._bootstrap.wait():
+            raise NotBootstrapped(f"{reason}; try again later")
+
+    def _adjusted(self, effect: Effect, key_count: int, traits: Traits) -> Effect:
+        """Returns the effect by which a command runs, for a command that also works without a reservation."""
+        if traits.is_quiet and effect >= INCREMENT:
+            return IN_PLACE  # a reservation would only make the reply exact
+        writes_as_one = effect is OVERWRITE or (traits.is_transaction and effect > READ)
+        if not (effect is DELETE or (writes_as_one and 1 < key_count <= MAX_SHORT_WRITES)):
+            return effect
+        may_reserve = self._least_atomic <= CHECKED and self._bootstrap.serves_reads and not self._atomic.is_alone
+        return CHECKED if may_reserve else effect
+
+    def _run_now(
+        self, command: Callable[[Keyspace], T], keys: Collection[bytes], effect: Effect, is_slow: bool, traits: Traits
+    ) -> T | Pending[T]:
+        """Runs a command that follows no job, or makes it a job."""
         if effect < IN_PLACE:
-            return command(keyspace)
-        is_atomic = effect >= self._least_atomic
+            return command(self._keyspace)
+        atomic, is_atomic = self._atomic, effect >= self._least_atomic
         if is_atomic and effect is not ATOMIC and not fit_one_reservation(keys):
             require_worker()
             if not atomic.is_alone:
@@ -166,49 +230,10 @@ class Executor:
             return self._run_in_place(command, keys, effect, is_slow, traits)
         if atomic.is_alone and not (is_slow or traits.is_script):
             try:
-                return atomic.run_alone(keys, command, on_written=keyspace.record_write)
+                return atomic.run_alone(keys, command, on_written=self._keyspace.record_write)
             except NeedsReservation:
                 pass
         return self._new_job(command, keys, effect, is_slow, traits, previous=None)
-
-    def run_behind(
-        self,
-        previous: Pending[Any],
-        command: Callable[[Keyspace], T],
-        keys: Collection[bytes],
-        effect: Effect,
-        traits: Traits = PLAIN,
-    ) -> Pending[T]:
-        """Returns a job for a short command of any effect, which runs after the client's job `previous`."""
-        return self._new_job(command, keys, effect, False, traits, previous.job)
-
-    def is_atomic(self, effect: Effect) -> bool:
-        """Whether the client's commands with this effect reserve their keys."""
-        return effect >= self._least_atomic
-
-    def atomic_if_possible(self, effect: Effect) -> Effect:
-        """Returns CHECKED in place of a lower effect, unless the command would not be atomic, or would wait longer."""
-        is_possible = self.is_atomic(CHECKED) and self._bootstrap.serves_reads and not self._atomic.is_alone
-        return max(effect, CHECKED) if is_possible else effect
-
-    def effect_of_write(self, effect: Effect, key_count: int) -> Effect:
-        """Returns the effect for a command or transaction that writes, and uses this many keys.
-
-        Plain writes are merged key by key, so two of them on the same keys could each win some. Many keys stay plain,
-        because that is much faster for bulk loads.
-        """
-        return self.atomic_if_possible(effect) if 1 < key_count <= MAX_SHORT_WRITES else effect
-
-    def read_delay_reason(self) -> str | None:
-        """Returns why `admit` would make a read wait now, or None. For streams, which poll instead of blocking."""
-        return self._bootstrap.read_delay_reason()
-
-    def _await_bootstrap(self) -> None:
-        require_worker()
-        if self._client:
-            self._client.before_bootstrap_wait()
-        if reason := self._bootstrap.wait():
-            raise NotBootstrapped(f"{reason}; try again later")
 
     def _run_in_place(
         self, command: Callable[[Keyspace], T], keys: Collection[bytes], effect: Effect, is_slow: bool, traits: Traits
@@ -253,36 +278,22 @@ class Executor:
             shows_version=traits.shows_version,
             previous=previous,
         )
-        return Pending(job, partial(self._resolve, effect, has_fallback), is_atomic)
+        return PendingJob(job, self._atomic.scheduler, partial(self._finish, effect, has_fallback), is_atomic, traits)
 
-    def submit(self, commands: Sequence[Pending[Any]], on_done: Callable[[], object] | None = None) -> None:
-        """Starts the client's new jobs, and returns at once. `on_done` is called for each, on another thread."""
-        for pending in commands:
-            pending.job.on_done = on_done
-        self._atomic.scheduler.submit([pending.job for pending in commands])
-
-    def dismiss(self, pending: Pending[Any]) -> None:
-        """Notes that the client has taken a job's result, or has gone, so that the jobs behind it may run."""
-        self._atomic.scheduler.on_answered(pending.job)
-
-    def _resolve(self, effect: Effect, has_fallback: bool, pending: Pending[Any]) -> object:
+    def _finish(self, effect: Effect, has_fallback: bool, pending: PendingJob[Any]) -> object:
         """Returns the result of a job that is done, or of its fallback. Raises NeedsThread or the command's error."""
         job = pending.job
-        if job.is_slow:
+        if job.is_slow or (self._ack_seconds and not job.acks.is_enough):
             require_worker()
         may_fall_back = has_fallback or (effect is CONDITIONAL and isinstance(job.error, TooManyKeys))
         if may_fall_back and not job.has_run and isinstance(job.error, (AtomicFailed, StoreDraining)):
-            keyspace = self.admit(effect, is_slow=True)
-            if pending.is_atomic and isinstance(job.error, AtomicFailed):
-                self._atomic.note_fallback(type(job.error))
-            with self._atomic.despite_reservations(job.keys):
-                return job.command(keyspace)
+            return self._fall_back(pending, effect)
         if effect is ATOMIC and job.is_slow:  # only these commands fail for too many keys
             required = job.keys - job.optional_keys
             near_limit.note(Limit.ATOMIC_KEYS, len(required), MAX_KEYS)
             near_limit.note(Limit.ATOMIC_KEYS, sum(map(len, required)), MAX_KEYS_BYTES)
         if pending.is_atomic:
-            self._atomic.count(job, time.monotonic() - pending.started)
+            self._atomic.count(job, time.monotonic() - pending.created)
         if job.has_written and job.acks.peers < self._peers.size():
             self._keyspace.note_unacked([*job.keys, *job.late_deletes])
         if not (job.is_confirmed or has_fallback):
@@ -293,18 +304,50 @@ class Executor:
                 raise error
             finally:
                 del error  # its traceback refers to this frame, a reference cycle
+        pending.acks, pending.has_reserved = self._acks_of(pending, has_fallback), True
+        self.report_acks(pending.acks)
         return job.result
+
+    def _fall_back(self, pending: PendingJob[Any], effect: Effect) -> object:
+        """Runs the command of a job that got no reservation on the local replica, and returns its result. Blocks."""
+        job, keyspace = pending.job, self.admit(effect, is_slow=True)
+        if pending.is_atomic and isinstance(job.error, AtomicFailed):
+            self._atomic.note_fallback(type(job.error))
+        with self._atomic.despite_reservations(job.keys):
+            result = job.command(keyspace)
+        if self._ack_seconds is not None and isinstance(wait := self._with_ack_wait(result, job.keys), Pending):
+            wait.start()
+            wait.result()
+            pending.acks = wait.acks
+        return result
 
     # Acks
 
-    def acks_of(self, pending: Pending[Any]) -> Acks | None:
-        """Returns the acks of a job that is done; None if the command has not run on a draft, as with a fallback."""
-        job = pending.job
-        if not job.has_run:
-            return None
-        if pending.is_atomic or self._wait in _ONE_WINNER or not job.has_written:
+    def _acks_of(self, pending: PendingJob[Any], has_fallback: bool) -> Acks:
+        """Returns the acks of a job that has run. Blocks if they are too few, and the client's timeout allows more."""
+        job, client = pending.job, self._client
+        if job.has_written and not (pending.is_atomic or self._wait in _ONE_WINNER):
+            return job.acks._replace(is_enough=job.acks.peers >= int(self._wait))
+        if job.acks.is_enough or not (client and client.ack_seconds and has_fallback and job.is_confirmed):
             return job.acks
-        return job.acks._replace(is_enough=job.acks.peers >= int(self._wait))
+        # A commit gives up on a silent peer sooner than the client may want to.
+        seconds_left = pending.created + client.ack_seconds - time.monotonic()
+        if seconds_left <= 0:
+            return job.acks
+        client.record.add(job.keys)
+        return client.record.replicate(self._wait, seconds_left)
+
+    def _with_ack_wait(self, result: T, keys: Collection[bytes]) -> T | Pending[T]:
+        """Returns the outcome of a client's single command that has run on the local replica.
+
+        A bulk write names no keys, and reports its acks even if it has found nothing to change.
+        """
+        client = self._client
+        assert client
+        assert client.ack_seconds is not None
+        if (client.record.count or not keys) and self.needs_acks():
+            return PendingAcks(result, client.record, self._wait, client.ack_seconds, self.report_acks)
+        return result
 
     def needs_acks(self, is_answered: bool = True) -> bool:
         """Whether the reply to the plain write that the client has just made must wait for acks.

@@ -25,7 +25,7 @@ from gossip.keyspace.policy import POLICIES
 from gossip.keyspace.write_record import WriteRecord
 from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES, client_key
 from gossip.store.entries.entry import INTERNAL, Entry, has_value, write_of
-from gossip.store.errors import ConditionFailed, StoreDraining
+from gossip.store.errors import ConditionFailed, StoreDraining, StoreFull
 from gossip.store.keys.databases import database_prefix
 from gossip.store.keys.key_filter import ALL_KEYS, KeyFilter
 from gossip.store.keys.usage import stored_bytes
@@ -179,6 +179,15 @@ class Keyspace:
         """Returns the bytes that a key counts against the store's limit; None if the key has no value."""
         entry = self.peek(key)
         return stored_bytes(self._store, key, entry) if entry else None
+
+    def has_room_for(self, key: bytes, value: bytes, attributes: Attributes) -> bool:
+        """Whether the store would take this write now. On a draft, `put` doesn't tell: the command fails at its end."""
+        try:
+            with self._store.lock:
+                self._store.capacity.check({key: (value, attributes)})
+        except StoreFull:
+            return False
+        return True
 
     def is_counter(self, key: bytes) -> bool:
         """Whether a key is a counter (a PN-counter CRDT), whose value is the sum of one shard per node."""

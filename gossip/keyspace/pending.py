@@ -1,35 +1,52 @@
-"""The executor's promise of a result, for a command that waits for its keys and for the peers without a thread."""
+"""The outcome of a command that waits for the peers without a thread: for a reservation, for acks, or for both."""
 
 import threading
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
 from gossip.atomic.job import Job
+from gossip.atomic.scheduler import Scheduler
+from gossip.clock import MonotonicSeconds
+from gossip.keyspace.effect import Traits
+from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WriteRecord
+from gossip.net.blocking import require_worker
+from gossip.sync.push.acks import Acks, PendingWrite
 
 T = TypeVar("T")
 U = TypeVar("U")
 
+NO_ACKS_NEEDED = Acks(0, is_enough=True)
+
 _UNRESOLVED = object()
 
 
-class Pending(Generic[T]):
-    """A command that has become a job (see `gossip.atomic`). `Executor.submit` starts it.
+class Pending(ABC, Generic[T]):
+    """A command's result and acks, which are not known yet. Only one thread uses it at a time.
 
-    Only one thread uses it at a time.
+    A client with a pipeline adds it there. Any other client calls `start`.
     """
 
-    __slots__ = ("_resolve", "_steps", "_value", "is_atomic", "job", "started")
+    acks = NO_ACKS_NEEDED
+    """The peers' acks of the command's writes, once `result` has returned. Missing ones are reported already."""
+    has_reserved = False
+    """Whether the command has run with its keys reserved, once `result` has returned."""
+    _value: Any = _UNRESOLVED
+    _steps: tuple[Callable[[Any], Any], ...] = ()
 
-    def __init__(self, job: Job, resolve: Callable[["Pending[Any]"], object], is_atomic: bool) -> None:
-        """`resolve` returns the command's result once the job is done."""
-        self.job = job
-        self.is_atomic = is_atomic
-        """False for a plain command, which is a job only to keep its place behind an atomic one."""
-        self.started = time.monotonic()
-        self._resolve = resolve
-        self._value = _UNRESOLVED
-        self._steps: tuple[Callable[[Any], Any], ...] = ()
+    @abstractmethod
+    def start(self, on_done: Callable[[], object] | None = None) -> MonotonicSeconds:
+        """Begins the wait, and returns its deadline. `on_done` is called on another thread if it ends earlier."""
+
+    @property
+    @abstractmethod
+    def is_done(self) -> bool:
+        """Whether the wait has ended."""
+
+    @abstractmethod
+    def _resolve(self) -> object:
+        """Waits until `is_done`, sets the acks, and returns the command's own result."""
 
     def then(self, step: Callable[[T], U]) -> "Pending[U]":
         """Makes `result` pass the command's result through `step`, on the client's thread. Returns this object."""
@@ -37,30 +54,93 @@ class Pending(Generic[T]):
         chained: Pending[Any] = self
         return chained
 
-    def wait(self) -> None:
-        """Blocks until the submitted job is done. Replaces the job's `on_done` callback."""
-        done = threading.Event()
-        self.job.on_done = done.set
-        if not self.job.is_done:
-            done.wait()
-
     def result(self) -> T:
-        """Returns the result of a job that is done, or raises its error.
+        """Blocks until the wait has ended, and returns the command's result. Raises the command's error.
 
-        Raises NeedsThread if the rest of the command needs a worker thread, which must then call this again.
+        Raises NeedsThread if the rest needs a worker thread, which must then call this again.
         """
         if self._value is _UNRESOLVED:
-            self._value = self._resolve(self)
+            self._value = self._resolve()
         while self._steps:
             self._value, self._steps = self._steps[0](self._value), self._steps[1:]
-        result: Any = self._value
-        return result  # type: ignore[no-any-return]
+        result: T = self._value
+        return result
 
 
-def ready(result: T) -> Pending[T]:
-    """Returns a result that is known already, so that it can wait in line with those of jobs. It is not submitted."""
-    job = Job(keys=set(), command=id, needs_majority=False, timeout_seconds=0, is_done=True, has_run=True)
-    return Pending(job, lambda _: result, is_atomic=False)
+class PendingJob(Pending[T]):
+    """A command that has become a job (see `gossip.atomic`)."""
+
+    def __init__(
+        self,
+        job: Job,
+        scheduler: Scheduler,
+        finish: Callable[["PendingJob[Any]"], object],
+        is_atomic: bool,
+        traits: Traits,
+    ) -> None:
+        """`finish` sets the acks and returns the command's result, once the job is done."""
+        self.job = job
+        self.is_atomic = is_atomic
+        """False for a plain command, which is a job only to keep its place behind an atomic one."""
+        self.traits = traits
+        self.created = time.monotonic()
+        self._scheduler = scheduler
+        self._finish = finish
+
+    def start(self, on_done: Callable[[], object] | None = None) -> MonotonicSeconds:
+        self.job.on_done = on_done
+        self._scheduler.submit([self.job])
+        return time.monotonic() + MAX_WAIT_SECONDS
+
+    @property
+    def is_done(self) -> bool:
+        return self.job.is_done
+
+    def _resolve(self) -> object:
+        if not self.job.is_done:
+            require_worker()
+            done = threading.Event()
+            self.job.on_done = done.set
+            if not self.job.is_done:
+                done.wait()
+        return self._finish(self)
+
+
+class PendingAcks(Pending[T]):
+    """A plain write that is made, and waits for its acks."""
+
+    _write: PendingWrite
+
+    def __init__(
+        self, result: T, record: WriteRecord, wanted: str, seconds: float, report: Callable[[Acks], object]
+    ) -> None:
+        """`wanted` is the wait setting, and `seconds` is the timeout. `report` gets the acks."""
+        self._result = result
+        self._record = record
+        self._wanted = wanted
+        self._seconds = seconds
+        self._report = report
+
+    def start(self, on_done: Callable[[], object] | None = None) -> MonotonicSeconds:
+        self._write = self._record.start(self._wanted, time.monotonic() + self._seconds, on_done)
+        return self._write.deadline
+
+    @property
+    def is_done(self) -> bool:
+        return self._write.is_done
+
+    def then(self, step: Callable[[T], U]) -> Pending[U]:
+        """Passes the result through `step` at once, so that the wait holds only what `step` returns."""
+        chained: PendingAcks[Any] = self
+        chained._result = step(self._result)
+        return chained
+
+    def _resolve(self) -> object:
+        if not self._write.is_done:
+            require_worker()
+        self.acks = self._write.wait()
+        self._report(self.acks)
+        return self._result
 
 
 def then(outcome: T | Pending[T], step: Callable[[T], U]) -> U | Pending[U]:

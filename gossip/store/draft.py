@@ -18,12 +18,16 @@ from gossip.clock import UnixMicros
 from gossip.store.counters.pn_counter import FOLD_ORIGIN, integer_of
 from gossip.store.entries.attributes import split_attributes
 from gossip.store.entries.entry import Entry, has_value
+from gossip.store.entries.tombstone_rules import encode_shadowed_expiry
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
 from gossip.store.store import Condition, Store
 
 _SHARD_BYTES = 19
 """The fewest bytes that a shard takes besides its internal key and its amount. So a draft may exceed the store's
 limit by a few bytes per new shard, once."""
+
+_INHERITED_BYTES = len(encode_shadowed_expiry(1))
+"""The most bytes of attributes that the store adds to a write."""
 
 _KEY_STATE_BYTES = 400
 """About the memory that a draft takes for the state of a key."""
@@ -186,9 +190,10 @@ class Draft:
     def _overwrite(self, key: bytes, state: _Key, entry: Entry | None) -> None:
         if entry and has_value(entry, self._now):
             self._set(key, _Key(entry, True, state.written_at, (entry.value, split_attributes(entry.attributes)[0])))
-            self._note_growth(len(key) + len(entry.value or b"") + len(entry.attributes))
+            self._note_growth(len(key) + len(entry.value or b"") + len(entry.attributes) + _INHERITED_BYTES)
         else:
             self._set(key, _Key(None, False, state.written_at, (None, b"")))
+            self._note_growth(len(key))
 
     def add(
         self,
@@ -339,6 +344,7 @@ class Draft:
             if state.item and not state.is_fold:
                 value, attributes = state.item
                 if value is not None or self._has_stored_value(key):
+                    attributes = store.expiry.inherit(key, store.get_stored(key), attributes)
                     sizes[key] = store.capacity.size_of(key, value, attributes)
             if state.replays and state.is_incremented:
                 shard_key = store.own_shard_key(key)

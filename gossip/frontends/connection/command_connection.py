@@ -1,13 +1,14 @@
 """A Redis or memcached client's connection: it receives commands, runs them in order, and sends the replies.
 
-Invariants:
+`states.py` has the connection's states. Invariants:
 
 - Parse once: a command is parsed once, and runs through the protocol's `_dispatch` or on the fast path.
 - Non-blocking event loop: each command is first tried without blocking. If it requires a worker thread
   (`gossip.net.blocking`), the client's earlier writes are sent, and a worker thread dispatches the command again.
 - Parking: a client whose writes wait for acks stays on the event loop, and needs no thread. Its later commands still
   run, and their replies are held in order.
-- Jobs: a client whose commands have become jobs (`jobs.py`) is parked, too. Its later commands wait for their replies.
+- Pending commands: if the executor's outcome is a `Pending`, the client is parked, too. Its later commands join the
+  executor's pipeline, or wait until that is answered.
 - Backpressure: while the socket does not accept the replies, no further command runs, so a slow reader costs little
   memory.
 - Pipelining: many clients send a whole pipeline before they read. If input piles up behind unsent replies, commands run
@@ -31,16 +32,17 @@ from typing import Any, Generic, TypeVar
 
 from gossip.address import Address
 from gossip.frontends.connection.input_share import InputShare
-from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import Account
 from gossip.frontends.connection.output import Chunk, Output
 from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Request
 from gossip.frontends.connection.port import Port
 from gossip.frontends.connection.replies import Call, Replies
+from gossip.frontends.connection.states import CLOSING, IDLE, SERVING, SHEDDING, TRANSITIONS, Event
 from gossip.keyspace.effect import NONE, READ
 from gossip.keyspace.executor import Client
 from gossip.keyspace.pending import Pending
+from gossip.keyspace.pipeline import MustWait
 from gossip.net.blocking import blocking_allowed
 from gossip.net.connection import COALESCE_BYTES, RECEIVE_BYTES, TURN_SECONDS, ClientConnection, Host
 from gossip.net.errors import ClientGone, NeedsThread, Overloaded
@@ -69,6 +71,9 @@ log = logging.getLogger("gossipcar.serving")
 
 FastCommand = tuple[str, Callable[..., Reply], Sequence[object], bytes]
 """A command for the fast path: its label for metrics, its handler, the handler's arguments, and its key."""
+
+_NoCommand = NeedsMemory | ProtocolError | ForeignProtocol
+"""What the parser may find in place of a command."""
 
 
 class CommandConnection(ClientConnection, Generic[Request, Reply]):
@@ -102,9 +107,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._replies = Replies(
             port, self._executor, record, self._output, self._account, self._loop_tally, str(Address(*address[:2]))
         )
-        self._jobs: Jobs[Reply] = Jobs(self._executor)
-        self._after_jobs: Callable[[], object] | None = None
-        """Handles the input that the parser has returned behind the jobs, once these are answered."""
+        self._pipeline = self._executor.pipeline
+        self._state = SERVING
+        self._postponed: Request | _NoCommand | None = None
+        """Parsed input that waits until the pipeline is answered."""
         self._keyspace = self._executor.admit(NONE)
         """The local replica, for the handlers of the commands that the executor has admitted."""
         self._input_share = InputShare(server.memory_budgets.for_client(address))
@@ -118,24 +124,17 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._has_input = False
         """Whether the parser has input that may contain a complete command."""
         self._input_has_ended = False
-        self._is_closing = False
-        """Whether the connection runs no more commands, and is closed once its replies are sent."""
         self._command_deadline = 0.0
         """Monotonic time by which the rest of a partly received command must arrive; 0 if there is no such command."""
         self._stall_deadline = 0.0
         """Monotonic time by which a client with a full reply queue must read some bytes; 0 if the queue is not full."""
-        self._is_shedding = False
-        """Whether commands get an error reply instead of running (load shedding), until the client reads its
-        replies."""
         self._errors_owed = 0
         """Number of error replies still to send for commands refused under overload. The replies are counted instead of
         queued, so that they take no memory."""
         self._work_started = 0.0
-        self._is_idle = False
-        """Whether all input is processed, and no reply waits for acks or for the socket.
 
-        Only then may a single GET or SET take the fast path, which skips the parser and flow control.
-        """
+    def _on(self, event: Event) -> None:
+        self._state = TRANSITIONS[self._state].get(event, self._state)
 
     # Hooks that the Redis and memcached subclasses implement
 
@@ -143,17 +142,15 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     def _dispatch(self, request: Request) -> Reply | Pending[Reply]:
         """Runs a request, and records its command name and keys in `_call`, for metrics and the access log.
 
-        Returns the reply, or the command's job. Raises WriteRefused if the command fails, or NeedsThread to be called
-        again on a worker thread. The command has then changed nothing.
+        Returns the executor's outcome. Raises WriteRefused if the command fails, NeedsThread to be called again on a
+        worker thread, or MustWait to be called again later. The command has then changed nothing.
         """
 
     @abstractmethod
-    def _dispatch_behind_jobs(self, request: Request) -> Pending[Reply] | None:
-        """Returns the job from `Jobs.follow` for a valid, short command on keys, and fills in `_call`.
+    def _may_follow(self, request: Request) -> bool:
+        """Whether a request may be dispatched while earlier commands are pending.
 
-        A command whose result doesn't depend on the jobs may run at once, and return a reply that is `ready`. For any
-        other request, returns None or raises WriteRefused, and changes nothing. That request then waits until the jobs
-        are answered, and gets its turn in `_dispatch`.
+        It may if it uses the map only through `Executor.run`, and changes nothing that those commands depend on.
         """
 
     @abstractmethod
@@ -201,7 +198,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     @property
     def is_busy(self) -> bool:
-        return self._parser.is_within_command or bool(self._replies.held or self._jobs.unanswered)
+        return self._parser.is_within_command or bool(self._replies.held or self._pipeline.unanswered)
 
     @property
     def is_timed_out(self) -> bool:
@@ -212,24 +209,24 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     def has_work(self) -> bool:
         if self._replies.can_release:
             return True
-        if self._jobs.unanswered:
-            return self._jobs.can_answer and self._may_run()
-        return (self._has_input or self._errors_owed > 0) and not self._is_closing and self._may_run()
+        if self._pipeline.unanswered:
+            return self._pipeline.can_answer and self._may_run()
+        return (self._has_input or self._errors_owed > 0) and self._state is not CLOSING and self._may_run()
 
     @property
     def has_pending_replies(self) -> bool:
-        return bool(self._jobs.unanswered) or super().has_pending_replies
+        return bool(self._pipeline.unanswered) or super().has_pending_replies
 
     def serve_ready(self) -> None:
-        if self._is_idle:
-            self._is_idle = False
+        if self._state is IDLE:
             packet = self._read_socket(RECEIVE_BYTES)
             if self._run_fast_path(packet):
                 return
+            self._on(Event.WORK)
             self._feed(packet)
         elif self._replies.held and self._replies.can_release:
             self._release_acked()
-        elif not self._jobs.can_answer or self._is_backed_up:
+        elif not self._pipeline.can_answer or self._is_backed_up:
             self._receive()
         self._run_commands()
         if (self._command_deadline or self._stall_deadline) and self.is_timed_out:
@@ -252,34 +249,35 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._call = Call(time.monotonic(), label, (key,))
         self._run_and_reply(handler, *args)
         if self._output.new_bytes > COALESCE_BYTES:
+            self._on(Event.WORK)
             self._send()  # counts the reply before the next client is served
-            return True
-        self._is_idle = not (self._replies.held or self._is_closing)
+        elif self._replies.held:
+            self._on(Event.WORK)
         return True
 
     def flush(self) -> bool:
         # Still idle after input: a single GET or SET has bypassed the parser, and only its reply is left to send.
-        if self._is_idle:
+        if self._state is IDLE:
             self._output.send()
             if not self._output.backlog_bytes:
                 return True
-            self._is_idle = False
-        if self._jobs.unanswered:
-            self._park_for_jobs()
+            self._on(Event.WORK)
+        if self._pipeline.unanswered:
+            self._park_for_pipeline()
         if self._replies.held:
             self._park()
         self._send()
         is_waiting = self._has_input or self._parser.is_within_command or self._output.backlog_bytes
-        if not (is_waiting or self._is_closing or self._input_has_ended or self.waits_to_write or self.has_work):
+        is_closing = self._state is CLOSING
+        if not (is_waiting or is_closing or self._input_has_ended or self.waits_to_write or self.has_work):
             self._command_deadline = self._stall_deadline = 0.0
-            self._is_idle = self._parser.is_idle and not (
-                self._replies.held or self._jobs.unanswered or self._is_shedding
-            )
-            if self._is_idle and self._replies.impatient_until and not self._has_unread_input():
+            if self._parser.is_idle and not (self._replies.held or self._pipeline.unanswered):
+                self._on(Event.DONE)
+            if self._state is IDLE and self._replies.impatient_until and not self._has_unread_input():
                 self._replies.end_impatience()
             return True  # the connection stays open, with no timeout to set and no epoll registration to change
-        has_commands = self._has_input or self._errors_owed or self._jobs.unanswered
-        is_over = self._is_closing or (self._input_has_ended and not has_commands)
+        has_commands = self._has_input or self._errors_owed or self._pipeline.unanswered
+        is_over = is_closing or (self._input_has_ended and not has_commands)
         is_sent = not self._output.backlog_bytes
         self._set_deadlines()
         self._wait_for(read=is_sent or (self._may_receive() and not is_over), write=not is_sent)
@@ -287,18 +285,18 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self.server.notify(self)
         return not (is_over and is_sent)
 
-    def _park_for_jobs(self) -> None:
-        """Starts the client's jobs. The event loop resumes the client when one is done."""
-        self._submit_jobs()
+    def _park_for_pipeline(self) -> None:
+        """Starts the client's pending commands. The event loop resumes the client when one is done."""
+        self._start_pipeline()
         # If the socket is not to be read, the event loop would busy-poll it. So a worker thread waits instead.
-        while self._jobs.unanswered and not (self._may_receive() or self._is_backed_up):
-            self._block(self._answer_oldest_job)
+        while self._pipeline.unanswered and not (self._may_receive() or self._is_backed_up):
+            self._block(self._answer_oldest)
 
     def _park(self) -> None:
         """Sends the client's writes to the peers, and has the event loop resume the client on their acks or timeout."""
         # A worker thread waits for the acks if the connection is closing, at EOF or refusing commands, because the
         # event loop would busy-poll its socket. It also does if the written keys don't fit in one message to the peers.
-        if self._is_closing or self._input_has_ended or self._is_shedding or self._replies.record.is_large:
+        if self._state is not SERVING or self._input_has_ended or self._replies.record.is_large:
             self._block(self._await_acks)
             return
         self._send_writes()
@@ -323,10 +321,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             with blocking_allowed(False):
                 self._run_commands()
             if self.server.stopping:  # the event loop has ended, so this thread sends the remaining replies
-                while self._jobs.unanswered:
-                    self._answer_oldest_job()
+                while self._pipeline.unanswered:
+                    self._answer_oldest()
                 self._await_acks()
-                self._is_closing = True
+                self._on(Event.END)
                 self._wait_to_send(self.server.limits.request_seconds, until=lambda: not self._output.backlog_bytes)
             return self.flush()
         finally:
@@ -338,7 +336,6 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._account.close()
         self._account.release_share()
         self._replies.count_in(self.server.requests.of_this_thread)
-        self._jobs.close()
         self._replies.close()
         self._output.discard()
         self._input_share.release()
@@ -347,10 +344,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._executor.close()
         self._account.detach()
         # Breaks reference cycles, which would never be collected once the store has called `gc.freeze`.
-        self._blocking_step = self._after_jobs = None
+        self._blocking_step = self._postponed = None
 
     def _send_overloaded(self, message: str) -> None:
-        self._is_closing = True
+        self._on(Event.END)
         self._output.add(self._encode(self._error(503, message))[0])
 
     def _disconnect(self) -> None:
@@ -363,11 +360,11 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
     # Receiving
 
     def _may_receive(self) -> bool:
-        if self._input_has_ended or self._is_closing:
+        if self._input_has_ended or self._state is CLOSING:
             return False
         if not self._has_input:
             return True
-        is_stalled = self._is_backed_up or bool(self._jobs.unanswered)
+        is_stalled = self._is_backed_up or bool(self._pipeline.unanswered)
         return is_stalled and self._parser.unread_bytes <= _MAX_UNREAD_BYTES
 
     def _receive(self) -> None:
@@ -429,7 +426,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Whether backpressure from unsent replies allows the next command to be processed (run, or refused)."""
         if not self._is_backed_up:
             return True
-        if self._is_shedding:
+        if self._state is SHEDDING:
             return self._has_input
         return self._is_pipelining and self._account.may_queue
 
@@ -437,20 +434,20 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Runs the commands that have arrived, until backpressure or the end of this client's time slice on the event
         loop. Raises NeedsThread."""
         self._send_messages()
-        if self._is_shedding:
+        if self._state is SHEDDING:
             self._send_owed_errors()
-        replies, output, jobs = self._replies, self._output, self._jobs
+        replies, output, pipeline = self._replies, self._output, self._pipeline
         started = now = time.monotonic()
-        while not self._is_closing and (not output.backlog_bytes or self._may_run()):
-            if jobs.is_submitted:
-                if not jobs.can_answer:
+        while self._state is not CLOSING and (not output.backlog_bytes or self._may_run()):
+            if pipeline.has_started:
+                if not pipeline.can_answer:
                     return
-                self._try_to_answer_job()
+                self._try_or_block(self._answer_oldest)
             elif not self._has_input:
                 return
             elif not self._run_next(now):
                 self._has_input = False
-                jobs.end_pipeline()
+                pipeline.on_input_processed()
                 return
             if output.new_bytes > COALESCE_BYTES:
                 self._send()
@@ -485,32 +482,29 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _run_next(self, now: float) -> bool:
         """Parses and runs the next command. Returns False if no complete command has arrived, or parsing has failed."""
-        if step := self._after_jobs:
-            self._after_jobs = None
-            step()
-            return True
+        request, self._postponed = self._postponed, None
         try:
-            request = self._parser.next_request()
+            request = request or self._parser.next_request()
         except (ProtocolError, ForeignProtocol) as error:
-            if not self._jobs.unanswered:
-                self._fail(error)
-                return False
-            self._wait_for_jobs(partial(self._fail, error))
-            return True
+            request = error.with_traceback(None)
         if request is None:
             return False
-        if not self._jobs.unanswered:
+        if self._pipeline.unanswered:
+            if not self._follow(request, now):
+                self._postponed = request
+                self._start_pipeline()
+        elif not isinstance(request, _NoCommand):
             self._run_request(request, now)
-        elif not self._add_job(request, now):
-            self._wait_for_jobs(partial(self._run_request, request, now))
+        elif isinstance(request, NeedsMemory):
+            self._block(partial(self._acquire_input, request.bytes))
+        else:
+            self._fail(request)
+            return False
         return True
 
-    def _run_request(self, request: Request | NeedsMemory, now: float) -> None:
-        if isinstance(request, NeedsMemory):
-            self._block(partial(self._acquire_input, request.bytes))
-            return
+    def _run_request(self, request: Request, now: float) -> None:
         self._call, self._command_deadline = Call(now), 0.0
-        if self._is_shedding and self._shed(request):
+        if self._state is SHEDDING and self._shed(request):
             self._errors_owed += 1
             self._replies.count_and_log(self._call, 503, (self.backlog_error,))
             self._input_share.release()
@@ -525,7 +519,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._block(partial(self._run_and_reply, self._dispatch, request))
 
     def _run_and_reply(self, run: Callable[..., Reply | Pending[Reply]], *args: object) -> None:
-        """Calls `run(*args)`, which runs the current command, and queues the reply, the error reply, or the job."""
+        """Calls `run(*args)`, which runs the current command, and queues its reply, unless the command is pending."""
         try:
             reply = run(*args)
         except WriteRefused as error:
@@ -534,10 +528,10 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             raise
         except Exception:
             log.exception("command failed")
-            self._is_closing = True
+            self._on(Event.END)
             reply = self._error(500, "the node failed to process the command; see its log")
         if isinstance(reply, Pending):
-            self._jobs.add(reply, self._call)
+            self._pipeline.add(reply, self._call)
             return
         self._before_reply()
         chunks, status = self._encode(reply)
@@ -548,59 +542,51 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._input_share.keep_until_acked()
         elif self._input_share.size:
             self._input_share.release()
-        if self._account.has_share and len(self._jobs.unanswered) <= 1:  # this reply is for the last job, if any
+        if self._account.has_share and len(self._pipeline.unanswered) <= 1:  # no other command is pending
             self._send()  # from now on, the client's account counts the reply
             self._account.release_share()
 
-    # Jobs
+    # Pending commands
 
-    def _add_job(self, request: Request | NeedsMemory, now: float) -> bool:
-        """Makes a request a job behind the unanswered ones. Returns False if the request must wait for them."""
-        if isinstance(request, NeedsMemory) or self._is_shedding or not self._jobs.take_more:
+    def _follow(self, request: Request | _NoCommand, now: float) -> bool:
+        """Dispatches a request behind the pending commands. Returns False if it must wait until they are answered."""
+        if isinstance(request, _NoCommand) or self._state is SHEDDING or not self._pipeline.has_room:
             return False
         self._call, self._command_deadline = Call(now), 0.0
-        try:
-            pending = self._dispatch_behind_jobs(request)
-        except (WriteRefused, NeedsThread):
-            return False
-        if pending:
-            self._jobs.add(pending, self._call)
-        return pending is not None
+        with suppress(MustWait, NeedsThread, WriteRefused):
+            if self._may_follow(request):
+                self._pipeline.add(self._dispatch(request), self._call)
+                return True
+        return False
 
-    def _wait_for_jobs(self, step: Callable[[], object]) -> None:
-        self._after_jobs = step
-        self._submit_jobs()
-
-    def _submit_jobs(self) -> None:
+    def _start_pipeline(self) -> None:
         self._send_writes()
-        self._jobs.submit(on_done=partial(self.server.notify, self))
+        self._pipeline.start(on_done=partial(self.server.notify, self))
 
-    def _try_to_answer_job(self) -> None:
-        """Queues the reply of the oldest job, which is done. Raises NeedsThread."""
-        with suppress(NeedsThread):
-            self._answer_oldest_job()
-            return
-        self._block(self._answer_oldest_job)
-
-    def _answer_oldest_job(self) -> None:
-        """Queues the reply of the oldest job. Blocks until the job is done."""
-        pending, self._call = self._jobs.unanswered[0]
-        if not pending.job.is_done:
-            self._submit_jobs()
+    def _answer_oldest(self) -> None:
+        """Queues the reply of the pipeline's oldest command. Blocks until the command is done."""
+        outcome, self._call = self._pipeline.unanswered[0]
+        if not self._pipeline.can_answer:
+            self._start_pipeline()
             self._send()
-            pending.wait()
-        self._run_and_reply(self._reply_of, pending)
-        self._jobs.remove_oldest()
+        self._run_and_reply(self._reply_of, outcome)
+        self._pipeline.remove_oldest()
 
-    def _reply_of(self, pending: Pending[Reply]) -> Reply:
-        reply = pending.result()
-        if (acks := self._executor.acks_of(pending)) and not acks.is_enough:
-            self._executor.report_acks(acks)
-            if self._executor.fails_without_acks:
-                return self._encoded_error(self.no_majority_error)
-        return reply
+    def _reply_of(self, outcome: Reply | Pending[Reply]) -> Reply:
+        if not isinstance(outcome, Pending):
+            return outcome
+        reply: Reply = outcome.result()
+        is_error = not outcome.acks.is_enough and self._executor.fails_without_acks
+        return self._encoded_error(self.no_majority_error) if is_error else reply
 
     # Blocking
+
+    def _try_or_block(self, step: Callable[[], None]) -> None:
+        """Calls `step`, and if that raises NeedsThread, has `_block` call it again."""
+        with suppress(NeedsThread):
+            step()
+            return
+        self._block(step)
 
     def _block(self, step: Callable[[], None]) -> None:
         """Calls `step`, which may block. On the event loop, saves it for a worker thread and raises NeedsThread."""
@@ -630,7 +616,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _fail(self, error: ProtocolError | ForeignProtocol) -> None:
         """Logs unparsable input, queues a final error reply, and marks the connection for closing."""
-        self._is_closing, self._call = True, Call(time.monotonic())
+        self._on(Event.END)
+        self._call = Call(time.monotonic())
         self._input_share.release()
         # Commands refused under overload still await their error replies. The client would take the parse error for one
         # of those, so disconnect it without a reply.
@@ -672,10 +659,11 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._send()
 
     def _send_owed_errors(self) -> None:
-        while self._is_shedding and not self._is_backed_up and not self._replies.held:
+        while self._state is SHEDDING and not self._is_backed_up and not self._replies.held:
             count = min(self._errors_owed, _ERRORS_PER_BATCH)
             self._errors_owed -= count
-            self._is_shedding = self._errors_owed > 0
+            if not self._errors_owed:
+                self._on(Event.CATCH_UP)
             self._replies.add((self.backlog_error * count,))
             self._send()
 
@@ -685,7 +673,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         Raises ClientGone if this client is disconnected for holding too much.
         """
         parser, account = self._parser, self._account
-        private = self._replies.private_bytes + self._jobs.held_bytes + self._session_bytes()
+        private = self._replies.private_bytes + self._pipeline.held_bytes + self._session_bytes()
         if self._has_input or parser.is_within_command:
             private += parser.unread_bytes + max(0, parser.command_bytes - self._input_share.size)
         if private != account.private_bytes:
@@ -709,13 +697,13 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         # acks, or input waits to be parsed. Unparsed input does time out if it has acquired part of the server's memory
         # budget for large requests, which other clients may need.
         is_waiting_for_node = (
-            self._replies.held or self._jobs.unanswered or (self._has_input and not self._input_share.size)
+            self._replies.held or self._pipeline.unanswered or (self._has_input and not self._input_share.size)
         )
-        if not self._parser.is_within_command or is_waiting_for_node or self._is_closing:
+        if not self._parser.is_within_command or is_waiting_for_node or self._state is CLOSING:
             self._command_deadline = 0.0
         elif not self._command_deadline:
             self._command_deadline = time.monotonic() + self.server.limits.request_seconds
-        if not self._has_input or self._is_closing or self._may_run() or not self._is_pipelining:
+        if not self._has_input or self._state is CLOSING or self._may_run() or not self._is_pipelining:
             self._stall_deadline = 0.0
         elif not self._stall_deadline:
             self._stall_deadline = time.monotonic() + STALL_SECONDS
@@ -728,5 +716,5 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         if self._stall_deadline and not self._account.evict_larger_to_queue():
             limit = self._memory.max_reply_bytes
             log.warning("commands are refused, because a client does not read its replies", extra={"limit": limit})
-            self._is_shedding = True
+            self._on(Event.STALL)
         self._stall_deadline = 0.0

@@ -45,10 +45,6 @@ class Call:
     keys: Sequence[bytes] = ()
     bytes_sent: int = 0
     """Bytes of a long, streamed reply that were sent while the command still ran, for the access log."""
-    held_bytes: int = 0
-    """Memory that the command holds while it is a job, beyond its own arguments: the commands of a transaction."""
-    is_barrier: bool = False
-    """Whether no command may follow this one as a job, because it may change the session, as by SELECT within EXEC."""
     wants_acks: bool = True
     """Whether a plain write waits for acks; False if the client reads no reply to a success."""
     has_reply: bool = True

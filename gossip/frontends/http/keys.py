@@ -11,7 +11,7 @@ from gossip.frontends.http.formats.encoding import json_response, max_json_bytes
 from gossip.frontends.http.formats.parameters import all_values, parse_query, parse_switch
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write
-from gossip.keyspace.effect import READ
+from gossip.keyspace.effect import READ, READ_WRITE
 from gossip.keyspace.keyspace import Keyspace
 from gossip.net.http.request import Request
 from gossip.net.http.response import HttpError, Response
@@ -113,17 +113,17 @@ def delete_prefix(services: ApiServices, request: Request) -> Response:
         raise HttpError(422, "say how the keys to delete begin: DELETE /keys?prefix=<text>")
     if len(all_values(request.head.query, "prefix")) > 1:
         raise HttpError(422, "give one prefix; send a request for each")
-    write = Write(services, parameters, READ)
-    keyspace = write.replica
-    keys = itertools.islice(keyspace.sorted_keys(prefix, after.encode(), LOCK_BATCH_SIZE), limit)
-    deleted = seen = 0
-    last = b""
-    while batch := list(itertools.islice(keys, LOCK_BATCH_SIZE)):
-        deleted += keyspace.delete(batch)
-        seen += len(batch)
-        last = batch[-1]
-        # Yield the GIL between batches, so that other requests are served during a long delete.
-        time.sleep(0)
-    return write.after_plain_write(
-        json_response({"deleted": deleted, "next": last.decode() if seen == limit else None})
-    )
+
+    def delete(keyspace: Keyspace) -> dict[str, object]:
+        keys = itertools.islice(keyspace.sorted_keys(prefix, after.encode(), LOCK_BATCH_SIZE), limit)
+        deleted = seen = 0
+        last = b""
+        while batch := list(itertools.islice(keys, LOCK_BATCH_SIZE)):
+            deleted += keyspace.delete(batch)
+            seen += len(batch)
+            last = batch[-1]
+            # Yield the GIL between batches, so that other requests are served during a long delete.
+            time.sleep(0)
+        return {"deleted": deleted, "next": last.decode() if seen == limit else None}
+
+    return Write(services, parameters, READ_WRITE).run(delete, (), json_response)

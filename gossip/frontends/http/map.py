@@ -24,8 +24,7 @@ from gossip.frontends.http.formats.parameters import parse_path_key, parse_query
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.updates import add, renew
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
-from gossip.keyspace.effect import CHECKED, OVERWRITE, READ
-from gossip.keyspace.executor import SHOWS_VERSION
+from gossip.keyspace.effect import DELETE, OVERWRITE, READ, SHOWS_VERSION
 from gossip.keyspace.keyspace import Keyspace
 from gossip.near_limit import Limit
 from gossip.net.blocking import require_worker
@@ -255,7 +254,7 @@ def _write(
     attributes = parse_attributes(store, parameters, content_type)
 
     def respond(written: tuple[Entry, bool]) -> Response:
-        if write.wait:
+        if write.waits:
             # Release the memory acquired for the request body: the value is stored, and the wait for acks may be long.
             request.acquire_memory(0)
         entry, created = written
@@ -268,7 +267,7 @@ def _delete(
     services: ApiServices, request: Request, keys: Collection[bytes], parameters: Mapping[str, str]
 ) -> Response:
     condition = write_condition(request.head.headers)
-    write = Write(services, parameters, CHECKED, condition)
+    write = Write(services, parameters, DELETE, condition)
     return write.run(
         lambda keyspace: keyspace.delete(keys, condition), keys, lambda deleted: Response(204) if deleted else ABSENT
     )

@@ -30,7 +30,7 @@ from gossip.keyspace.attributes import (
     Item,
     make_attributes,
 )
-from gossip.keyspace.effect import ATOMIC, READ
+from gossip.keyspace.effect import ATOMIC, READ, READ_WRITE
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.policy import POLICIES, VOLATILE_LRU
 from gossip.net.http.request import BodyLimit, Request
@@ -126,7 +126,7 @@ def import_records(services: ApiServices, request: Request) -> Response:
     if skips_existing:
         write = Write(services, {"wait": "all", **parameters}, ATOMIC)
     else:
-        write = Write(services, parameters, READ)
+        write = Write(services, parameters, READ_WRITE)
     first_line = parameters.get("line", "1")
     if not _LINE_NUMBER.fullmatch(first_line):
         raise HttpError(422, "line must be the number of the body's first line, for example line=1")
@@ -137,10 +137,13 @@ def import_records(services: ApiServices, request: Request) -> Response:
     expired = len(records) - len(live)
     if skips_existing:
         return _import_unknown(write, live, expired)
-    _store_records(write.replica, live)
-    # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
-    request.acquire_memory(0)
-    return write.after_plain_write(json_response({"imported": len(live), "expired": expired}))
+
+    def respond(_: None) -> Response:
+        # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
+        request.acquire_memory(0)
+        return json_response({"imported": len(live), "expired": expired})
+
+    return write.run(lambda keyspace: _store_records(keyspace, live), (), respond)
 
 
 def _import_unknown(write: Write, live: Sequence[_Record], expired: int) -> Response:

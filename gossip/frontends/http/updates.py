@@ -12,8 +12,7 @@ from gossip.frontends.http.formats.encoding import JSON, etag, value_response
 from gossip.frontends.http.formats.parameters import has_parameter, parse_query, parse_seconds
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
-from gossip.keyspace.effect import CONDITIONAL, IN_PLACE, INCREMENT
-from gossip.keyspace.executor import SHOWS_VERSION
+from gossip.keyspace.effect import CONDITIONAL, IN_PLACE, INCREMENT, SHOWS_VERSION
 from gossip.keyspace.keyspace import Keyspace
 from gossip.net.blocking import require_worker
 from gossip.net.http.parser import RequestHead
@@ -65,7 +64,7 @@ def add(services: ApiServices, request: Request, parameter: str, content_type: s
         lambda keyspace: keyspace.add(keys[0], int(amount), attributes, condition),
         keys,
         lambda total: Response(200, (b"%d\n" % total,), content_type),
-        after_wait=with_latest_total,
+        after_plain_wait=with_latest_total,
     )
 
 

@@ -5,10 +5,8 @@
 """
 
 import math
-import time
 from collections.abc import Callable, Collection, Mapping
-from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
 from gossip.atomic.errors import AtomicFailed, Unconfirmed
 from gossip.clock import MICROS
@@ -19,22 +17,22 @@ from gossip.keyspace.attributes import (
     Attributes,
     make_attributes,
 )
-from gossip.keyspace.effect import CHECKED, CONDITIONAL, OVERWRITE, Effect
-from gossip.keyspace.executor import PLAIN, Client, Executor, NotBootstrapped, Traits
+from gossip.keyspace.effect import CONDITIONAL, PLAIN, Effect, Traits
+from gossip.keyspace.executor import Client, NotBootstrapped
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
-from gossip.keyspace.pending import Pending
-from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS, WriteRecord
+from gossip.keyspace.pending import NO_ACKS_NEEDED, Pending
+from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.net.http.request import BodyLimit
 from gossip.net.http.response import HttpError, Response, text_response
 from gossip.settings import PEER_COUNT
 from gossip.store.entries.entry import MAX_TTL_SECONDS
 from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, StoreFull, WriteRefused
 from gossip.store.store import Condition, Store
-from gossip.sync.push.acks import Acks, PendingWrite
+from gossip.sync.push.acks import Acks
 
 T = TypeVar("T")
 
-_AfterWait = Callable[[Response], Response]
+_Change = Callable[[Response], Response]
 
 ABSENT = text_response(404, "none of the keys asked for is in the map")
 
@@ -95,21 +93,14 @@ def expiry_after(store: Store, ttl: float | None, parameter: str = "ttl") -> int
     return store.clock.wall() + math.ceil(ttl * MICROS)
 
 
-class _Wait(NamedTuple):
-    """The URL parameters `wait` and `timeout` of a write."""
-
-    wanted: str
-    """How many peers must ack the write: a number, `majority` or `all`."""
-    seconds: float
-
-
-def _parse_wait(parameters: Mapping[str, str]) -> _Wait:
+def _parse_wait(parameters: Mapping[str, str]) -> tuple[str, float]:
+    """Returns the URL parameters `wait` and `timeout`: how many peers must ack, and within how many seconds."""
     seconds = parse_seconds(parameters.get("timeout", str(WAIT_SECONDS)))
     if not PEER_COUNT.fullmatch(parameters["wait"]):
         raise HttpError(422, "wait must be a number of peers, majority or all, for example wait=2")
     if seconds is None or seconds > MAX_WAIT_SECONDS:
         raise HttpError(422, f"timeout must be a number of seconds, up to {MAX_WAIT_SECONDS:g}, for example timeout=1")
-    return _Wait(parameters["wait"], seconds)
+    return parameters["wait"], seconds
 
 
 class Write:
@@ -118,22 +109,22 @@ class Write:
     def __init__(
         self, services: ApiServices, parameters: Mapping[str, str], effect: Effect, condition: Condition | None = None
     ) -> None:
-        """Parses the URL parameters `wait` (how many peers must ack) and `timeout` (seconds). Raises HttpError 422.
+        """Parses the URL parameters `wait` and `timeout`. Raises HttpError 422.
 
         `effect` is the one that the write has without a `condition`. The request is admitted here, so that it neither
         holds its body nor begins its TTL during a wait for the bootstrap.
         """
-        self._services = services
+        self._store = services.store
         self._executor, self._effect = services.executor, CONDITIONAL if condition else effect
-        self.wait = wait = _parse_wait(parameters) if "wait" in parameters else None
-        """The acks that the response waits for, if any."""
-        if wait:
-            self._record, unacked = services.new_write_record(), services.metrics.unacked_writes
-            client = Client(wait.wanted, self._record, on_missing_acks=lambda writes, _: unacked.add("http", writes))
+        self.waits = "wait" in parameters
+        """Whether the response waits for acks."""
+        if self.waits:
+            wanted, seconds = _parse_wait(parameters)
+            record, unacked = services.new_write_record(), services.metrics.unacked_writes
+            client = Client(wanted, record, lambda writes, _: unacked.add("http", writes), ack_seconds=seconds)
             self._executor = services.executor.for_client(client)
-        if self._effect is CHECKED:  # a delete, which over HTTP must not wait for the bootstrap
-            self._effect = self._executor.atomic_if_possible(OVERWRITE)
         self.replica = self._executor.admit(self._effect)
+        """The local replica, only for reading."""
 
     def run(
         self,
@@ -141,109 +132,46 @@ class Write:
         keys: Collection[bytes],
         respond: Callable[[T], Response],
         traits: Traits = PLAIN,
-        after_wait: _AfterWait | None = None,
+        after_plain_wait: _Change | None = None,
     ) -> Response:
         """Runs `command`, which writes `keys`, and returns the response that `respond` makes of its result.
 
-        With `wait=`, the connection holds a successful response back until peers have acked. `after_wait` is called
-        with the response after a plain write's wait for acks, and returns the response to send.
+        With `wait=`, the connection holds the response back until peers have acked. `after_plain_wait` gets the
+        response after the wait of a command that has not reserved its keys, and returns the response to send.
         """
-        if self._effect is OVERWRITE:  # admitted already, which is all that it needs
-            return self.after_plain_write(respond(command(self.replica)), after_wait)
         outcome = self._executor.run(command, keys, self._effect, len(keys) > MAX_SHORT_WRITES, traits)
-        if not isinstance(outcome, Pending):
-            return self.after_plain_write(respond(outcome), after_wait)
-        pending = outcome.then(respond)
-        return Response(202, pending=_JobWait(self._executor, pending, partial(self._after_job, pending, after_wait)))
-
-    def after_plain_write(self, response: Response, after_wait: _AfterWait | None = None) -> Response:
-        """Returns the response to a write on `replica`. With `wait=`, the connection holds it back for the acks."""
-        if self.wait is None or response is ABSENT:
-            return response
-        if self._executor.needs_acks():
-            return response._replace(pending=_AckWait(self._executor, self._record, self.wait, after_wait))
-        return _with_acks(response, Acks(peers=0, is_enough=True))
-
-    def _after_job(self, pending: Pending[Response], after_wait: _AfterWait | None) -> Response:
-        """Returns the final response for a job that is done. Blocks unless its acks are enough."""
-        assert self.wait, "only a write with `wait=` becomes a job"
-        try:
-            response = pending.result()
-        except WriteRefused as error:
-            return refusal_error(self._services.store, error).response
-        acks = self._executor.acks_of(pending)
-        if acks is None:
-            return self.after_plain_write(response, after_wait).completed()
-        if response is ABSENT:
-            return response
-        # A commit gives up on a silent peer sooner than the client may want to.
-        seconds_left = pending.started + self.wait.seconds - time.monotonic()
-        if not acks.is_enough and pending.job.is_confirmed and self._effect < CONDITIONAL and seconds_left > 0:
-            self._record.add(pending.job.keys)
-            acks = self._record.replicate(self.wait.wanted, seconds_left)
-        self._executor.report_acks(acks)
-        return _with_acks(response, acks)
+        if isinstance(outcome, Pending):
+            return Response(202, pending=_AwaitedWrite(self._store, outcome.then(respond), after_plain_wait))
+        return _with_acks(respond(outcome), NO_ACKS_NEEDED) if self.waits else respond(outcome)
 
 
-class _JobWait:
-    """Holds an HTTP response back until its job is done. Implements `AwaitedEvent`."""
+class _AwaitedWrite:
+    """Holds an HTTP response back until its write is no longer pending. Implements `AwaitedEvent`."""
 
-    def __init__(self, executor: Executor, pending: Pending[Response], finish: Callable[[], Response]) -> None:
-        self._executor = executor
+    def __init__(self, store: Store, pending: Pending[Response], after_plain_wait: _Change | None) -> None:
+        self._store = store
         self._pending = pending
-        self._finish = finish
+        self._after_plain_wait = after_plain_wait
 
     def start(self, on_done: Callable[[], object] | None = None) -> float:
-        """Submits the job, and returns when a worker thread should take the wait over, in monotonic seconds."""
-        self._executor.submit([self._pending], on_done)
-        return time.monotonic() + MAX_WAIT_SECONDS
+        return self._pending.start(on_done)
 
     @property
     def is_done(self) -> bool:
-        """Whether the job is done, and its response needs neither a fallback nor more acks, which would block."""
-        job = self._pending.job
-        return job.is_done and job.has_run and job.acks.is_enough and not job.is_slow
+        return self._pending.is_done
 
-    def complete(self, response: Response) -> Response:
-        """Blocks until the job is done, and returns its response in place of the given one."""
-        if not self._pending.job.is_done:
-            self._pending.wait()
-        return self._finish()
-
-
-class _AckWait:
-    """Holds an HTTP response back until peers have acked its write. Implements `AwaitedEvent`."""
-
-    _write: PendingWrite
-
-    def __init__(self, executor: Executor, record: WriteRecord, wait: _Wait, after_wait: _AfterWait | None) -> None:
-        self._executor = executor
-        self._record = record
-        self._wait = wait
-        self._after_wait = after_wait
-
-    def start(self, on_done: Callable[[], object] | None = None) -> float:
-        """Sends the write to the peers, and returns the deadline for their acks, in monotonic seconds.
-
-        `on_done` is called on the replicator thread if the wait ends before the deadline.
-        """
-        self._write = self._record.start(self._wait.wanted, time.monotonic() + self._wait.seconds, on_done)
-        return self._write.deadline
-
-    @property
-    def is_done(self) -> bool:
-        """Whether enough peers have acked the write, or its deadline has passed."""
-        return self._write.is_done
-
-    def complete(self, response: Response) -> Response:
-        """Blocks until the wait for acks has ended, and returns the response to send."""
-        acks = self._write.wait()
-        self._executor.report_acks(acks)
-        response = _with_acks(response, acks)
-        return self._after_wait(response) if self._after_wait else response
+    def complete(self) -> Response:
+        pending = self._pending
+        try:
+            response = _with_acks(pending.result(), pending.acks)
+        except WriteRefused as error:
+            return refusal_error(self._store, error).response
+        return self._after_plain_wait(response) if self._after_plain_wait and not pending.has_reserved else response
 
 
 def _with_acks(response: Response, acks: Acks) -> Response:
-    """Returns the response with the number of acks in a header, and with status 202 if they are too few."""
+    """Returns a write's response with the number of acks in a header, and with status 202 if they are too few."""
+    if response is ABSENT:
+        return response
     headers = (*response.headers, ("Gossip-Confirmed", str(acks.peers)))
     return Response(response.status if acks.is_enough else 202, response.body, response.content_type, headers)

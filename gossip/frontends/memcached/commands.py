@@ -11,7 +11,7 @@ from typing import NamedTuple
 from gossip.frontends.memcached import arguments, meta, statistics
 from gossip.frontends.memcached.arguments import Command, CommandError
 from gossip.frontends.memcached.items import EXISTS, NOT_FOUND, STORED, Found, Items, Reply, cas_id
-from gossip.keyspace.effect import CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, NONE, OVERWRITE, READ, Effect
+from gossip.keyspace.effect import CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, NONE, OVERWRITE, READ, READ_WRITE, Effect
 from gossip.keyspace.keyspace import is_absent, is_present
 from gossip.store.store import Condition
 
@@ -187,7 +187,7 @@ COMMANDS: dict[bytes, CommandSpec] = {
     b"decr": _change(arguments.add, partial(add, sign=-1), INCREMENT),
     b"touch": _change(arguments.touch, touch, IN_PLACE),
     b"delete": _change(arguments.delete, delete, CHECKED),
-    b"flush_all": CommandSpec(arguments.flush, flush, accepts_noreply=True, is_flush=True, is_slow=_always),
+    b"flush_all": CommandSpec(arguments.flush, flush, READ_WRITE, accepts_noreply=True, is_flush=True, is_slow=_always),
     b"version": CommandSpec(arguments.other, _constant_reply(_VERSION), effect=NONE),
     b"verbosity": CommandSpec(arguments.verbosity, _constant_reply(*_OK_REPLY), accepts_noreply=True, effect=NONE),
     b"cache_memlimit": CommandSpec(arguments.verbosity, _constant_reply(*_OK_REPLY), accepts_noreply=True, effect=NONE),

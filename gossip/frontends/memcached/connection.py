@@ -21,13 +21,14 @@ from gossip.frontends.connection.command_connection import BACKLOG, NO_MAJORITY,
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.connection.port import Port, open_command_port
+from gossip.frontends.connection.states import Event
 from gossip.frontends.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, CommandError
 from gossip.frontends.memcached.commands import CHUNKS_PER_VALUE, STORED_REPLY, CommandSpec, values
 from gossip.frontends.memcached.items import MAX_UNSTREAMED_BYTES, TOO_LARGE, Items, Outcomes, Reply, error_reply
 from gossip.frontends.memcached.parser import Line, MemcachedParser, Request, match_get, match_set
 from gossip.frontends.services import Services
-from gossip.keyspace.effect import CHECKED, IN_PLACE, INCREMENT, NONE, OVERWRITE, READ, Effect
-from gossip.keyspace.executor import PLAIN, SHOWS_VERSION, NotBootstrapped, Traits
+from gossip.keyspace.effect import IN_PLACE, NONE, OVERWRITE, READ, Effect, Traits
+from gossip.keyspace.executor import NotBootstrapped
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
 from gossip.metrics import OTHER_METHOD
@@ -39,6 +40,12 @@ from gossip.store.errors import StoreDraining, WriteRefused
 
 _Result = Reply | Iterator[bytes]
 """A handler's reply, or the lines of a reply that is streamed."""
+
+_TRAITS = {
+    (shows_version, is_quiet): Traits(shows_version=shows_version, is_quiet=is_quiet)
+    for shows_version in (False, True)
+    for is_quiet in (False, True)
+}
 
 
 class MemcachedConnection(CommandConnection[Request, Reply]):
@@ -63,7 +70,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         if (line.length or 0) > MAX_LENGTH:
             # No client sends 2 GiB, so the value's declared length is wrong, and the start of the next command can't be
             # found.
-            self._is_closing = True
+            self._on(Event.END)
         if not self._login.is_valid():
             return self._log_in(line, value)
         if line.batches:
@@ -81,31 +88,26 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
             return cast("Pending[Reply]", reply)  # only reads of several keys stream their replies
         if line.spec.is_flush:
             self._executor.await_acks_of_flush()
-        self._is_closing = self._is_closing or line.spec.closes_connection
+        if line.spec.closes_connection:
+            self._on(Event.END)
         if isinstance(reply, Iterator):
             return self._stream_reply((line,) for line in reply)
         return self._stream_reply(_split_values(reply)) if _is_large(reply) else reply
 
-    def _dispatch_behind_jobs(self, request: Request) -> Pending[Reply] | None:
+    def _may_follow(self, request: Request) -> bool:
         line, command, value = request
         if not line.spec or line.batches or isinstance(command, CommandError) or value is None:
-            return None
-        call = self._call
-        call.label, call.keys, call.has_reply = line.args[0].decode(), command.keys, not line.is_noreply
-        call.wants_acks = not (line.is_noreply or command.is_quiet)
-        effect = self._effect(line.spec, command)
-        # A `set` that the store refuses must delete the old value, which it can't do on a draft.
-        if effect < IN_PLACE or line.spec.is_slow(command) or not self._login.is_valid():
-            return None
-        run = partial(self._call_on, line.spec, command, value)
-        return cast("Pending[Reply] | None", self._jobs.follow(run, command.keys, effect, _traits(command)))
+            return False
+        # On a draft, a read can't stream its reply, and a refused `set` can't delete the old value.
+        return self._login.is_valid() and self._effect(line.spec, command) >= IN_PLACE
 
     def _run(
         self, spec: CommandSpec, command: Command, value: bytes, is_slow: bool = False
     ) -> _Result | Pending[_Result]:
         """Hands a command to the executor. If an atomic command runs again, `stats` counts its hit or miss again."""
         run, effect = partial(self._call_on, spec, command, value), self._effect(spec, command)
-        return self._executor.run(run, command.keys, effect, is_slow or spec.is_slow(command), _traits(command))
+        traits = _TRAITS[command.name == b"gats" or b"c" in command.options, not self._call.wants_acks]
+        return self._executor.run(run, command.keys, effect, is_slow or spec.is_slow(command), traits)
 
     def _acquire_memory(self, spec: CommandSpec, command: Command) -> None:
         """Acquires memory for a read of one value; several are streamed. Blocks, or raises NeedsThread."""
@@ -117,13 +119,10 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         return spec.run(self._items.on(keyspace), command, value)
 
     def _effect(self, spec: CommandSpec, command: Command) -> Effect:
-        effect = spec.effect
-        if spec.refine_effect:
-            self._executor.admit(effect)  # the effect may depend on the key's value
-            effect = spec.refine_effect(self._items, command)
-        if not self._call.wants_acks and effect in (INCREMENT, CHECKED):
-            return IN_PLACE
-        return effect
+        if spec.refine_effect is None:
+            return spec.effect
+        self._executor.admit(spec.effect)  # the effect may depend on the key's value
+        return spec.refine_effect(self._items, command)
 
     def _refuse_oversized(self, spec: CommandSpec, command: Command) -> NoReturn:
         """Raises CommandError for a command whose value the parser has skipped."""
@@ -226,10 +225,6 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         if first.startswith((b"ERROR", b"CLIENT_ERROR", b"SERVER_ERROR")):
             status = 500 if first.startswith(b"SERVER_ERROR") else 400
         return (reply if self._call.has_reply else ()), status
-
-
-def _traits(command: Command) -> Traits:
-    return SHOWS_VERSION if command.name == b"gats" or b"c" in command.options else PLAIN
 
 
 def _is_large(reply: Reply) -> bool:

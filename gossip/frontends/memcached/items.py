@@ -281,6 +281,8 @@ class Items:
         a value or the write is refused.
         """
         attributes = make_attributes(self.expires_at(exptime), evictable=True, lease_flags=CLAIMED)
+        if not self._keyspace.has_room_for(key, b"", attributes):
+            return None
         try:
             entry, _ = self._keyspace.put(key, b"", attributes, is_absent)
         except WriteRefused:

@@ -15,6 +15,7 @@ from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.connection.output import SHARED_BYTES, Chunk
 from gossip.frontends.connection.port import Port, open_command_port
+from gossip.frontends.connection.states import CLOSING, Event
 from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT, keys_of
 from gossip.frontends.redis.commands import strings
 from gossip.frontends.redis.commands.arguments import parse_integer
@@ -39,7 +40,7 @@ from gossip.frontends.redis.scripts.engine import ScriptEngine
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.subscriber import Subscriber
 from gossip.frontends.services import Services
-from gossip.keyspace.pending import Pending, ready
+from gossip.keyspace.pending import Pending
 from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.net.blocking import require_worker
 from gossip.net.connection import COALESCE_BYTES, Host
@@ -51,6 +52,8 @@ from gossip.store.errors import WriteRefused
 
 _BEFORE_LOGIN = ("auth", "hello", "quit", "reset")
 _WHILE_SUBSCRIBED = ("subscribe", "psubscribe", "unsubscribe", "punsubscribe", "ping", "quit", "reset")
+_MAY_FOLLOW = frozenset(("multi", "exec", "ping", "echo", *RUNS_SCRIPT))
+"""The commands that may follow unanswered ones, besides those on the database."""
 
 _BATCHES_PER_TURN = 16
 """The most batches of pub/sub messages that a subscriber is sent before the event loop serves other connections."""
@@ -103,34 +106,15 @@ class RedisConnection(CommandConnection[Request, Reply]):
         if command.label in RUNS_SCRIPT:
             return self._scripts.run(command, args)
         if command.label in _TRANSACTION_COMMANDS:
-            self._describe_transaction()
             return _TRANSACTION_COMMANDS[command.label](self._transactions, *args)
         return _CONNECTION_COMMANDS[command.label](self, *args)
 
-    def _dispatch_behind_jobs(self, request: Request) -> Pending[Reply] | None:
-        transactions = self._transactions
-        if request[0].upper() not in COMMANDS:
-            return None
-        command, args = self._admit(request)
-        if transactions.open and command.in_transaction is not InTransaction.RUNS:
-            return ready(transactions.queue(command, args))
-        if command.label == "multi":
-            return ready(transactions.multi())
-        if command.label == "exec":
-            self._describe_transaction()
-            return transactions.follow(self._jobs)
-        if command.label in ("ping", "echo"):
-            return ready(self._runner.call(command, args))
-        if command.label in RUNS_SCRIPT:
-            return self._scripts.follow(self._jobs, command, args)
-        if command.is_on_database and not command.uses_all_keys:
-            return self._runner.follow(self._jobs, command, args)
-        return None
-
-    def _describe_transaction(self) -> None:
-        """Describes the open transaction in `_call`, in case the current command makes it a job."""
-        if transaction := self._transactions.open:
-            self._call.held_bytes, self._call.is_barrier = self._transactions.size, not transaction.uses_only_keys
+    def _may_follow(self, request: Request) -> bool:
+        command = None if isinstance(request, OversizedCommand) else COMMANDS.get(request[0].upper())
+        if command is None:
+            return False
+        is_queued = bool(self._transactions.open) and command.in_transaction is not InTransaction.RUNS
+        return is_queued or command.is_on_database or command.label in _MAY_FOLLOW
 
     def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
         if self._transactions.open or self._subscriber.subscriptions or len(packet) > self._keyspace.max_value_bytes:
@@ -182,14 +166,15 @@ class RedisConnection(CommandConnection[Request, Reply]):
             shown = name[:50].decode("ascii", "backslashreplace")
             return CommandError(f"ERR unknown command '{shown}'", is_reported=name not in PROBES)
         self._call.label = name.decode().lower()
-        self._is_closing = name in ENDING_THE_CONNECTION
+        if name in ENDING_THE_CONNECTION:
+            self._on(Event.END)
         return Unsupported(UNSUPPORTED[name])
 
     def _refusal(self, error: WriteRefused) -> Reply:
         refusal = self._runner.report(error, self._call.label)
         if isinstance(refusal, AtomicFailure):
             self._port.report_atomic_failure(self._call.label, str(refusal))
-        if not self._jobs.unanswered:  # a job's error is not that of a transaction which has begun behind the job
+        if not self._pipeline.unanswered:  # an earlier command's error must not abort a transaction behind it
             self._transactions.on_refusal(self._call.label, refusal)
         return refusal
 
@@ -220,7 +205,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return self._session.reset()
 
     def _quit(self, *_: bytes) -> Reply:
-        self._is_closing = True
+        self._on(Event.END)
         return OK
 
     def _session_bytes(self) -> int:
@@ -259,7 +244,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         self.server.notify(self)
 
     def _may_send_messages(self) -> bool:
-        return not (self._is_backed_up or self._is_closing or self._replies.held)
+        return not (self._is_backed_up or self._state is CLOSING or self._replies.held)
 
     def _send_messages(self) -> None:
         turn = _BATCHES_PER_TURN

@@ -3,7 +3,6 @@
 from functools import partial
 
 from gossip import near_limit
-from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.memory import Account
 from gossip.frontends.connection.output import Chunk
 from gossip.frontends.connection.port import Port
@@ -18,7 +17,7 @@ from gossip.frontends.redis.resp.replies import (
     size_of,
 )
 from gossip.frontends.redis.session import Session
-from gossip.keyspace.effect import OVERWRITE, READ, Effect
+from gossip.keyspace.effect import READ
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
@@ -38,24 +37,17 @@ class CommandRunner:
         self._account = account
 
     def run(self, command: CommandSpec, args: Args) -> Reply | Pending[Reply]:
-        """Runs a single command, and returns its reply or its job. Raises NeedsThread or WriteRefused."""
-        executor, database, effect = self._executor, self._session.database, self._effect(command, args)
+        """Runs a single command, and returns its outcome. Raises NeedsThread, MustWait or WriteRefused."""
+        executor, database, effect = self._executor, self._session.database, command.effect(args)
         executor.admit(effect)  # `is_slow` may read the keys
         is_slow = command.is_slow(database, args)
         if is_slow or self._memory.total > self._memory.tight_bytes:
             executor.admit(effect, is_slow)
             self.acquire_memory(command, args, is_slow)
-        if effect <= READ:
+        names = args[command.keys]
+        if not command.is_on_database or executor.needs_only_admission(effect, len(names)):
             return self.call(command, args)
-        return executor.run(partial(self._call_on, command, args), database.keys(args[command.keys]), effect, is_slow)
-
-    def follow(self, jobs: Jobs[Reply], command: CommandSpec, args: Args) -> Pending[Reply] | None:
-        """Returns the job of a command on keys behind the client's `jobs`; None if the command must wait for them."""
-        database, effect = self._session.database, self._effect(command, args)
-        self._executor.admit(effect)  # `is_slow` may read the keys
-        if command.is_slow(database, args):
-            return None
-        return jobs.follow(partial(self._call_on, command, args), database.keys(args[command.keys]), effect)
+        return executor.run(partial(self._call_on, command, args), database.keys(names), effect, is_slow)
 
     def acquire_memory(self, command: CommandSpec, args: Args, is_slow: bool) -> None:
         """Acquires the memory that a command will need. Blocks, or raises NeedsThread or WriteRefused."""
@@ -66,10 +58,6 @@ class CommandRunner:
     def acquire_bytes(self, size: int, is_slow: bool) -> None:
         """Acquires memory for a command or transaction that will build `size` bytes. Blocks, or raises NeedsThread."""
         self._account.acquire_share(size, is_slow)
-
-    def _effect(self, command: CommandSpec, args: Args) -> Effect:
-        effect = command.effect(args)
-        return self._executor.effect_of_write(effect, len(args[command.keys])) if effect is OVERWRITE else effect
 
     def call(self, command: CommandSpec, args: Args) -> Reply:
         """Calls a command's handler with the session, or with the selected database on the local replica."""

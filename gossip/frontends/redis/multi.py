@@ -13,7 +13,6 @@ from contextlib import suppress
 from copy import copy
 from functools import partial
 
-from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.output import Chunk, coalesce
 from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.command_table import RUNS_SCRIPT, SCRIPT, SELECT
@@ -37,7 +36,7 @@ from gossip.frontends.redis.scripts.limits import Budget, ScriptStopped
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.transaction import Plan, Transaction
 from gossip.frontends.redis.watch import WatchedKeys
-from gossip.keyspace.effect import READ
+from gossip.keyspace.effect import READ, Traits
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES, Keyspace
 from gossip.keyspace.pending import Pending, then
@@ -137,27 +136,6 @@ class TransactionRunner:
         Runs no command if the store lacks capacity or a key is invalid. Otherwise, as in Redis, a command that fails
         gets an error as its reply, and the other commands still run.
         """
-        run, plan = self._prepare()
-        self._acquire_memory(plan)
-        outcome = self._executor.run(run, plan.keys, plan.effect, plan.is_slow)
-        self.close()
-        return then(outcome, _take_step)
-
-    def follow(self, jobs: Jobs[Reply]) -> Pending[Reply] | None:
-        """EXEC behind the client's `jobs`: returns the transaction's job; None if EXEC must wait for them."""
-        run, plan = self._prepare()
-        if plan.is_slow or plan.uses_all_keys:
-            return None
-        self._acquire_memory(plan)
-        if not (pending := jobs.follow(run, plan.keys, plan.effect)):
-            return None
-        self.close()
-        return pending.then(_take_step)
-
-    # Running a transaction
-
-    def _prepare(self) -> tuple[Callable[[Keyspace], _Step], Plan]:
-        """Returns the open transaction as a command for the executor, and its plan. Changes nothing."""
         transaction = self.open
         if not transaction:
             raise CommandError("ERR EXEC without MULTI")
@@ -165,24 +143,31 @@ class TransactionRunner:
             raise CommandError("EXECABORT Transaction discarded, because Gossipcar has refused the WATCH before it.")
         if transaction.is_aborted:
             raise CommandError("EXECABORT Transaction discarded because of previous errors.")
+        plan = self._plan(transaction)
+        self._acquire_memory(transaction, plan)
+        # The watched keys are copied, because the connection stops watching them before a pending command runs.
+        run = partial(self._run_on, transaction, plan, copy(self._watched))
+        traits = Traits(is_transaction=True, changes_session=not transaction.uses_only_keys, held_bytes=self.size)
+        outcome = self._executor.run(run, plan.keys, plan.effect, plan.is_slow, traits)
+        self.close()
+        return then(outcome, _take_step)
+
+    # Running a transaction
+
+    def _plan(self, transaction: Transaction) -> Plan:
         self._executor.admit(transaction.effect, is_slow=transaction.is_large)  # planning reads the keys
         try:
-            plan = transaction.plan(self._session.database, self._watched.versions)
+            return transaction.plan(self._session.database, self._watched.versions)
         except WriteRefused as error:
             raise CommandError(
                 f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True
             ) from None
-        if plan.writes:
-            plan = plan._replace(effect=self._executor.effect_of_write(plan.effect, len(plan.keys)))
-        # The watched keys are copied, because the connection stops watching them before a job runs.
-        return partial(self._run_on, transaction, plan, copy(self._watched)), plan
 
-    def _acquire_memory(self, plan: Plan) -> None:
-        """Acquires memory for the open transaction's writes and replies. Blocks, or raises NeedsThread."""
-        assert self.open
+    def _acquire_memory(self, transaction: Transaction, plan: Plan) -> None:
+        """Acquires memory for a transaction's writes and replies. Blocks, or raises NeedsThread."""
         self._executor.admit(plan.effect, plan.is_slow)
         size = sum(plan.sizes.values())
-        for command, args, database in _with_databases(self.open, self._session.database):
+        for command, args, database in _with_databases(transaction, self._session.database):
             if command.memory:
                 written = sum(plan.sizes.get(database.key(name), 0) for name in args[command.keys])
                 size += command.memory(database, args) + (0 if command.writes else written)

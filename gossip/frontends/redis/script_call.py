@@ -14,7 +14,6 @@ from functools import partial
 
 from gossip.atomic.group import MAX_USED_BYTES
 from gossip.clock import MICROS
-from gossip.frontends.connection.jobs import Jobs
 from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.command_table import COMMANDS, SELECT, keys_of
 from gossip.frontends.redis.commands.arguments import parse_integer
@@ -37,8 +36,8 @@ from gossip.frontends.redis.resp.replies import (
 from gossip.frontends.redis.scripts.limits import MAX_BRIEF_BYTES, Budget, OutOfMemory, ScriptStopped
 from gossip.frontends.redis.session import Session
 from gossip.keyspace.draft_keyspace import DraftKeyspace
-from gossip.keyspace.effect import ATOMIC
-from gossip.keyspace.executor import SCRIPT, Executor
+from gossip.keyspace.effect import ATOMIC, SCRIPT
+from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
 from gossip.keyspace.pending import Pending, then
 from gossip.net.blocking import may_block, require_worker
@@ -59,20 +58,11 @@ class ScriptRunner:
         self._runner = runner
 
     def run(self, command: CommandSpec, args: Args) -> Reply | Pending[Reply]:
-        """Returns the script's job."""
+        """Runs a script, and returns its outcome. Raises NeedsThread, MustWait or WriteRefused."""
         is_slow = self._is_slow(command, args)
         self._runner.acquire_memory(command, args, is_slow)
         run_on, keys = partial(self._run_on, command, args), self._session.database.keys(keys_of(command, args))
         return then(self._executor.run(run_on, keys, ATOMIC, is_slow, SCRIPT), ScriptCall.finish)
-
-    def follow(self, jobs: Jobs[Reply], command: CommandSpec, args: Args) -> Pending[Reply] | None:
-        """Returns the script's job behind the client's `jobs`; None if the script must wait for them."""
-        if self._is_slow(command, args):
-            return None
-        self._runner.acquire_memory(command, args, is_slow=False)
-        run_on, keys = partial(self._run_on, command, args), self._session.database.keys(keys_of(command, args))
-        pending = jobs.follow(run_on, keys, ATOMIC, SCRIPT)
-        return pending.then(ScriptCall.finish) if pending else None
 
     def _is_slow(self, command: CommandSpec, args: Args) -> bool:
         if len(args) > MAX_SHORT_WRITES or sum(map(len, args)) > MAX_BRIEF_BYTES:

@@ -10,7 +10,7 @@ from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.spec import CommandSpec
 from gossip.frontends.redis.resp.parser import ARG_OVERHEAD_BYTES
 from gossip.frontends.redis.resp.replies import CommandError, OverLimit
-from gossip.keyspace.effect import ATOMIC, CONDITIONAL, NONE, READ, Effect
+from gossip.keyspace.effect import ATOMIC, CONDITIONAL, NONE, READ, READ_WRITE, Effect
 from gossip.keyspace.keys import check_key
 from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES
 from gossip.near_limit import Limit
@@ -33,8 +33,6 @@ class Plan(NamedTuple):
     """Whether a command such as KEYS may access any other key, too."""
     sizes: dict[bytes, int]
     """The most bytes that the transaction may write under each key."""
-    writes: bool
-    """Whether a command may change a key that it names."""
     effect: Effect
     is_slow: bool
 
@@ -115,7 +113,9 @@ class Transaction:
                 key = database.key(name)
                 check_key(key)
                 sizes[key] = max(sizes.get(key, 0), size + _ATTRIBUTES_BYTES)
-        return Plan({*watched, *read, *written}, uses_all_keys, sizes, bool(written), effect, is_slow)
+        if written and effect is READ:
+            effect = READ_WRITE
+        return Plan({*watched, *read, *written}, uses_all_keys, sizes, effect, is_slow)
 
 
 def _planned_bytes(database: Database, sizes: Mapping[bytes, int], name: bytes) -> int:

@@ -48,7 +48,6 @@ class _Parked(NamedTuple):
     """A request whose response is held back until an event, such as the acks of a write, has happened."""
 
     routed: RoutedHead
-    response: Response
     pending: AwaitedEvent
     started: float
     """When the wait began, in seconds on the monotonic clock."""
@@ -93,15 +92,15 @@ class Connection(PipelinedConnection):
             self._send_parked(self._parked)
         return super().serve_blocking()
 
-    def _park(self, routed: RoutedHead, response: Response, pending: AwaitedEvent) -> None:
-        self._parked = _Parked(routed, response, pending, started=time.monotonic())
+    def _park(self, routed: RoutedHead, pending: AwaitedEvent) -> None:
+        self._parked = _Parked(routed, pending, started=time.monotonic())
         self.deadline = pending.start(on_done=partial(self.server.notify, self))
         self.server.wake_at(self.deadline)
 
     def _send_parked(self, parked: _Parked) -> None:
         """Blocks until a request's wait, for example for acks, has ended, and then queues its final response."""
+        response = parked.pending.complete()
         self._parked, self.deadline = None, math.inf
-        response = parked.pending.complete(parked.response)
         tally = self.server.requests.of_this_thread
         tally.count(parked.routed.method_label, response.status)
         tally.set_own_start(parked.started)
@@ -142,7 +141,7 @@ class Connection(PipelinedConnection):
                 response, self.lingering = _internal_error(), True
             if response.pending:
                 self.partial = None
-                self._park(routed, response, response.pending)
+                self._park(routed, response.pending)
                 if end < len(received):
                     self.reader.feed(received[end:])
                     raise NeedsThread  # pipelined requests must wait behind the write that waits for acks

@@ -32,10 +32,13 @@ class AwaitedEvent(Protocol):
 
     @property
     def is_done(self) -> bool:
-        """Whether the wait, for example for acks, has ended, so that `complete` would not block."""
+        """Whether the wait, for example for acks, has ended."""
 
-    def complete(self, response: "Response") -> "Response":
-        """Blocks until the awaited event, such as a write's acks, or its timeout. Returns the response to send."""
+    def complete(self) -> "Response":
+        """Blocks until the wait has ended, and returns the response to send.
+
+        Raises NeedsThread if the rest needs a worker thread, which must then call this again.
+        """
 
 
 class Response(NamedTuple):
@@ -48,7 +51,7 @@ class Response(NamedTuple):
     headers: Headers = ()
     """The response headers other than Content-Type, Content-Length, Connection and Date, as (name, value) pairs."""
     pending: AwaitedEvent | None = None
-    """The event to wait for before the response is sent; None for a response that is final."""
+    """The event that supplies the final response in place of this one; None for a response that is final."""
 
     def completed(self) -> "Response":
         """Starts the wait in `pending`, such as for a write's acks, blocks until it ends, and returns the response.
@@ -58,7 +61,7 @@ class Response(NamedTuple):
         if self.pending is None:
             return self
         self.pending.start()
-        return self.pending.complete(self)
+        return self.pending.complete()
 
     def map_final(self, change: Callable[["Response"], "Response"]) -> "Response":
         """Returns the response that `change` makes of this one, or, if it waits for an event, of the final one."""
@@ -79,8 +82,8 @@ class _ChangeAfter:
     def is_done(self) -> bool:
         return self._event.is_done
 
-    def complete(self, response: Response) -> Response:
-        return self._change(self._event.complete(response))
+    def complete(self) -> Response:
+        return self._change(self._event.complete())
 
 
 def text_response(status: int, line: str, headers: Headers = ()) -> Response:

@@ -8,8 +8,7 @@ from gossip import near_limit
 from gossip.atomic import found_keys, late_deletes, messages
 from gossip.atomic.errors import TooManyKeys, Unconfirmed
 from gossip.atomic.messages import Step
-from gossip.keyspace import executor
-from gossip.keyspace.effect import ATOMIC
+from gossip.keyspace.effect import ATOMIC, SCRIPT
 from tests.support.nodes import wait_until
 from tests.unit.keyspace.cluster import Cluster
 
@@ -115,8 +114,7 @@ def test_late_deletes_that_get_no_reservation_are_made_locally_and_the_client_is
     client = cluster.first.executor()
     pending = client.run(command, [], ATOMIC, is_slow=True)
     job = pending.job
-    client.submit([pending])
-    pending.wait()
+    pending.start()
     with pytest.raises(Unconfirmed):
         pending.result()
     assert remaining(cluster)[0] == b""
@@ -125,18 +123,19 @@ def test_late_deletes_that_get_no_reservation_are_made_locally_and_the_client_is
 def test_next_command_of_a_pipeline_runs_after_the_late_deletes(cluster, monkeypatch):
     monkeypatch.setattr(found_keys, "MAX_RERUNS_FOR_DELETES", 0)
     client = cluster.first.executor()
-    first = client.run(lambda draft: draft.delete([b"a"]), [], ATOMIC, traits=executor.SCRIPT)
-    second = client.run_behind(first, lambda draft: b"a" in draft.all_keys(), [b"b"], ATOMIC)
-    client.submit([first, second])
-    second.wait()
-    assert (first.result(), second.result()) == (1, False)
+    first = client.run(lambda draft: draft.delete([b"a"]), [], ATOMIC, traits=SCRIPT)
+    client.pipeline.add(first, None)
+    second = client.run(lambda draft: b"a" in draft.all_keys(), [b"b"], ATOMIC)
+    client.pipeline.add(second, None)
+    client.pipeline.start(lambda: None)
+    assert (second.result(), first.result()) == (False, 1)
 
 
 def test_late_deletes_go_on_after_the_client_has_gone(cluster):
     client = cluster.first.executor()
-    pending = client.run(delete_all, [], ATOMIC, is_slow=True)
-    client.submit([pending])
-    client.dismiss(pending)
+    client.pipeline.add(client.run(delete_all, [], ATOMIC, is_slow=True), None)
+    client.pipeline.start(lambda: None)
+    client.close()
     wait_until(lambda: remaining(cluster) == [b""] * 3)
 
 
@@ -155,10 +154,8 @@ def test_commands_that_find_a_busy_key_get_it_in_the_order_of_their_arrival():
     for _ in range(3):
         commands.append(client.run(lambda draft: draft.add(b"n", 1), [], ATOMIC, is_slow=True))
         commands[-1].job.timeout_seconds = 60
-        client.submit(commands[-1:])
+        commands[-1].start()
         wait_until(lambda: commands[-1].job.keys)
     wait_until(lambda: len(cluster.first.atomic.scheduler._queue.jobs) == 3)
     cluster.hold(b"n", Step.RELEASE)
-    for command in commands:
-        command.wait()
     assert [command.result() for command in commands] == [1, 2, 3]

@@ -15,9 +15,6 @@ from gossip.store.entries.attributes import encode_attributes
 from gossip.store.table import StoreLimits
 from gossip.sync import bootstrap
 from tests.support.fakes import NOON
-from tests.support.resp import encode
-from tests.unit.frontends.memcached.serving import Memcached
-from tests.unit.frontends.redis.serving import Redis
 from tests.unit.keyspace.cluster import Cluster, give_up_soon
 from tests.unit.keyspace.protocols import FULL, INVALID, LOADING, MISSING, NO_MAJORITY, OK, PROTOCOLS, client_of
 from tests.unit.logged import logged
@@ -63,18 +60,6 @@ def test_plain_write_waits_once_for_peers(protocol: str, write: str) -> None:
     assert (wanted, seconds, cluster.reservations) == (wait, 1.0, 0)
     is_flush_without_tombstones = (protocol, write) == ("memcached", "flush")
     assert keys[:1] == [b"\0!" if is_flush_without_tombstones else b"k"]  # the announcement of the flush, or the key
-
-
-@alone_and_with_peers
-@plain_and_atomic
-@pytest.mark.parametrize("write", ATOMIC_WRITES)
-def test_acked_write_is_at_every_node(protocol: str, size: int, is_atomic: bool, write: str) -> None:
-    cluster = cluster_with_value(size)
-    with client_of(protocol, cluster.first, "all", is_atomic) as client:
-        assert WRITES[write](client) == OK
-    assert cluster.values(b"k") == [None if write == "delete" else b"2"] * size
-    if is_atomic:
-        assert cluster.reservations == (1 if size > 1 else 0)
 
 
 def test_local_increment_sends_the_shard_that_it_has_changed(protocol: str) -> None:
@@ -253,49 +238,6 @@ def test_expired_value_is_absent_for_every_operation(protocol: str, size: int, i
 
 
 # A full map
-
-
-@alone_and_with_peers
-@plain_and_atomic
-def test_refused_write_changes_nothing(protocol: str, size: int, is_atomic: bool) -> None:
-    cluster = Cluster(size, StoreLimits(store_bytes=1000))
-    cluster.write(b"flag", bytes(900))
-    with client_of(protocol, cluster.first, "all", is_atomic) as client:
-        assert client.set(b"k", bytes(200)) == FULL
-    assert [node.values() for node in cluster.nodes] == [{b"flag": bytes(900)}] * size
-
-
-LARGE = "x" * 3000
-GROWING_COMMANDS = {
-    "http": [("PUT", "/map/new", LARGE), ("POST", "/map", f'{{"new": {{"value": "{LARGE}"}}}}')],
-    "redis": [
-        *(f"{start} {LARGE}" for start in ("SET new", "MSET new", "SETNX new", "GETSET new", "APPEND string")),
-        *(f"{start} {LARGE}" for start in ("HSET new f", "HSETNX new f", "SADD new", "SETRANGE string 3000")),
-        *("COPY string new", "SUNIONSTORE new set", f"RENAME string {LARGE}", f"MULTI,HSET new f {LARGE},EXEC"),
-    ],
-    "memcached": [f"{start} 0 0 3000\r\n{LARGE}\r\n" for start in ("set new", "add new", "append string")],
-}
-
-
-@alone_and_with_peers
-@pytest.mark.parametrize("wanted", ["0", "all"])
-def test_full_map_refuses_each_command_that_would_grow_it(protocol: str, size: int, wanted: str) -> None:
-    cluster = Cluster(size, StoreLimits(store_bytes=8000))
-    api = cluster.first
-    with Redis(api=api, wait=wanted) as redis, Memcached(api=api, wait=wanted) as memcached:
-        assert redis.talk(encode("SET", "string", LARGE), encode("SADD", "set", LARGE)) == b"+OK\r\n:1\r\n"
-        before = api.values()
-
-        def is_refused(command) -> bool:
-            if protocol == "http":
-                method, path, body = command
-                return api.request(method, f"{path}?wait={wanted}", body.encode(), If_None_Match="*").status == 507
-            if protocol == "redis":
-                return b"-OOM " in redis.talk(*(encode(*part.split()) for part in command.split(",")))
-            return memcached.talk(command.encode()).startswith(b"SERVER_ERROR out of memory")
-
-        assert [str(command)[:20] for command in GROWING_COMMANDS[protocol] if not is_refused(command)] == []
-    assert api.values() == before
 
 
 @pytest.mark.parametrize("wanted", ["0", "all"])

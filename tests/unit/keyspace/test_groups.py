@@ -42,8 +42,7 @@ def job(cluster: Cluster, key: bytes, command):
     def call():
         executor = cluster.first.executor()
         pending = executor.run(command, [key], ATOMIC)
-        executor.submit([pending])
-        pending.wait()
+        pending.start()
         return pending.result()
 
     return call

@@ -22,7 +22,17 @@ from gossip.frontends.redis.commands.spec import (
     no_sizes,
 )
 from gossip.frontends.redis.resp.replies import Reply
-from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, OVERWRITE, READ, Effect
+from gossip.keyspace.effect import (
+    ATOMIC,
+    CHECKED,
+    CONDITIONAL,
+    IN_PLACE,
+    INCREMENT,
+    OVERWRITE,
+    READ,
+    READ_WRITE,
+    Effect,
+)
 from gossip.keyspace.keyspace import MAX_SHORT_READS
 from gossip.store.entries.collection import encoded_bytes
 
@@ -49,9 +59,14 @@ def _read(run: Handler, min_args: int, max_args: int, names: slice = FIRST_ARG) 
     )
 
 
-def _all_keys(run: Handler, min_args: int, max_args: int, writes: bool = False) -> CommandSpec:
+def _all_keys(run: Handler, min_args: int, max_args: int) -> CommandSpec:
     """Returns the row of a command such as KEYS, which iterates over the whole database."""
-    return _read(run, min_args, max_args, NO_KEYS)._replace(uses_all_keys=True, is_slow=always, writes=writes)
+    return _read(run, min_args, max_args, NO_KEYS)._replace(uses_all_keys=True, is_slow=always)
+
+
+def _flush(run: Handler) -> CommandSpec:
+    """Returns the row of FLUSHDB or FLUSHALL."""
+    return _all_keys(run, 0, ANY_NUMBER)._replace(effect=having(READ_WRITE), writes=True)
 
 
 def _write(
@@ -203,8 +218,8 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"SCAN": _all_keys(keys.scan, 1, 7),
     b"DBSIZE": _all_keys(keys.dbsize, 0, 0),
     b"RANDOMKEY": _all_keys(keys.randomkey, 0, 0),
-    b"FLUSHDB": _all_keys(keys.flushdb, 0, ANY_NUMBER, writes=True),
-    b"FLUSHALL": _all_keys(keys.flushall, 0, ANY_NUMBER, writes=True),
+    b"FLUSHDB": _flush(keys.flushdb),
+    b"FLUSHALL": _flush(keys.flushall),
     # Expiry
     b"TTL": _read(expiry.ttl, 1, 1),
     b"PTTL": _read(expiry.pttl, 1, 1),

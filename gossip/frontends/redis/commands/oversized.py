@@ -10,18 +10,21 @@ from contextlib import suppress
 
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.resp.parser import OversizedCommand
-from gossip.keyspace.effect import READ
+from gossip.keyspace.effect import READ_WRITE
 from gossip.keyspace.executor import Executor
-from gossip.keyspace.keyspace import MAX_SHORT_WRITES
+from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
 from gossip.store.errors import WriteRefused
 
 
 def discard_outdated(database: Database, executor: Executor, command: OversizedCommand) -> None:
     """Deletes the `outdated_keys` of a command that the parser has refused. Raises NeedsThread."""
+
+    def delete(keyspace: Keyspace) -> None:
+        keyspace.delete(outdated_keys(database, command.name, command.args))
+
     if database.keyspace.policy.evicts_all and _overwritten(command.name.upper(), command.args):
         with suppress(WriteRefused):  # the client must learn of the size, which is the error that it can mend
-            keyspace = executor.admit(READ, is_slow=len(command.args) > MAX_SHORT_WRITES)
-            keyspace.delete(outdated_keys(database, command.name, command.args))
+            executor.run(delete, (), READ_WRITE, is_slow=len(command.args) > MAX_SHORT_WRITES)
 
 
 def outdated_keys(database: Database, command: bytes, args: Sequence[bytes | None]) -> list[bytes]:

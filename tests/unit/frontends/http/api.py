@@ -127,8 +127,7 @@ class Api:
         """Returns the result of an atomic command, which runs as a job even if the node has no peers."""
         executor = self.executor(wait)
         pending = executor.run(command, keys, ATOMIC, is_slow=True)
-        executor.submit([pending])
-        pending.wait()
+        pending.start()
         return pending.result()
 
     def note_wait(self, write: PendingWrite) -> None:

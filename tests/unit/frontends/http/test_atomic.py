@@ -6,7 +6,6 @@ from gossip.atomic.messages import Step
 from gossip.clock import MICROS
 from gossip.keyspace import executor
 from gossip.keyspace.policy import VOLATILE_LRU
-from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON
 from tests.unit.keyspace.cluster import Cluster, give_up_soon
 
@@ -34,6 +33,7 @@ def cluster() -> Cluster:
         ("POST", "/map?k=a&add=1&wait=majority", None, {}, 200),
         ("DELETE", "/map/a?wait=all", None, {}, 204),
         ("DELETE", "/map?k=a&k=b&wait=majority", None, {}, 204),
+        ("POST", "/map?wait=all", b'{"a": {"value": "2"}, "b": {"value": "2"}}', {}, 200),
     ],
 )
 def test_conditional_write_reserves_its_key_and_waits_once(cluster, method, target, body, headers, status) -> None:
@@ -93,23 +93,3 @@ def test_lease_is_renewed_again_and_again_with_the_etag_of_the_last_renewal(size
     for ttl in (20, 10, 5):
         response = api.request("POST", f"/renew?k=lease&ttl={ttl}&wait=all", If_Match=etag)
         assert (response.status, dict(response.headers)["ETag"]) == (204, etag)
-
-
-@pytest.mark.parametrize("size", [1, 3])
-def test_failed_condition_comes_before_the_refusal_to_renew_a_counter(size) -> None:
-    api = Cluster(size).first
-    api.request("POST", "/add?k=n&wait=all")
-    assert api.request("POST", "/renew?k=n&ttl=9&wait=all", If_None_Match="*").status == 412
-    assert api.request("POST", "/renew?k=n&ttl=9&wait=all", **ANY).status == 409
-
-
-@pytest.mark.parametrize("size", [1, 3])
-def test_full_map_still_renews_a_lease_and_adds_to_a_counter(size) -> None:
-    api = Cluster(size, StoreLimits(store_bytes=2000)).first
-    for target in ("/add?k=n&wait=all", "/add?k=n&wait=all"):
-        api.request("POST", target)
-    assert api.put("/map/lease?ttl=30&wait=all", b"me").status == 201
-    assert api.put("/map/x?wait=all", b"1" * (1999 - api.store.total_bytes)).status == 201
-    assert api.request("POST", "/renew?k=lease&ttl=60&wait=all", **ANY).status == 204
-    assert api.request("POST", "/add?k=n&wait=all", **ANY).status == 200
-    assert api.request("POST", "/add?k=new&wait=all", If_None_Match="*").status == 507

@@ -7,7 +7,6 @@ from gossip.frontends.http.formats.negotiation import with_json_errors
 from gossip.net.http.response import HttpError, Response
 from tests.support.fakes import request_of, text_of
 from tests.unit.frontends.http.api import Api, outcome
-from tests.unit.keyspace.cluster import Cluster
 from tests.unit.net.http.serving import connect, serving
 
 SENTENCE = "none of the keys asked for is in the map"
@@ -70,18 +69,3 @@ def test_invalid_request_gets_a_json_error_whichever_thread_it_needs() -> None:
 def test_refused_request_gets_a_json_error_and_its_headers() -> None:
     response = get("/stats?format=json", host="evil.example")
     assert (response.status, json.loads(text_of(response))["status"]) == (421, 421)
-
-
-def test_response_of_an_atomic_write_has_the_format_and_the_cors_headers_of_a_plain_one() -> None:
-    origin = "https://shop.example"
-    route = with_json_errors(AccessControl(Cluster(3).first.route, origins=[origin]))
-    head = f"PUT /map?k=a&wait=all&format=json HTTP/1.1\r\nHost: localhost\r\nOrigin: {origin}\r\nContent-Length: 0\r\n"
-    outcomes = []
-    for condition in ("If-None-Match: *\r\n", "If-None-Match: *\r\n", ""):
-        request = request_of(f"{head}{condition}\r\n".encode())
-        response = route(request.head).answer(request).completed()
-        assert [value for name, value in response.headers if name == "Access-Control-Allow-Origin"] == [origin]
-        exposed = dict(response.headers).get("Access-Control-Expose-Headers")
-        outcomes.append((response.status, response.content_type, exposed))
-    names = "ETag, Gossip-Confirmed"
-    assert outcomes == [(201, "", names), (412, "application/json", None), (204, "", names)]

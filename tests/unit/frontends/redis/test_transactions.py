@@ -60,14 +60,14 @@ def test_node_that_stops_lets_a_transaction_finish(monkeypatch: pytest.MonkeyPat
 def test_transaction_in_a_full_map_runs_whole_or_not_at_all() -> None:
     with serving(store_limits=StoreLimits(store_bytes=10_000)) as redis, redis.client() as client:
         client.ask("SET", "old", bytes(9000))
-        assert redis.talk(transaction(("SET", "new", bytes(2000)), ("DEL", "old"))).endswith(
+        assert redis.talk(transaction(("SET", "new", bytes(2000)), ("DEL", "x"))).endswith(
             b"+QUEUED\r\n-OOM the map is full; set TTLs or EVICTION_POLICY=allkeys-lru, delete keys, or raise "
             b"MAX_STORE_BYTES on all nodes\r\n"
         )
         assert redis.talk(transaction(("DEL", "x"), ("APPEND", "old", bytes(2000)))).count(b"-OOM") == 1
         assert str(client.ask("MSET", *[arg for number in range(500) for arg in (number, "value")]))[:4] == "-OOM"
         assert client.ask("KEYS", "*") == [b"old"]
-        assert redis.talk(transaction(("SET", "old", bytes(9000)), ("DEL", "old"))).endswith(b"*2\r\n+OK\r\n:1\r\n")
+        assert redis.talk(transaction(("SET", "new", bytes(9000)), ("DEL", "old"))).endswith(b"*2\r\n+OK\r\n:1\r\n")
 
 
 def test_exec_fails_after_a_refused_watch() -> None:

@@ -1,7 +1,7 @@
 """Short dialogues with an empty server: each has command lines, and the reply of Redis to each line.
 
-`test_replies.py` holds them with a node, and `tests/compat/redis/test_dialogues.py` with Redis itself. A line that
-repeats within a dialogue is spelled in another letter case.
+`tests/unit/keyspace/test_parity.py` holds them with nodes, and `tests/compat/redis/test_dialogues.py` with Redis
+itself. A line that repeats within a dialogue is spelled in another letter case.
 """
 
 NOT_INTEGER = "-ERR value is not an integer or out of range"

@@ -1,16 +1,6 @@
-"""Each command's replies, as Redis gives them. `tests/compat/redis` compares generated sequences with Redis itself."""
+"""The replies that no dialogue can show (`dialogues.py`): those of the clock, of subscribers and of RESP3."""
 
-import pytest
-
-from gossip.frontends.redis.command_table import COMMANDS
-from tests.unit.frontends.redis.commands.dialogues import DIALOGUES
 from tests.unit.frontends.redis.serving import serving
-
-
-@pytest.mark.parametrize("dialogue", DIALOGUES, ids=lambda dialogue: "; ".join(dialogue)[:60])
-def test_replies_are_those_of_redis(dialogue: dict[str, object]) -> None:
-    with serving() as redis, redis.client() as client:
-        assert {line: client.ask(*line.split()) for line in dialogue} == dialogue
 
 
 def test_time_is_that_of_the_node_and_its_command_table_is_empty() -> None:
@@ -18,11 +8,6 @@ def test_time_is_that_of_the_node_and_its_command_table_is_empty() -> None:
         redis.api.wall.now = 2_000_000_000_000_123
         assert client.ask("TIME") == [b"2000000000", b"123"]
         assert (client.ask("COMMAND"), client.ask("COMMAND", "COUNT")) == ([], 0)
-
-
-def test_each_command_has_a_literal_reply() -> None:
-    names = {line.split()[0].upper().encode() for dialogue in DIALOGUES for line in dialogue}
-    assert {*COMMANDS} - names == {b"TIME", b"COMMAND"}, "these two differ from Redis, and have the test above"
 
 
 def test_subscriptions_to_channels_and_patterns_begin_and_end() -> None:
