@@ -231,6 +231,8 @@ class Metrics:
         exception of `gossip/atomic/errors.py`."""
         self.atomic_fallbacks = LabelledCounter("busy", "no_majority", "entry_refused", "too_many_keys")
         """Number of commands such as INCR that ran on the local replica because their reservation failed, by reason."""
+        self.atomic_skips = Counter()
+        """Number of atomic commands that have run without the vote of a peer that may be running."""
         self.atomic_groups = Counter()
         """Number of attempts to reserve keys, each for a group of this node's atomic commands."""
         self.atomic_seconds = DurationHistogram()

@@ -4,7 +4,8 @@ The *command* here is a whole group of jobs (`group.py`).
 
 1. *Reserve*: take a timestamp, the *ballot*, and ask the peers to reserve the keys. Merge the entries that they return.
 2. *Run* the command on a draft of the map, and store its writes with the ballot as their timestamp. While a long
-   command runs, *renew* its lease by repeating the reserve.
+   command runs, *renew* its lease by repeating the reserve. If it has found further keys, try once to *extend* the
+   reservation to them, and run it again.
 3. *Commit*: send the writes to the peers, and release the keys in the same message.
 
 There is no leader, and nodes may disagree about the membership. Invariants:
@@ -18,15 +19,16 @@ There is no leader, and nodes may disagree about the membership. Invariants:
 - Unbroken lease: a command stores nothing once a renewal shows that another command may have had its keys.
 - Fresh consent: a command that needs consent never renews its lease, and stores nothing near the lease's end.
 - No deadlock: a command that waits for one participant keeps no reservation at participants with higher node IDs.
+  An extension never waits: if a key is busy, the command gives up all its keys.
 """
 
 import math
 import random
-from collections.abc import Callable, Collection, Generator, Sequence
+from collections.abc import Callable, Collection, Generator, Sequence, Set
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from gossip.address import Address
 from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoConsent, NoMajority
@@ -97,11 +99,19 @@ class Sleep(NamedTuple):
 class Execute(NamedTuple):
     """Starts an execution on a suitable thread, unless it has started, and waits until it is done or `seconds` pass."""
 
-    execution: Execution
+    execution: Execution[Any]
     seconds: float
 
 
-Steps = Generator[Ask | Sleep | Execute, Replies, T]
+@dataclass(slots=True)
+class Claim:
+    """Asks for further keys that no other command of this node has, and doesn't wait for them."""
+
+    keys: Set[bytes]
+    is_granted: bool = False
+
+
+Steps = Generator[Ask | Sleep | Execute | Claim, Replies, T]
 """A part of the protocol that returns a T. It is sent the result of each action that it yields, or an empty dict."""
 
 
@@ -112,6 +122,8 @@ class Commit(NamedTuple):
     is_confirmed: bool
     """False if the writes were sent after the reservation had ended, or no required majority has acked them. They are
     stored at this node all the same."""
+    skipped_peers: Collection[Address]
+    """The peers that may be running, but have not reserved the keys."""
 
 
 class KeysRefused(Exception):
@@ -150,14 +162,15 @@ class Coordinator:
         self,
         node: LocalNode,
         keys: Sequence[bytes],
-        command: Callable[[Draft], object],
+        command: Callable[[Draft], Set[bytes]],
         needs_majority: bool,
         deadline: float,
         is_contended: bool,
         needs_consent: bool = False,
     ) -> None:
-        """`deadline` is the time by which the keys must be reserved, in seconds on the monotonic clock. `is_contended`
-        says that other nodes probably ask for some of the keys, too. `Job` describes `needs_consent`."""
+        """`command` returns the further keys that it has found. `deadline` is the time by which the keys must be
+        reserved, in seconds on the monotonic clock. `is_contended` says that other nodes probably ask for some of the
+        keys, too. `Job` describes `needs_consent`."""
         self._is_contended = is_contended
         self._needs_consent = needs_consent
         self._node = node
@@ -185,7 +198,9 @@ class Coordinator:
         came with the latest votes. A peer with older entries would otherwise fill each vote with the same ones."""
         self._cluster_size = 1
         """Number of nodes that counted for a majority when the keys were reserved."""
+        self._skipped_peers: Collection[Address] = ()
         self._backoff = MIN_BACKOFF_SECONDS
+        self._is_extended = False
 
     def run(self) -> Steps[Commit]:
         """Runs the command, and replicates its writes. Raises WriteRefused or KeysRefused; nothing was written then."""
@@ -197,7 +212,7 @@ class Coordinator:
         if written:
             return (yield from self._commit(written))
         yield from self._release(self._asked)
-        return Commit(Acks(max(0, len(self._grants) - 1), is_enough=True), is_confirmed=True)
+        return Commit(Acks(max(0, len(self._grants) - 1), is_enough=True), True, self._skipped_peers)
 
     def _reserve_and_run(self) -> Steps[list[bytes]]:
         """Returns the keys that the command has written."""
@@ -205,8 +220,11 @@ class Coordinator:
             self._grants = yield from self._reserve()
             with self._node.isolate(self._keys):
                 draft = Draft(self._node.store, self._keys, self._ballot)
-            yield from self._execute(Execution(partial(self._command, draft)))
+            execution = Execution(partial(self._command, draft))
+            yield from self._execute(execution)
             self._shown_time = draft.shown_time
+            if execution.result and not self._is_extended and (yield from self._extend(execution.result)):
+                continue
             if not draft.has_writes:
                 return []
             if self._needs_consent or (yield from self._holds_keys()):
@@ -216,7 +234,7 @@ class Coordinator:
 
     # Running
 
-    def _execute(self, execution: Execution) -> Steps[None]:
+    def _execute(self, execution: Execution[Any]) -> Steps[None]:
         """Runs the command to its end, and meanwhile renews the lease for up to `MAX_HOLD_SECONDS`."""
         now = self._node.now
         renews_until = now() + (0 if self._needs_consent else MAX_HOLD_SECONDS)
@@ -227,6 +245,14 @@ class Coordinator:
                 yield from self._renew()
         if execution.error:
             raise execution.error
+
+    def _extend(self, found_keys: Set[bytes]) -> Steps[bool]:
+        """Adds keys to the next reserve, unless another command of this node needs them. Returns whether it did."""
+        yield (claim := Claim(found_keys))
+        if claim.is_granted:
+            self._keys, self._is_extended = sorted({*self._keys, *found_keys}), True
+            self._deadline = max(self._deadline, self._node.now() + LEASE_SECONDS)
+        return claim.is_granted
 
     def _holds_keys(self) -> Steps[bool]:
         """Returns whether the command may store its writes. Renews a lease that has ended, to save a further run."""
@@ -269,7 +295,7 @@ class Coordinator:
         failure: type[AtomicFailed] = KeysBusy
         has_retried = False
         while node.now() < self._deadline:
-            voters = self._voters()
+            voters, running = self._voters(), node.peers.running()
             # If several nodes asked every participant at once, they would block each other. So they first race at one
             # participant, the one with the lowest node ID.
             asks_one = self._is_contended and not self._asked and len(voters) > 1
@@ -278,12 +304,19 @@ class Coordinator:
             replies = yield from self._ask_to_reserve(asked_now, self._repairs, self._deadline)
             answers = [reply for reply in replies.values() if reply]
             if busy := [reply.node_id for reply in answers if not reply.vote.is_yes]:
+                if self._is_extended:
+                    raise KeysRefused
                 yield from self._back_off(replies, lowest_busy=min(busy))
                 failure = KeysBusy
                 continue
             if asks_one or len(replies) < len(voters) or not self._merge(answers):
                 continue
             grants, self._cluster_size = {reply.node_id for reply in answers}, 1 + node.peers.size()
+            self._skipped_peers = [
+                address
+                for node_id, address in running.items()
+                if node_id not in grants and not node.peers[address].is_dead_or_left
+            ]
             if self._needs_consent:
                 if all(reply and reply.vote.consents for reply in replies.values()):
                     return grants
@@ -368,7 +401,7 @@ class Coordinator:
                 new = [self._keys[index] for index in vote.differing if self._keys[index] not in self._differing]
                 self._differing.update(new)
                 repairs += entry_keys(store, new) + [key for key, _ in entries]
-            if entries and store.merge(entries).refused:
+            if entries and self._node.participant.merge(entries).refused:
                 raise EntriesRefused
             # A floor beyond the allowed clock skew is ignored, because this node refuses writes with such a timestamp.
             if (vote.floor and store.observe_time(vote.floor)) or vote.is_truncated:
@@ -418,4 +451,5 @@ class Coordinator:
         is_confirmed = not has_lost_keys and (has_majority or (is_exclusive and not self._needs_majority))
         peers = stored - {own.node_id}
         has_all = node.peers.awaited().keys() <= peers and (bool(peers) or node.peers.is_alone())
-        return Commit(Acks(len(peers), is_enough=is_confirmed and (self._needs_majority or has_all)), is_confirmed)
+        acks = Acks(len(peers), is_enough=is_confirmed and (self._needs_majority or has_all))
+        return Commit(acks, is_confirmed, self._skipped_peers)

@@ -14,6 +14,13 @@ class KeysBusy(AtomicFailed):
         super().__init__("other commands have kept the key busy for too long; nothing was written, so try again")
 
 
+class KeysChanging(AtomicFailed):
+    """Other writes have made the command use other undeclared keys in each of its runs. Nothing was written."""
+
+    def __init__(self) -> None:
+        super().__init__("other writes kept changing which keys the command uses; nothing was written, so try again")
+
+
 class NoMajority(AtomicFailed):
     """The wait setting is `majority`, and too few nodes have reserved the keys. Nothing was written."""
 

@@ -1,21 +1,25 @@
 """The execution of a command on its draft, which may go on in another thread while its coordinator renews the lease."""
 
 from collections.abc import Callable
+from typing import Generic, TypeVar
+
+T = TypeVar("T")
 
 
-class Execution:
+class Execution(Generic[T]):
     """One call of a command. Calling this object makes that call; any thread may ask for the outcome."""
 
-    def __init__(self, command: Callable[[], object]) -> None:
+    def __init__(self, command: Callable[[], T]) -> None:
         self._command = command
         self.on_done: Callable[[], object] | None = None
         """Is called on the command's thread, after `is_done` is set."""
         self.is_done = False
+        self.result: T | None = None
         self.error: Exception | None = None
 
     def __call__(self) -> None:
         try:
-            self._command()
+            self.result = self._command()
         except Exception as error:
             self.error = error
         self.is_done = True

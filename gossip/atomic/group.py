@@ -5,15 +5,18 @@ Invariants:
 - Not a transaction: each job has its own result or error. A job that fails leaves nothing on the draft.
 - Deferred, never dropped: a job that can't run in this group, for example because it uses a key that is not reserved,
   leaves nothing on the draft either, and waits for a later group. So do the jobs behind it in its pipeline.
+- No overtaking: if a job has found further keys (`found_keys.py`), the later jobs on its keys are deferred, too.
 - Own version: a group's writes share one timestamp, and thus one version. After a reply has shown the version of a
   changed key, later jobs on that key are deferred.
 - Bounded: the limits below bound the time for which a group holds its keys and its thread, and the size of its commit.
 """
 
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Set
 
 from gossip.atomic.found_keys import settle_found_keys
 from gossip.atomic.job import Job
+from gossip.atomic.messages import fit_one_reservation
 from gossip.net.blocking import blocking_allowed
 from gossip.net.errors import NeedsThread
 from gossip.store.draft import Draft
@@ -49,31 +52,49 @@ class Group:
         if self.is_slow or job.is_slow or job.needs_majority != self.needs_majority or len(self.jobs) >= MAX_GROUP_JOBS:
             return False
         if new_keys := job.keys - self.keys:
-            key_bytes = self._key_bytes + sum(map(len, new_keys))
-            fits = len(self.keys) + len(new_keys) <= MAX_GROUP_KEYS and key_bytes <= MAX_GROUP_KEYS_BYTES
-            if not (fits and self.takes_more_keys and _may_share(job)):
+            if not (self._fits(new_keys) and self.takes_more_keys and _may_share(job)):
                 return False
-            self.keys |= new_keys
-            self._key_bytes = key_bytes
+            self._add_keys(new_keys)
         self.jobs.append(job)
         self.has_script = self.has_script or job.is_script
         return True
 
-    def run(self, draft: Draft, view: object, cpu_seconds: Callable[[], float]) -> None:
+    def extend(self, found_keys: Set[bytes]) -> bool:
+        """Adds the keys that `run` has returned, if they fit. Returns whether it did."""
+        is_large = not self._fits(found_keys)
+        if (is_large and len(self.jobs) > 1) or not fit_one_reservation(self.keys | found_keys):
+            return False
+        self.is_slow = self.is_slow or is_large
+        self._add_keys(found_keys)
+        return True
+
+    def _fits(self, new_keys: Set[bytes]) -> bool:
+        key_bytes = self._key_bytes + sum(map(len, new_keys))
+        return len(self.keys) + len(new_keys) <= MAX_GROUP_KEYS and key_bytes <= MAX_GROUP_KEYS_BYTES
+
+    def _add_keys(self, new_keys: Set[bytes]) -> None:
+        self.keys |= new_keys
+        self._key_bytes += sum(map(len, new_keys))
+
+    def run(self, draft: Draft, view: object, cpu_seconds: Callable[[], float]) -> set[bytes]:
         """Runs the jobs on the draft, and notes each job's outcome in the job. `view` is the commands' argument.
 
-        A further call, with a new draft, replaces the outcomes.
+        Returns the further keys that jobs have found. Another call, with a new draft, replaces the outcomes.
         """
         self.forget_outcomes()
         ends_at, value_bytes = cpu_seconds() + MAX_RUN_SECONDS, 0
         shown: set[bytes] = set()
+        wanted: set[bytes] = set()  # the keys of the jobs that have found further ones
         # A command that could keep other jobs waiting raises NeedsThread, and gets a group of its own next time.
         with blocking_allowed(self.is_slow or (self.has_script and len(self.jobs) == 1)):
             for job in self.jobs:
-                if job.previous and not _has_taken_effect(job.previous):
+                if (job.previous and not _has_taken_effect(job.previous)) or not wanted.isdisjoint(job.keys):
                     continue
-                draft.begin_command()
+                draft.begin_command(job.seed)
+                extensions = job.key_extensions
                 job.has_run = _try(job, draft, view) and shown.isdisjoint(draft.used_keys)
+                if job.key_extensions > extensions:
+                    wanted |= job.keys
                 used_bytes = draft.used_bytes()
                 job.pipeline_bytes = used_bytes + (job.previous.pipeline_bytes if job.previous else 0)
                 if not job.has_run or job.error:
@@ -86,7 +107,8 @@ class Group:
                 # A script that is alone may have written more than the scheduler's thread should store and encode.
                 self.is_slow = self.is_slow or (job.is_script and used_bytes >= MAX_USED_BYTES)
                 if value_bytes >= MAX_USED_BYTES or cpu_seconds() >= ends_at:
-                    return
+                    break
+        return wanted - self.keys
 
     def forget_outcomes(self) -> None:
         """Marks all jobs as not run, because the draft is dropped."""
@@ -107,6 +129,7 @@ def _has_taken_effect(job: Job) -> bool:
 
 def _try(job: Job, draft: Draft, view: object) -> bool:
     """Calls a job's command, and stores its result or error in the job. Returns False if the job must be deferred."""
+    shown_time = draft.shown_time
     try:
         job.result = job.command(draft if job.takes_draft else view)
         draft.check_capacity()
@@ -122,6 +145,8 @@ def _try(job: Job, draft: Draft, view: object) -> bool:
     # This also hides an error of the command, which may come from the outdated value of an unreserved key.
     if (draft.other_keys or job.optional_keys) and not settle_found_keys(job, draft):
         job.is_slow = job.is_slow or len(job.keys) > MAX_GROUP_KEYS
+        job.has_read_time = draft.shown_time != shown_time
+        job.deadline = math.inf  # it has had its keys, so the wait for the larger set gets the whole timeout
         return False
     job.is_overtaken = job.error is None and draft.command_is_overtaken
     return not job.is_overtaken

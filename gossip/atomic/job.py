@@ -1,10 +1,13 @@
 """A job: one client's atomic command, as the client's thread hands it to the scheduler and gets it back."""
 
 import math
+import random
 from collections.abc import Callable, Collection, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
+from gossip.address import Address
 from gossip.atomic.errors import AtomicFailed, KeysBusy
 from gossip.clock import MonotonicSeconds
 from gossip.sync.push.acks import Acks
@@ -34,6 +37,8 @@ class Job:
     """Whether the command runs a client's code, which must not run on the scheduler's thread."""
     shows_version: bool = False
     """Whether the reply may have the version of a value: an ETag or a CAS ID."""
+    seed: int = field(default_factory=partial(random.getrandbits, 64))
+    """The seed for the command's random choices. They repeat in each run, so that they lead to the same keys."""
     previous: "Job | None" = None
     """The job before this one in the client's pipeline, which must take effect first."""
     on_done: Callable[[], object] | None = None
@@ -53,6 +58,8 @@ class Job:
     """When the backoff after the latest refusal ends."""
     key_extensions: int = 0
     """How often the command has used keys that were not reserved."""
+    has_read_time: bool = False
+    """Whether the latest run that used unreserved keys has asked for the time, which may be the cause."""
     optional_keys: Set[bytes] = frozenset()
     """The subset of `keys` that the command did not declare, and has only deleted (`found_keys.py`)."""
 
@@ -74,6 +81,8 @@ class Job:
     its late deletes could not reserve their keys."""
     acks: Acks = Acks(0, is_enough=True)  # noqa: RUF009 - immutable
     """The peers' acks of the job's writes."""
+    skipped_peers: Collection[Address] = ()
+    """The peers that may be running, but had not reserved the keys when the job ran."""
     pipeline_bytes: int = 0
     """Bytes of the values that this job and the jobs before it in the pipeline have used."""
     is_answered: bool = False

@@ -11,12 +11,12 @@ Invariants:
 
 import itertools
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Set
 from dataclasses import dataclass, field
 from operator import attrgetter
 
 from gossip.atomic.coordinator import LocalNode
-from gossip.atomic.errors import TooManyKeys
+from gossip.atomic.errors import KeysChanging, TooManyKeys
 from gossip.atomic.group import Group
 from gossip.atomic.job import Job
 from gossip.atomic.messages import MAX_KEYS, MAX_KEYS_BYTES, fit_one_reservation
@@ -24,7 +24,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.store.errors import StoreDraining, WriteRefused
 
 MAX_KEY_EXTENSIONS = 10
-"""The most attempts for a command that keeps using unreserved keys."""
+"""The most runs of a command that keeps using unreserved keys."""
 
 
 @dataclass
@@ -64,6 +64,16 @@ class JobQueue:
         job.arrival = next(self._arrivals)
         self.jobs.append(job)
 
+    def extend_group(self, group: Group, keys: Set[bytes]) -> bool:
+        """Gives a running group further keys, unless they are busy or it is not its turn. Returns whether it did."""
+        node, arrival = self._node, group.jobs[0].arrival
+        is_busy = not self._running_keys.isdisjoint(keys) or node.reservations.is_reserved(keys)
+        has_earlier_job = any(job.arrival < arrival and not job.keys.isdisjoint(keys) for job in self.jobs)
+        if is_busy or has_earlier_job or node.turns.seconds_until_turn(keys) > 0 or not group.extend(keys):
+            return False
+        self._running_keys |= keys
+        return True
+
     def end_group(self, group: Group, unfinished: Collection[Job]) -> None:
         """Frees the keys of a group that has ended, and puts its unfinished jobs back in their places."""
         self._running_keys -= group.keys
@@ -98,8 +108,10 @@ class JobQueue:
     def _error_of(self, job: Job, now: MonotonicSeconds) -> WriteRefused | None:
         if not fit_one_reservation(job.keys):
             return TooManyKeys(f"an atomic command may use at most {MAX_KEYS} keys of {MAX_KEYS_BYTES} bytes in all")
-        if job.key_extensions >= MAX_KEY_EXTENSIONS:
+        if job.key_extensions >= MAX_KEY_EXTENSIONS and job.has_read_time:
             return TooManyKeys("the command reads or writes other keys each time; pass all its keys as arguments")
+        if job.key_extensions >= MAX_KEY_EXTENSIONS:
+            return KeysChanging()
         if self._node.store.draining:
             return StoreDraining()
         return job.failure() if now >= job.deadline else None

@@ -3,6 +3,7 @@
 Invariants:
 
 - Entries before release: the writes in a request are merged before its keys are released, so the next holder sees them.
+- At once: this node's clients see all entries of a commit or none, unless it has more than `MAX_ISOLATED_ENTRIES`.
 - Seen or later: after a reserve, this node's timestamps are above the ballot. So a plain write here is either reported
   to the command, or wins over the command's write.
 - Seen or delayed: increments and TTL changes would not win over the command's write. So a client may check under the
@@ -20,10 +21,14 @@ from gossip.atomic.messages import NO, NODE_COUNTS, YES, Request, Step, Vote, de
 from gossip.atomic.reservations import Holder, Reservations
 from gossip.atomic.turns import Turns
 from gossip.store.entries.entry import Entry
+from gossip.store.merge import MergeResult
 from gossip.store.store import Store
 from gossip.sync.anti_entropy import AntiEntropy
 
 Entries = list[tuple[bytes, Entry]]
+
+MAX_ISOLATED_ENTRIES = 1_000
+"""The most entries that are merged or compared while this node's clients wait, which takes some milliseconds."""
 
 _MIXER = 0x9E37_79B9_7F4A_7C15
 """An odd multiplier that spreads a timestamp over 64 bits."""
@@ -55,18 +60,27 @@ class Participant:
         self.last_request = -math.inf
         """When another node's request last arrived, in seconds on the monotonic clock."""
 
+    def merge(self, entries: Entries) -> MergeResult:
+        """Merges the entries that have come with a request or a vote, such as the writes of a commit."""
+        if not 1 < len(entries) <= MAX_ISOLATED_ENTRIES:
+            return self._store.merge(entries)
+        with self._mutex:
+            return self._store.merge(entries)
+
     def answer(self, node_id: int, encoded: bytes, max_value_bytes: float = math.inf) -> tuple[bytes, Entries]:
         """Returns the encoded vote on a peer's request, and the entries to send with it. Raises MalformedMessage.
 
-        The caller must first merge the entries that came with the request. `max_value_bytes` is the size of the longest
+        The caller must first `merge` the request's entries. `max_value_bytes` is the size of the longest
         value that the peer accepts. If it needs a longer one, the vote is never complete, so its command fails instead
         of using an outdated value.
         """
         request, self.last_request = decode_request(encoded), time.monotonic()
         vote, entries = self.vote(node_id, request), []
         if vote.is_yes and request.step is Step.RESERVE:
-            with self._mutex:
-                own = checksums(self._store, request.keys)
+            own: list[int] = []
+            for start in range(0, len(request.keys), MAX_ISOLATED_ENTRIES):
+                with self._mutex:
+                    own += checksums(self._store, request.keys[start : start + MAX_ISOLATED_ENTRIES])
             if differing := [index for index, checksum in enumerate(own) if checksum != request.checksums[index]]:
                 queue = deque(entry_keys(self._store, (request.keys[index] for index in differing)))
                 needed = self._anti_entropy.push_message(queue).entries

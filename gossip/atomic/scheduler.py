@@ -16,11 +16,13 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from typing import Any
 
 from gossip.atomic.coordinator import (
     MAX_BACKOFF_SECONDS,
     MIN_BACKOFF_SECONDS,
     Ask,
+    Claim,
     Commit,
     Coordinator,
     Execute,
@@ -52,7 +54,7 @@ COMMIT_DELAY_SECONDS, COMMIT_SIBLINGS = 0.001, 3
 `COMMIT_DELAY_SECONDS` for the same number of jobs. Otherwise busy clients would split into two groups that alternate,
 at twice the cost in messages."""
 
-_Progress = RoundTrip | Sleep | Execute | Commit | Exception
+_Progress = RoundTrip | Sleep | Execute | Claim | Commit | Exception
 """The next action of a coordinator, or the way in which it has ended."""
 
 
@@ -83,7 +85,7 @@ class _Running:
     group: Group
     steps: Steps[Commit]
     round_trip: RoundTrip | None = None
-    execution: Execution | None = None
+    execution: Execution[Any] | None = None
     """The latest execution that was started on another thread."""
     awaits_execution: bool = False
     sent_at: MonotonicSeconds = 0.0
@@ -201,8 +203,8 @@ class Scheduler:
         self._environment.on_group()
         self._resume(running, None)
 
-    def _run(self, group: Group, draft: Draft) -> None:
-        group.run(draft, self._environment.view(draft), self._environment.cpu_seconds)
+    def _run(self, group: Group, draft: Draft) -> set[bytes]:
+        return group.run(draft, self._environment.view(draft), self._environment.cpu_seconds)
 
     # Driving a coordinator
 
@@ -238,12 +240,15 @@ class Scheduler:
                 self._resume(running, progress.replies())
         elif isinstance(progress, Execute):
             self._execute(running, *progress)
+        elif isinstance(progress, Claim):
+            progress.is_granted = self._queue.extend_group(running.group, progress.keys)
+            self._resume(running, {})
         elif isinstance(progress, Sleep):
             running.resume_at = self._node.now() + progress.seconds
         else:
             self._end(running, progress)
 
-    def _execute(self, running: _Running, execution: Execution, seconds: float) -> None:
+    def _execute(self, running: _Running, execution: Execution[Any], seconds: float) -> None:
         if execution is not running.execution:
             if running.group.is_slow or running.group.has_script:
                 running.execution, execution.on_done = execution, self._environment.wake
@@ -276,8 +281,9 @@ class Scheduler:
 
     def _on_commit(self, group: Group, commit: Commit) -> None:
         for job in group.jobs:
+            job.skipped_peers = commit.skipped_peers if job.has_run else ()
             if job.has_written:
-                job.acks, job.is_confirmed = commit
+                job.acks, job.is_confirmed = commit.acks, commit.is_confirmed
             else:
                 job.acks = commit.acks._replace(is_enough=True)
             if job.late_deletes:

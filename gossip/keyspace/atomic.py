@@ -10,13 +10,14 @@ import random
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import TypeVar
 
 from gossip.atomic.coordinator import LocalNode, healthy_peers, is_majority
-from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoMajority, TooManyKeys
+from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, KeysChanging, NoMajority, TooManyKeys
 from gossip.atomic.folding import Folder
+from gossip.atomic.group import MAX_GROUP_KEYS
 from gossip.atomic.job import Job
 from gossip.atomic.messages import NODE_COUNTS
 from gossip.atomic.participant import Participant
@@ -44,7 +45,12 @@ below the 5 s after which many clients give up."""
 FALLBACK_SECONDS = LEASE_SECONDS
 """Seconds that a command such as INCR waits for its keys, before it runs on the local replica instead."""
 
-_FAILURES: dict[type[Exception], str] = {KeysBusy: "busy", NoMajority: "no_majority", EntriesRefused: "entry_refused"}
+_FAILURES: dict[type[Exception], str] = {
+    KeysBusy: "busy",
+    KeysChanging: "busy",
+    NoMajority: "no_majority",
+    EntriesRefused: "entry_refused",
+}
 """The metrics' label for each way in which a reservation can fail."""
 
 log = logging.getLogger("gossipcar.serving")
@@ -81,7 +87,7 @@ class AtomicCommands:
             reservations=reservations,
             turns=turns,
             participant=self.participant,
-            isolate=locks.lock,
+            isolate=self._isolate,
             now=time.monotonic,
             rng=random.Random(),
         )
@@ -108,6 +114,9 @@ class AtomicCommands:
         """The lock around each operation on the keyspace. No atomic command reads its keys here while it is held."""
         self._metrics = metrics
         self._has_missed_majority = False
+
+    def _isolate(self, keys: Collection[bytes]) -> AbstractContextManager[None]:
+        return self._locks.lock_long(keys) if len(keys) > MAX_GROUP_KEYS else self._locks.lock(keys)
 
     def _on_release(self, keys: Collection[bytes]) -> None:
         self.scheduler.on_release(keys)
@@ -208,6 +217,10 @@ class AtomicCommands:
         failure = _FAILURES.get(type(job.error)) if job.error else None
         self._metrics.atomic_commands.add(failure or ("ok" if job.is_confirmed else "unconfirmed"))
         self._metrics.atomic_seconds.add(seconds)
+        if job.skipped_peers:
+            self._metrics.atomic_skips.add()
+            extra = {"peers": ",".join(map(str, job.skipped_peers)), "so": "it may not have been atomic"}
+            log.warning("an atomic command went on without a pod that may be running", extra=extra)
 
     def note_fallback(self, failure: type[AtomicFailed]) -> None:
         """Counts and logs a command that runs on the local replica, because its reservation has failed in this way."""

@@ -1,5 +1,6 @@
 """The keyspace as an atomic command sees it: reads and writes go to a draft, and change the map only afterwards."""
 
+import random
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 
@@ -34,6 +35,10 @@ class DraftKeyspace(Keyspace):
     def held_bytes(self) -> int:
         """Memory that the commands make the node hold until their commit."""
         return self._draft.held_bytes
+
+    @property
+    def rng(self) -> random.Random:
+        return self._draft.rng
 
     # Reading
 

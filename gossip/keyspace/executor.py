@@ -44,7 +44,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from gossip import near_limit
-from gossip.atomic.errors import AtomicFailed, NoMajority, TooManyKeys, Unconfirmed
+from gossip.atomic.errors import AtomicFailed, KeysChanging, NoMajority, TooManyKeys, Unconfirmed
 from gossip.atomic.job import Job
 from gossip.atomic.messages import MAX_KEYS, MAX_KEYS_BYTES, fit_one_reservation
 from gossip.keyspace.atomic import FALLBACK_SECONDS, RESERVE_SECONDS, AtomicCommands, NeedsReservation
@@ -285,7 +285,7 @@ class Executor:
         job = pending.job
         if job.is_slow or (self._ack_seconds and not job.acks.is_enough):
             require_worker()
-        may_fall_back = has_fallback or (effect is CONDITIONAL and isinstance(job.error, TooManyKeys))
+        may_fall_back = has_fallback or (effect is CONDITIONAL and isinstance(job.error, (TooManyKeys, KeysChanging)))
         if may_fall_back and not job.has_run and isinstance(job.error, (AtomicFailed, StoreDraining)):
             return self._fall_back(pending, effect)
         if effect is ATOMIC and job.is_slow:  # only these commands fail for too many keys

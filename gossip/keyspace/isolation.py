@@ -8,7 +8,8 @@ Invariants:
 - Reads pass long reads: a short read doesn't wait for a long transaction that only reads, such as a huge MGET.
 - No deadlock: a long transaction locks all its keys in one step.
 
-Writes that arrive from peers are not isolated: they are merged entry by entry.
+A peer's commit is merged under the mutex (`gossip.atomic.participant`), but ignores the locks of long transactions.
+Other writes of peers are merged entry by entry.
 """
 
 import threading

@@ -10,6 +10,7 @@ A command gets its keyspace from the executor (`executor.py`). These invariants 
 - Refusals: a method that raises WriteRefused has changed nothing.
 """
 
+import random
 import time
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
@@ -45,6 +46,8 @@ loop.
 
 SCAN_CURSORS = LEAVES
 """Exclusive upper bound for the cursors of `Keyspace.scan`. A cursor is the index of a Merkle tree leaf."""
+
+_RNG = random.Random()
 
 
 class Update(NamedTuple):
@@ -95,6 +98,11 @@ class Keyspace:
         """Makes the attributes for the values of Redis clients."""
         self.now = store.clock.wall
         """Returns the wall clock time, from which TTLs count, in microseconds since the Unix epoch."""
+
+    @property
+    def rng(self) -> random.Random:
+        """The source of a command's random choices. On a draft, they repeat in each run of the command."""
+        return _RNG
 
     def recording(self, record: WriteRecord) -> "Keyspace":
         """Returns a view of this keyspace for one client, which adds each key that it writes to `record`.

@@ -10,6 +10,7 @@ Invariants:
 - Undo: the changes of the current command can be taken back, without those of the commands before it.
 """
 
+import random
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from typing import NamedTuple
@@ -97,6 +98,8 @@ class Draft:
         """Whether the current command has changed any key."""
         self.shown_time: UnixMicros = 0
         """The latest result of `time`; 0 if no command has asked."""
+        self._seed: int | None = None
+        self._rng: random.Random | None = None
 
     def _read(self, key: bytes) -> _Key:
         # With the timestamp of a later write, an increment of the old value would also be added to that write's value.
@@ -248,9 +251,19 @@ class Draft:
 
     # The current command
 
-    def begin_command(self) -> None:
-        """Starts the next command; earlier changes can no longer be undone. The first command needs no such call."""
+    def begin_command(self, seed: int) -> None:
+        """Starts the next command; earlier changes can no longer be undone. A command that runs once needs no call.
+
+        `seed` decides the command's random choices.
+        """
+        self._seed, self._rng = seed, None
         self._before, self.other_keys, self.only_deleted_keys, self.command_has_written = {}, [], {}, False
+
+    @property
+    def rng(self) -> random.Random:
+        """The source of the current command's random choices."""
+        self._rng = self._rng or random.Random(self._seed)
+        return self._rng
 
     def undo_command(self) -> None:
         """Takes back the changes of the current command."""

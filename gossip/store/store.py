@@ -489,16 +489,15 @@ class Store:
     def write_at(self, stamp: UnixMicros, origin: int, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
         """Writes items, given as key -> (value, attributes), with this timestamp and origin. The value None deletes.
 
-        Skips each key that was written or flushed later than `stamp`. The caller has checked the capacity, and
-        replicates the entries. Raises StoreDraining.
+        Skips each key that was written or flushed later than `stamp`. The caller has checked the capacity,
+        keeps clients and the start of draining out (`KeyLocks`), and replicates the entries. Raises StoreDraining.
         """
         table = self._table
-        with self.lock:
-            if self.draining:
-                raise StoreDraining
-            table.catch_up(items)
-            for key, (value, attributes) in items.items():
-                old = table.find(key)
+
+        def write(keys: list[bytes]) -> None:
+            table.catch_up(keys)
+            for key in keys:
+                (value, attributes), old = items[key], table.find(key)
                 if old and old.stamp >= stamp:
                     continue
                 if value is None:
@@ -511,7 +510,10 @@ class Store:
                 if entry:
                     table.set(key, entry)
                     table.recent.append(key)
-        table.after_change()
+
+        if self.draining:
+            raise StoreDraining
+        table.in_batches(items, write)
 
     # Hooks and internal entries of other packages
 

@@ -50,6 +50,9 @@ PUSH_META_TTL_MICROS = 5 * MICROS
 """Microseconds for which pushes reuse the same metadata about this node (`NodeMeta`: its ID, clocks, limits and flags),
 so that receivers can skip decoding it again."""
 
+Merge = Callable[[list[tuple[bytes, Entry]]], MergeResult]
+"""Merges a peer's (key, entry) pairs into the store."""
+
 
 class Exchange:
     """An anti-entropy exchange that this node begins. The caller sends each message and passes the answer back:
@@ -196,20 +199,22 @@ class AntiEntropy:
         builder.message.truncated |= is_stale
         return builder.message
 
-    def handle_push(self, message: Message) -> tuple[Message, MergeResult]:
+    def handle_push(self, message: Message, merge: Merge | None = None) -> tuple[Message, MergeResult]:
         """Merges the entries of a push. Returns the ack and the result of the merge. Raises OtherCluster.
 
         The ack has no fingerprint and describes no differences. Pushes are so frequent that hashing and comparing would
-        take most of the CPU time, so that work is left to gossip rounds.
+        take most of the CPU time, so that work is left to gossip rounds. `merge` replaces `Store.merge`.
         """
         self._merge_watermarks(message)
-        merged, _ = self._merge(message)
+        merged, _ = self._merge(message, merge)
         return self._cached_ack(self._store.draining, sum(merged.refused.values())), merged
 
-    def handle_repeated_push(self, entries: list[tuple[bytes, Entry]]) -> tuple[Message, MergeResult]:
+    def handle_repeated_push(
+        self, entries: list[tuple[bytes, Entry]], merge: Merge | None = None
+    ) -> tuple[Message, MergeResult]:
         """Merges the entries of a push whose sender metadata is identical to that of an earlier push, and so needs no
-        processing. Returns the ack and the result of the merge."""
-        merged = self._store.merge(entries)
+        processing. Returns the ack and the result of the merge. `merge` replaces `Store.merge`."""
+        merged = (merge or self._store.merge)(entries)
         return self._cached_ack(self._store.draining, sum(merged.refused.values()) if merged.refused else 0), merged
 
     def _make_ack(self, leaving: bool, refused: int) -> Message:
@@ -228,7 +233,7 @@ class AntiEntropy:
         message.encoded = encode(message)
         return message
 
-    def _merge(self, message: Message) -> tuple[MergeResult, bool]:
+    def _merge(self, message: Message, merge: Merge | None = None) -> tuple[MergeResult, bool]:
         """Merges the entries of a message into the store. Returns the result, and whether the sender is stale.
 
         A stale sender was out of sync for so long that it may hold deleted keys, so only the entries written after its
@@ -238,7 +243,7 @@ class AntiEntropy:
         is_stale = self.is_stale(sender)
         if is_stale:
             entries = [(key, entry) for key, entry in entries if entry.stamp > sender.sync_window.until]
-        merged = self._store.merge(entries)
+        merged = (merge or self._store.merge)(entries)
         if sender.latest_time > self._store.clock.latest:
             self._store.observe_time(sender.latest_time)
         return merged, is_stale

@@ -105,7 +105,8 @@ class ScriptCall:
         script = engine.find(args[0]) if command.label.startswith("evalsha") else engine.load(args[0])
         self._is_read_only = script.is_read_only or not command.writes
         keys_and_args = keys, args[2 + len(keys) :]
-        self._encoded_reply = engine.run(script, keys_and_args, self._reply_to, self._session.is_resp3, self._budget)
+        is_resp3, seed = self._session.is_resp3, self._draft.rng.getrandbits(30)
+        self._encoded_reply = engine.run(script, keys_and_args, self._reply_to, is_resp3, self._budget, seed)
 
     def finish(self) -> Reply:
         """Publishes the script's messages after the commit, and returns the script's reply. Raises NeedsThread."""

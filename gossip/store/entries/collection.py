@@ -188,7 +188,7 @@ class Fields:
         names = self.names()
         return iter(lambda: [*islice(names, MAX_COMPARED_FIELDS)], [])
 
-    def sample(self, count: int) -> "Fields":
+    def sample(self, count: int, rng: random.Random) -> "Fields":
         """Returns up to `count` different random fields. Each is equally likely, whatever its length."""
         if count >= len(self):
             return self
@@ -196,7 +196,7 @@ class Fields:
         # A try takes about as long as a walk over four fields.
         tries = count * len(self.encoded) // len(self)
         if 4 * tries < len(self) and count <= MAX_COMPARED_FIELDS:
-            offsets = map(random.randrange, repeat(_HEADER.size, 100 * tries), repeat(len(self.encoded)))
+            offsets = map(rng.randrange, repeat(_HEADER.size, 100 * tries), repeat(len(self.encoded)))
             starts: dict[int, None] = {}
             for offset in offsets:
                 if self.encoded[offset] == _FIELD[0]:
@@ -205,7 +205,7 @@ class Fields:
                         break
             if len(starts) == count:
                 return self.concatenate(self._join(1, self.encoded[at : self._end_of_field(at)]) for at in starts)
-        return self.select(_random_mask(len(self), count))
+        return self.select(_random_mask(len(self), count, rng))
 
     def _end_of_field(self, start: int) -> int:
         end = self.encoded.find(_FIELD, start + 1)
@@ -318,13 +318,13 @@ def _count_fields(body: bytes) -> tuple[int, bool]:
     return count, separators == (_FIELD + _VALUE) * count
 
 
-def _random_mask(length: int, count: int) -> bytearray:
+def _random_mask(length: int, count: int, rng: random.Random) -> bytearray:
     """Returns a mask in which `count` random fields are chosen. `random.sample` would make an object for each."""
     if count > length // 2:
-        return _random_mask(length, length - count).translate(_INVERT)
+        return _random_mask(length, length - count, rng).translate(_INVERT)
     mask = bytearray(length)
     while count:
-        index = random.randrange(length)
+        index = rng.randrange(length)
         count -= not mask[index]
         mask[index] = 1
     return mask

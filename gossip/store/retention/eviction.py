@@ -233,7 +233,7 @@ class LruEvictor:
         if tombstone and not self._expiry.tombstones.is_collectable(tombstone, now):
             table.set(key, tombstone)
         else:
-            table.drop(key, entry)
+            self._expiry.drop(key, entry)
 
     # Flushing
 

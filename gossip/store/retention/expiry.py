@@ -9,8 +9,8 @@ Invariants:
 
 from gossip.clock import UnixMicros
 from gossip.store.counters.counter_buffer import CounterBuffer
-from gossip.store.entries.attributes import encode_attributes, expiry_of, inherits_nothing
-from gossip.store.entries.entry import NEVER, Entry, apply_expiry, entry_size
+from gossip.store.entries.attributes import encode_attributes, expiry_of, has_revision, inherits_nothing, replace_expiry
+from gossip.store.entries.entry import NEVER, REVISED_SEED_TIME, Entry, apply_expiry, entry_size
 from gossip.store.entries.tombstone_rules import absent_since, add_shadowed_expiry, inherit_expiry, last_expiry
 from gossip.store.retention.capacity import Capacity
 from gossip.store.retention.time_index import ExpiryQueue
@@ -77,11 +77,22 @@ class Expiry:
                 continue
             entry = apply_expiry(old, now)
             if entry.value is None and self.tombstones.is_collectable(entry, now):
-                self._table.drop(key, old)
+                self.drop(key, old)
             elif entry is not old:
                 self._table.set(key, entry)
 
     # Dropping tombstones
+
+    def drop(self, key: bytes, old: Entry) -> None:
+        """Removes the key's stored entry `old`: a tombstone that is no longer needed, or an expired or evicted value.
+
+        If a client has changed a seeded key, a permanent tombstone stays. All nodes make the same one.
+        """
+        is_changed = old.stamp > REVISED_SEED_TIME or has_revision(old.attributes)
+        if is_changed and key in self.tombstones.seeded_keys:
+            self._table.set(key, old._replace(value=None, attributes=replace_expiry(old.attributes, NEVER)))
+        else:
+            self._table.drop(key, old)
 
     def shed_tombstones(self) -> None:
         """Sheds the oldest tombstones until the rest fit into the store, down to each pool's minimum.
@@ -122,7 +133,7 @@ class Expiry:
                 if self._is_spared(pool, old):
                     table.set_and_replicate(key, _reset_age(old, table.clock.wall()))
                 else:
-                    table.drop(key, old)
+                    self.drop(key, old)
         return has_found
 
     def may_drop(self, key: bytes, tombstone: Entry, now: UnixMicros) -> bool:

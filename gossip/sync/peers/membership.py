@@ -211,6 +211,10 @@ class Membership:
         unknown."""
         return self._current_view().awaited
 
+    def running(self) -> dict[int | Address, Address]:
+        """Returns one address of each known node that may be running, also if it is silent, by node ID."""
+        return self._current_view().running
+
     def size(self) -> int:
         """Returns the number of peers that count for a majority: all that have not left, including recently removed
         peers that may be behind a network partition."""

@@ -77,6 +77,12 @@ class MembershipView:
         return _one_address_per_node({address: peer for address, peer in self.peers.items() if peer.is_awaited})
 
     @cached_property
+    def running(self) -> dict[int | Address, Address]:
+        """One address of each known node that is neither dead nor has left, by node ID."""
+        peers = {at: peer for at, peer in self.peers.items() if peer.node_id is not None and not peer.is_dead_or_left}
+        return _one_address_per_node(peers)
+
+    @cached_property
     def size(self) -> int:
         """The number of peers that count for a majority."""
         return _count_nodes(self._counting)

@@ -173,7 +173,7 @@ class Node:
             self.store, reservations, turns, self.anti_entropy, nullcontext(), self._on_release, self.consents
         )
         bootstrap, replicator = SimpleNamespace(is_ready=True), SimpleNamespace(relay=lambda message: None)
-        self.receiver = Receiver(self.anti_entropy, self.client, bootstrap, replicator, participant.answer)
+        self.receiver = Receiver(self.anti_entropy, self.client, bootstrap, replicator, participant)
         local = LocalNode(
             store=self.store,
             peers=self.peers,

@@ -115,7 +115,7 @@ class Node:
         self.anti_entropy = AntiEntropy(self.store, self.bootstrap, "simulated", world.rng, world.budget, now)
         self.client = Client(self.peers, self, self.faults, self.metrics, now, self.wall)
         self.pusher = Pusher(world, self)
-        self.receiver = Receiver(self.anti_entropy, self.client, self.bootstrap, self.pusher, vote_on=None)
+        self.receiver = Receiver(self.anti_entropy, self.client, self.bootstrap, self.pusher, voter=None)
 
     def crash(self) -> None:
         self.up = False

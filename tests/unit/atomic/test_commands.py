@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from gossip.address import Address
-from gossip.atomic.errors import TooManyKeys
+from gossip.atomic.errors import KeysChanging, TooManyKeys
 from gossip.atomic.reservations import MAX_RESERVED_KEYS, Holder, Reservations
 from gossip.clock import MICROS
 from gossip.store.draft import Draft
@@ -55,6 +55,8 @@ def test_command_with_undeclared_keys_takes_effect_once():
 def test_command_that_uses_new_keys_each_time_is_refused():
     api, numbers = Api(), itertools.count()
     with pytest.raises(TooManyKeys, match="pass all its keys as arguments"):
+        run(api, [], lambda draft: draft.put(b"%d" % draft.time(), b""))
+    with pytest.raises(KeysChanging, match="nothing was written, so try again"):
         run(api, [], lambda draft: draft.put(b"%d" % next(numbers), b""))
     assert items_of(api.store) == {}
 

@@ -1,6 +1,8 @@
 """Commands that find their keys as they go: which keys they reserve, and how they delete the others."""
 
 import itertools
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 
@@ -8,8 +10,11 @@ from gossip import near_limit
 from gossip.atomic import found_keys, late_deletes, messages
 from gossip.atomic.errors import TooManyKeys, Unconfirmed
 from gossip.atomic.messages import Step
+from gossip.keyspace import executor
 from gossip.keyspace.effect import ATOMIC, SCRIPT
 from tests.support.nodes import wait_until
+from tests.support.timeouts import ENDLESS
+from tests.unit.frontends.redis.serving import serving
 from tests.unit.keyspace.cluster import Cluster
 
 KEYS = [b"a", b"b", b"c", b"d", b"e", b"f", b"g"]
@@ -159,3 +164,68 @@ def test_commands_that_find_a_busy_key_get_it_in_the_order_of_their_arrival():
     wait_until(lambda: len(cluster.first.atomic.scheduler._queue.jobs) == 3)
     cluster.hold(b"n", Step.RELEASE)
     assert [command.result() for command in commands] == [1, 2, 3]
+
+
+NEW_ORDER = "local id = redis.call('INCR', KEYS[1]) redis.call('HSET', 'order:' .. id, 'state', 'new') return id"
+
+
+def test_script_keeps_its_counter_while_it_reserves_the_key_of_the_new_id():
+    cluster, steps = Cluster(3), []
+    cluster.is_lost = lambda node_id, step: node_id == 3 and steps.append(step)
+    with serving(api=cluster.first) as redis, redis.client() as client:
+        assert client.ask("EVAL", NEW_ORDER, 1, "id") == 1
+    assert (cluster.reserved, steps) == (["id", "id order:1"], [Step.RESERVE, Step.RESERVE, Step.RELEASE])
+
+
+@pytest.mark.slow
+def test_each_of_many_clients_stores_under_a_new_id(monkeypatch):
+    monkeypatch.setattr(executor, "RESERVE_SECONDS", ENDLESS)
+    cluster = Cluster(3)
+    with ExitStack() as stack, ThreadPoolExecutor(18) as pool:
+        ports = [stack.enter_context(serving(api=node)) for node in cluster.nodes]
+        clients = [stack.enter_context(port.client()) for port in ports * 6]
+        replies = pool.map(lambda client: [client.ask("EVAL", NEW_ORDER, 1, "id") for _ in range(4)], clients)
+        assert {*itertools.chain(*replies)} == {*range(1, 73)}
+
+
+@pytest.mark.parametrize(
+    "choice",
+    [
+        "redis.call('SPOP', KEYS[1])",
+        "redis.call('SRANDMEMBER', KEYS[1], -3)[2]",
+        "redis.call('HRANDFIELD', KEYS[2])",
+        "redis.call('RANDOMKEY')",
+        "math.random(1000000)",
+    ],
+)
+def test_random_choice_repeats_in_each_run_of_a_script_but_not_in_each_call(choice):
+    cluster, script = Cluster(3), f"local choice = {choice} redis.call('SET', 'taken:' .. choice, 1) return choice"
+    with serving(api=cluster.first) as redis, redis.client() as client:
+        client.pipeline([("SADD", "set", *range(500)), ("HSET", "hash", *range(1000)), ("MSET", *range(1000))])
+        cluster.reserved.clear()
+        choices = [client.ask("EVAL", script, 2, "set", "hash") for _ in range(5)]
+        assert len(cluster.reserved) == 10
+        assert [client.ask("GET", b"taken:%b" % str(choice).strip("b'").encode()) for choice in choices] == [b"1"] * 5
+    assert len({*choices}) > 1
+
+
+def test_command_whose_found_key_is_busy_elsewhere_gives_up_its_keys_while_it_waits():
+    cluster = Cluster(3)
+    cluster.hold(b"found", nodes=[cluster.last])
+    pending = cluster.first.executor().run(lambda draft: draft.add(b"found", 1), [b"own"], ATOMIC)
+    pending.job.timeout_seconds = ENDLESS
+    pending.start()
+    wait_until(lambda: "found own" in cluster.reserved)
+    assert cluster.last.run_atomic([b"own"], lambda draft: draft.add(b"own", 5)) == 5
+    cluster.hold(b"found", Step.RELEASE)
+    assert pending.result() == 1
+
+
+def test_later_command_stays_behind_one_that_has_found_a_key():
+    cluster = Cluster(3)
+    commands = [lambda draft: draft.put(b"%d" % draft.add(b"id", 1), b"")[0].value, lambda draft: draft.add(b"id", 1)]
+    pending = [cluster.first.executor().run(command, [b"id"], ATOMIC) for command in commands]
+    with cluster.first.scheduler.held():
+        for each in pending:
+            each.start()
+    assert ([each.result() for each in pending], cluster.values(b"1")) == ([b"", 2], [b""] * 3)

@@ -2,6 +2,7 @@
 
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 from unittest.mock import patch
 
@@ -11,12 +12,15 @@ from gossip.address import Address
 from gossip.atomic.errors import EntriesRefused
 from gossip.atomic.messages import Request, Step, decode_request
 from gossip.clock import MICROS
+from gossip.frontends.http.reports.metrics import prometheus_metrics
 from gossip.store.entries.entry import Entry
 from gossip.sync.wire import codec
-from tests.support.fakes import NOON
+from gossip.sync.wire.messages import State
+from tests.support.fakes import NOON, request_of, text_of
 from tests.unit.frontends.http.api import Api
 from tests.unit.frontends.redis.serving import serving
 from tests.unit.keyspace.cluster import STRANGER, Cluster
+from tests.unit.logged import logged
 
 FIRST, SECOND = Address("10.0.0.1", 1), Address("10.0.0.2", 1)
 
@@ -134,3 +138,55 @@ def test_command_wins_over_the_late_write_of_a_coordinator_that_only_a_peer_has_
     for node in cluster.nodes:
         node.store.merge([(b"k", Entry(ballot, STRANGER, b"late"))])
     assert cluster.values(b"k") == [b"new", b"new"]
+
+
+def reads_amid_changes(node: Api, command, read, patience_seconds: float) -> list:
+    """Runs `command`, and calls `read` after the node's first change. Returns its result, and if it came in time."""
+    with ThreadPoolExecutor(1) as pool:
+        reads, was_done = [], []
+
+        def read_once(*_) -> None:
+            if not reads:
+                reads.append(pool.submit(read))
+                was_done.append(not wait(reads, patience_seconds).not_done)
+
+        node.store.on_change(read_once)
+        command()
+        return [reads[0].result(), *was_done]
+
+
+@pytest.mark.parametrize(
+    ("commands", "values"),
+    [("MSET a 1 b 2", [b"1", b"2"]), ("MULTI, INCRBY a 5, EXPIRE a 600, EXEC", [b"5"])],
+    ids=["two keys", "new counter"],
+)
+def test_client_of_a_peer_sees_no_half_of_a_commit(commands, values):
+    cluster = Cluster(3)
+    with serving(api=cluster.first, wait="all") as redis, redis.client() as client:
+        commit = partial(client.pipeline, [command.split() for command in commands.split(",")])
+        read = partial(cluster.last.keyspace.get_many, [b"a", b"b"])
+        found, _ = reads_amid_changes(cluster.last, commit, read, patience_seconds=0.05)
+    assert [entry.value for _, entry in found] == values
+
+
+@pytest.mark.slow
+def test_delete_of_many_keys_stops_no_reader_of_another_key():
+    cluster, keys = Cluster(2), [b"%d" % number for number in range(2000)]
+    cluster.first.keyspace.put_all(dict.fromkeys([*keys, b"other"], (b"1", b"")))
+    with serving(api=cluster.first, wait="all") as redis, redis.client() as client:
+        read = partial(cluster.first.keyspace.get, b"other")
+        entry, was_done = reads_amid_changes(cluster.first, partial(client.ask, "DEL", *keys), read, 10)
+    assert (entry.value, was_done, cluster.reservations) == (b"1", True, 1)
+
+
+@pytest.mark.parametrize(("state", "skips"), [(State.SUSPECT, 1), (State.UNREACHABLE, 1), (State.DEAD, 0)])
+def test_command_that_goes_on_without_a_running_pod_is_counted_and_logged(state, skips, caplog):
+    cluster = Cluster(3)
+    cluster.first.services.peers.failed(Address("10.0.0.3", 46747), state)
+    with serving(api=cluster.first, wait="all") as redis, redis.client() as client:
+        assert client.ask("INCR", "n") == 1
+    assert f"gossipcar_atomic_peer_skips_total {skips}\n" in text_of(
+        prometheus_metrics(cluster.first.services, request_of(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"))
+    )
+    line = 'msg="an atomic command went on without a pod that may be running" peers=10.0.0.3:46747 '
+    assert sum(line in logged_line for logged_line in logged(caplog)) == skips

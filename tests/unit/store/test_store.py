@@ -147,12 +147,25 @@ def test_changed_seed_is_another_version() -> None:
     assert before.fingerprint() == after.fingerprint()
 
 
-def test_deleted_seed_does_not_return_with_a_node_that_starts_long_after() -> None:
+def _cached(store, seconds: int = 0) -> bytes:
+    return encode_attributes(seconds and store.clock.wall() + seconds * MICROS, flags=0)
+
+
+SEED_ENDINGS = {
+    "delete": lambda store: (store.put(b"flag", b"on"), store.delete([b"flag"])),
+    "write with a TTL": lambda store: store.write(b"flag", b"on", _cached(store, 1)),
+    "TTL change": lambda store: store.set_expiry(b"flag", store.clock.wall() + MICROS),
+    "delete, then a TTL": lambda store: (store.delete([b"flag"]), store.write(b"flag", b"on", _cached(store, 1))),
+    "flush": lambda store: (store.write(b"flag", b"on", _cached(store)), store.flush_cache()),
+}
+
+
+@pytest.mark.parametrize("ending", SEED_ENDINGS)
+def test_seed_that_is_gone_does_not_return_with_a_node_that_starts_long_after(ending: str) -> None:
     wall = FakeWallClock()
-    running, peer = make_store(1, wall=wall, seeded_keys=SEEDS), make_store(2, wall=wall)
+    running, peer = make_store(1, wall=wall, seeded_keys=SEEDS), make_store(2, wall=wall, seeded_keys=SEEDS)
     running.seed(SEEDS)
-    running.put(b"flag", b"on")
-    running.delete([b"flag"])
+    SEED_ENDINGS[ending](running)
     exchange_between(running, peer)
     wall.now += 10 * 365 * 86400 * MICROS
     running.remove_expired()
@@ -162,6 +175,15 @@ def test_deleted_seed_does_not_return_with_a_node_that_starts_long_after() -> No
     exchange_between(started, peer)
     assert started.get(b"flag") is None
     assert started.fingerprint() == peer.fingerprint() == running.fingerprint()
+
+
+def test_seed_that_has_expired_by_itself_leaves_room_for_a_new_one() -> None:
+    wall = FakeWallClock()
+    store = make_store(1, wall=wall, seeded_keys=SEEDS)
+    store.seed({b"flag": (b"on", encode_attributes(NOON + MICROS))})
+    wall.now += 2 * 86400 * MICROS
+    store.remove_expired()
+    assert store.get_stored(b"flag") is None
 
 
 def test_merge_applies_newer_entries_only() -> None:

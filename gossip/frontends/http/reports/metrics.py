@@ -66,6 +66,7 @@ _HELP = {
     "the write in time. entry_refused: the node could not store a peer's newer value.",
     "gossipcar_atomic_fallbacks_total": "Increments, deletes and TTL changes that could not reserve their keys, and so "
     "were not atomic, by reason. The reasons are those of the failed atomic commands, and too_many_keys.",
+    "gossipcar_atomic_peer_skips_total": "Atomic commands that went on without a silent pod, which may be running.",
     "gossipcar_atomic_groups_total": "Attempts to reserve keys. The commands that wait at a node share one.",
     "gossipcar_atomic_command_duration_seconds": "Time from asking for the keys to the last ack of the writes.",
     "gossipcar_clients_evicted_total": "Clients that were disconnected because all clients together held too much "
@@ -161,6 +162,7 @@ def _values(services: ApiServices) -> dict[str, Value]:
         "gossipcar_writes_unacked_total": _label_values("protocol", metrics.unacked_writes.totals),
         "gossipcar_atomic_commands_total": _label_values("outcome", metrics.atomic_commands.totals),
         "gossipcar_atomic_fallbacks_total": _label_values("reason", metrics.atomic_fallbacks.totals),
+        "gossipcar_atomic_peer_skips_total": metrics.atomic_skips.total,
         "gossipcar_atomic_groups_total": metrics.atomic_groups.total,
         "gossipcar_atomic_command_duration_seconds": Histogram(DURATION_BOUNDS, *metrics.atomic_seconds.durations),
         "gossipcar_clients_evicted_total": metrics.evicted_clients.total,

@@ -107,15 +107,15 @@ def scan(database: Database, name: bytes, value_type: ValueType, cursor: bytes, 
     return fields if len(matching) == len(fields) else matching  # the readers of the stored value share it
 
 
-def choices(fields: Fields, count: int) -> list[tuple[bytes, bytes]]:
+def choices(fields: Fields, count: int, rng: random.Random) -> list[tuple[bytes, bytes]]:
     """Returns exactly `count` random (field, value) pairs, with repetitions; none for an empty collection."""
     if count > MAX_SAMPLES:
         raise OverLimit(f"value is out of range; ask for up to {MAX_SAMPLES} random elements at once")
     if not fields:
         return []
     # The random indexes only say which results are the same field. So no field has to be found by its index.
-    indexes = random.choices(range(len(fields)), k=count)
+    indexes = rng.choices(range(len(fields)), k=count)
     distinct = {*indexes}
-    pairs = [*fields.sample(len(distinct)).items()]
-    random.shuffle(pairs)
+    pairs = [*fields.sample(len(distinct), rng).items()]
+    rng.shuffle(pairs)
     return [*map(dict(zip(distinct, pairs, strict=True)).__getitem__, indexes)]

@@ -71,9 +71,9 @@ def hrandfield(database: Database, name: bytes, count: bytes | None = None, *opt
         raise CommandError(SYNTAX_ERROR)
     fields = read(database, name, HASH)
     if wanted < 0:
-        pairs = choices(fields, -wanted)
+        pairs = choices(fields, -wanted, database.keyspace.rng)
         return PairsReply(part for pair in pairs for part in pair) if options else [field for field, _ in pairs]
-    chosen = fields.sample(wanted)
+    chosen = fields.sample(wanted, database.keyspace.rng)
     if count is None:
         return next(chosen.names(), None)
     return HashPairsReply(chosen) if options else StoredStrings(chosen, NAMES)

@@ -1,6 +1,5 @@
 """The Redis commands that work on keys of any type: type, size, deletion, renaming, listing and flushing."""
 
-import random
 from collections.abc import Iterable, Sequence
 from itertools import islice
 
@@ -144,9 +143,10 @@ def dbsize(database: Database) -> int:
 
 def randomkey(database: Database) -> bytes | None:
     """RANDOMKEY: returns one of the 10 keys that follow a random scan cursor; None if the database is empty."""
-    for start in (random.randrange(SCAN_CURSORS), 0):
+    rng = database.keyspace.rng
+    for start in (rng.randrange(SCAN_CURSORS), 0):
         if names := _names(database, islice(database.keyspace.keys_from(start, database.matching()), 10)):
-            return random.choice(names)
+            return rng.choice(names)
     return None
 
 

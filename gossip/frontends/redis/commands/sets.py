@@ -54,8 +54,8 @@ def srandmember(database: Database, name: bytes, *count: bytes) -> Reply:
     wanted = parse_integer(count[0]) if count else 1
     members = read(database, name, SET)
     if wanted < 0:
-        return [member for member, _ in choices(members, -wanted)]
-    chosen = members.sample(wanted)
+        return [member for member, _ in choices(members, -wanted, database.keyspace.rng)]
+    chosen = members.sample(wanted, database.keyspace.rng)
     return StoredStrings(chosen, NAMES) if count else next(chosen.names(), None)
 
 
@@ -80,7 +80,7 @@ def spop(database: Database, name: bytes, *count: bytes) -> Reply:
         raise CommandError(SYNTAX_ERROR)
     wanted = parse_integer(count[0], "ERR value is out of range, must be positive", minimum=0) if count else 1
     edit = Edit(database, name, SET)
-    chosen = edit.old.sample(wanted)
+    chosen = edit.old.sample(wanted, database.keyspace.rng)
     edit.save(edit.old.difference(chosen))
     return SetReply(chosen) if count else next(chosen.names(), None)
 

@@ -6,7 +6,7 @@ Command handlers return a `Reply`, a plain Python object, and `encode_for_sendin
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias, cast
 
-from gossip.atomic.errors import AtomicFailed, KeysBusy, TooManyKeys
+from gossip.atomic.errors import AtomicFailed, KeysBusy, KeysChanging, TooManyKeys
 from gossip.frontends.connection.output import SHARED_BYTES, Chunk, coalesce
 from gossip.frontends.redis.resp.bulk_strings import NAMES, NAMES_AND_VALUES, StoredStrings, encode_values
 from gossip.frontends.redis.resp.bulk_strings import bulk_header as bulk_header
@@ -113,7 +113,7 @@ def _error_for_failure(failure: AtomicFailed) -> CommandError:
     if isinstance(failure, TooManyKeys):
         return Unsupported(str(failure))
     # Some clients resend a command after TRYAGAIN, so that code is only for a command that has written nothing.
-    code = "TRYAGAIN" if isinstance(failure, KeysBusy) else "NOREPLICAS"
+    code = "TRYAGAIN" if isinstance(failure, (KeysBusy, KeysChanging)) else "NOREPLICAS"
     return AtomicFailure(f"{code} {failure}")
 
 

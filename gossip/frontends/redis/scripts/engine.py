@@ -155,9 +155,15 @@ class ScriptEngine:
         return self._slow_until.get(script.lower() if is_sha else sha1hex(script), 0.0) > time.monotonic()
 
     def run(
-        self, script: Script, keys_and_args: "KeysAndArgs", run_command: "RunCommand", is_resp3: bool, budget: Budget
+        self,
+        script: Script,
+        keys_and_args: "KeysAndArgs",
+        run_command: "RunCommand",
+        is_resp3: bool,
+        budget: Budget,
+        seed: int = 0,
     ) -> bytes:
-        """Runs a script within `budget`, and returns its result or its error as RESP.
+        """Runs a script within `budget`, and returns its result or its error as RESP. `seed` is for `math.random`.
 
         Raises ScriptStopped if the script exceeds a limit. Raises NeedsThread if the caller must take back the script's
         writes, and run its command again where it may block: the script must be brief but is not, or has turned out to
@@ -171,7 +177,7 @@ class ScriptEngine:
             is_slow = False
             budget.begin_script(self._cpu_seconds)
             try:
-                return interpreter.run(script, keys_and_args, run_command, is_resp3, budget)
+                return interpreter.run(script, keys_and_args, run_command, is_resp3, budget, seed)
             except NeedsThread:
                 is_slow = True
                 raise

@@ -9,7 +9,6 @@ Invariants:
 """
 
 import logging
-import random
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from importlib.resources import files
@@ -133,7 +132,13 @@ class Interpreter:
             raise CommandError(f"ERR Error compiling script (new function): {problem[:500].decode(errors='replace')}")
 
     def run(
-        self, script: Script, keys_and_args: KeysAndArgs, run_command: RunCommand, is_resp3: bool, budget: Budget
+        self,
+        script: Script,
+        keys_and_args: KeysAndArgs,
+        run_command: RunCommand,
+        is_resp3: bool,
+        budget: Budget,
+        seed: int,
     ) -> bytes:
         """Runs a script for which `budget` has begun to count, and returns its result or its error as RESP.
 
@@ -141,7 +146,7 @@ class Interpreter:
         that may not block, raises NeedsThread unless the script is brief.
         """
         encoded = _encode(keys_and_args, is_resp3=False, max_bytes=self._max_bytes - len(script.source))
-        options = is_resp3, random.getrandbits(30), not may_block()
+        options = is_resp3, seed, not may_block()
         reply: bytes
         self._host.begin_script(run_command, budget)
         try:

@@ -100,7 +100,7 @@ class Api:
             store=self.store,
             peers=pool,
             bootstrap=self.bootstrap,
-            receiver=Receiver(anti_entropy, client, self.bootstrap, replicator, atomic.participant.answer),
+            receiver=Receiver(anti_entropy, client, self.bootstrap, replicator, atomic.participant),
             gossiper=Gossiper(self.store, anti_entropy, client, self.bootstrap, replicator, 1.0, rng),
             replicate=self._replicate,
             signer=signer,

@@ -126,6 +126,6 @@ def test_transaction_that_runs_again_publishes_and_selects_once() -> None:
         flush = ("FLUSHDB",)  # uses a key that it doesn't name, which causes a second run
         queued = [flush, ("HINCRBY", "h", "n", 1), ("PUBLISH", "c", "once"), ("SELECT", 1), ("HINCRBY", "h", "n", 5)]
         replies = client.pipeline([("MULTI",), *queued, ("EXEC",), ("HGET", "h", "n")])
-        assert (replies[-2:], redis.metrics.atomic_groups.total) == ([["+OK", 1, 1, "+OK", 5], b"5"], 2)
+        assert (replies[-2:], cluster.reserved) == ([["+OK", 1, 1, "+OK", 5], b"5"], ["db1:h h", "db1:h h old"])
         client.ask("PUBLISH", "c", "end")
         assert [subscriber.read()[2], subscriber.read()[2]] == [b"once", b"end"]

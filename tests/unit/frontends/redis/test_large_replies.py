@@ -92,7 +92,8 @@ def test_few_members_of_a_large_set_are_found_without_a_walk(monkeypatch: pytest
 @pytest.mark.parametrize("count", [1, 150], ids=["by offset", "by walk"])
 def test_long_fields_are_sampled_no_more_often_than_short_ones(count: int) -> None:
     fields = Fields.of({b"%d" % number: bytes(40 * (number % 2)) for number in range(200)})
-    lengths = Counter(len(value) for _ in range(3000 // count) for _, value in fields.sample(count).items())
+    rng = random.Random(1)
+    lengths = Counter(len(value) for _ in range(3000 // count) for _, value in fields.sample(count, rng).items())
     assert 1300 < lengths[40] < 1700  # seven standard deviations
 
 
