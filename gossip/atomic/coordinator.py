@@ -49,8 +49,7 @@ MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.001, 0.02
 """Bounds of the longest random delay before a command asks again for keys that are reserved. It doubles each time."""
 
 RETRY_SECONDS = 0.05
-"""Seconds before peers are asked again after a failure. This outlasts the probe that a link makes after a timeout,
-during which the link fails requests without sending them."""
+"""Seconds before peers are asked again after a failure."""
 
 RENEW_AHEAD_SECONDS = 1.25
 """Seconds before its end at which a lease is renewed. This outlasts the second that a peer has for its ack."""

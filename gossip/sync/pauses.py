@@ -17,19 +17,19 @@ import time
 from collections.abc import Callable
 
 from gossip.clock import MICROS, wall_micros
-from gossip.sync.push.group_commit import ACK_SECONDS
+from gossip.sync.peers.silence import SILENCE_SECONDS
 
-HEARTBEAT_SECONDS = 0.5 * ACK_SECONDS
+HEARTBEAT_SECONDS = 0.5 * SILENCE_SECONDS
 """Seconds between the heartbeats that the pause detector's own thread records, so that an idle process doesn't look
 paused."""
 
-_RECORD_SECONDS = 0.1 * ACK_SECONDS
+_RECORD_SECONDS = 0.1 * SILENCE_SECONDS
 """Minimum seconds between two heartbeats: the clock readings that `PauseDetector.check` stores, and whose gaps show
 that the process was frozen. A call within this interval returns without taking the lock."""
 
-MIN_PAUSE_SECONDS = 0.8 * ACK_SECONDS
+MIN_PAUSE_SECONDS = 0.8 * SILENCE_SECONDS
 """A longer gap between two heartbeats counts as a process pause. Peers answer their clients without this node once its
-ack is `ACK_SECONDS` late. After a shorter pause, the node has the rest of that time to ack."""
+ack is `SILENCE_SECONDS` late. After a shorter pause, the node has the rest of that time to ack."""
 
 log = logging.getLogger("gossipcar.gossip")
 

@@ -9,11 +9,12 @@ from typing import NamedTuple
 
 from gossip.address import Address
 from gossip.bounded import BoundedDict
-from gossip.clock import wall_micros
+from gossip.clock import MonotonicSeconds, wall_micros
 from gossip.logs import FaultReporter, faults_log
 from gossip.metrics import Metrics
 from gossip.sync.peers.member import Member
 from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership
+from gossip.sync.peers.silence import SILENCE_SECONDS, is_evidence
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import (
     Message,
@@ -26,9 +27,6 @@ from gossip.sync.wire.messages import (
     State,
 )
 from gossip.sync.wire.transport import Transport
-
-PING_TIMEOUT = 0.3
-"""Seconds that a peer has to answer a ping, unless the caller allows more."""
 
 PING_THREADS = 16
 """Number of threads that ping peers concurrently, so that slow or dead peers don't delay the other pings."""
@@ -70,15 +68,14 @@ class PeerClient:
         """Cache of each peer's last ack of a push: its bytes, the snapshot of the peer list at that time (a newer
         snapshot invalidates it), and the decoded message."""
 
-    def send(self, address: Address, message: Message, timeout: float, fail_fast: bool = False) -> Reply:
+    def send(self, address: Address, message: Message, timeout: float) -> Reply:
         """Sends a message to a peer, and returns its reply.
 
-        `timeout` is in seconds. With `fail_fast`, connecting gets only a few RTTs. Raises PeerFault. The caller reports
-        the fault with `failed` if the peer caused it.
+        `timeout` is in seconds. Raises PeerFault. The caller reports the fault with `failed` if the peer caused it.
         """
         self.verify(address, message.sender, timeout)
         began, wall = self._now(), self._wall()
-        answer = self._transport.post(address, codec.encode(message), timeout, fail_fast=fail_fast)
+        answer = self._transport.post(address, codec.encode(message), timeout)
         round_trip = self._now() - began
         reply = self._read(address, message, answer)
         self.metrics.entries_sent.add(len(message.entries))
@@ -126,7 +123,7 @@ class PeerClient:
                 leaving=False,
             )
         )
-        answer = codec.decode(self._transport.post(address, codec.encode(question), timeout, fail_fast=True))
+        answer = codec.decode(self._transport.post(address, codec.encode(question), timeout))
         self.answered(address, own, answer.sender)
         if address not in self.peers:
             raise PeerDead(f"the node at {address} has gone")
@@ -144,17 +141,18 @@ class PeerClient:
         else:
             self.peers.succeeded(address, peer.node_id)
 
-    def ping(self, address: Address, ping_message: Message, timeout: float = PING_TIMEOUT) -> bool:
+    def ping(self, address: Address, ping_message: Message, timeout: float = SILENCE_SECONDS) -> bool:
         """Pings a peer with a message that carries only this node's metadata. Returns whether the peer answered."""
+        began = self._now()
         try:
-            self.send(address, ping_message, timeout, fail_fast=True)
+            self.send(address, ping_message, timeout)
         except PeerFault as fault:
-            self.failed(address, fault)
+            self.failed(address, fault, began)
             return False
         return True
 
     def ping_all(
-        self, addresses: Collection[Address], ping_message: Message, deadline: float, timeout: float = PING_TIMEOUT
+        self, addresses: Collection[Address], ping_message: Message, deadline: float, timeout: float = SILENCE_SECONDS
     ) -> list[Address]:
         """Pings several peers concurrently, and returns the addresses that answered.
 
@@ -171,12 +169,17 @@ class PeerClient:
                 return []
         return [address for address, answered in zip(addresses, answers, strict=True) if answered]
 
-    def failed(self, address: Address, fault: PeerFault) -> bool:
+    def is_evidence(self, address: Address, fault: PeerFault, began: MonotonicSeconds) -> bool:
+        """Whether a failed request that `began` then counts against the peer (`silence.py`)."""
+        return is_evidence(fault, self.peers[address], began, self._now())
+
+    def failed(self, address: Address, fault: PeerFault, began: MonotonicSeconds | None = None) -> bool:
         """Records a failed request in the membership. Returns whether it was also counted and logged as a fault.
 
-        A failure that is part of a normal start or rollout is no fault. PeerIsSelf is not even a failure.
+        With `began`, the request's start, the failure is recorded only if it `is_evidence`. A failure that is part of a
+        normal start or rollout is no fault. PeerIsSelf is not even a failure.
         """
-        if isinstance(fault, PeerIsSelf):
+        if isinstance(fault, PeerIsSelf) or (began is not None and not self.is_evidence(address, fault, began)):
             return False
         peer = self.peers[address]
         has_left = _has_left(peer, fault)
@@ -198,7 +201,7 @@ class PeerClient:
 def _has_left(peer: Member, fault: PeerFault) -> bool:
     """Returns whether a request failed because the peer has stopped, as it had announced: the connection broke or could
     not be made. `peer` is the membership record from before the failure."""
-    return peer.state is State.LEFT and (isinstance(fault, PeerUnreachable) or type(fault) is PeerFault)
+    return peer.state is State.LEFT and (isinstance(fault, PeerUnreachable) or fault.kind == PeerFault.kind)
 
 
 def _may_be_starting(peer: Member, fault: PeerFault) -> bool:

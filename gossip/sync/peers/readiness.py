@@ -35,7 +35,7 @@ def _ask(address: Address) -> tuple[int, str]:
     """Returns the status and the text of the readiness endpoint. Raises PeerFault, OSError or ValueError."""
     deadline = time.monotonic() + _TIMEOUT_SECONDS
     request = f"GET /readyz HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n".encode()
-    connection = PeerConnection(address, Dialer().connect(address, _TIMEOUT_SECONDS, fail_fast=False))
+    connection = PeerConnection(address, Dialer().connect(address, _TIMEOUT_SECONDS))
     try:
         head, body = connection.request(request, deadline, MAX_ERROR_BYTES)
     finally:

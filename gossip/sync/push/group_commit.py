@@ -25,15 +25,11 @@ from gossip.address import Address
 from gossip.store.outbox import BATCH_KEYS, Outbox
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.links import MAX_LINKS, Links
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import NO_RELAY, Message
-
-ACK_SECONDS = 1.0
-"""Seconds that a peer has to ack a small group of writes. After that, the peer counts as suspect, and atomic commands
-skip it. No request to a healthy peer may time out sooner, because the peer notices only pauses of nearly this length
-(`gossip.sync.pauses`)."""
 
 GATHER_SECONDS = 0.01
 """Maximum seconds that writes queue behind an earlier group of writes whose acks are slow, as from a distant peer."""
@@ -194,7 +190,7 @@ class GroupCommit:
         messages = self._encode(group.keys) if addresses else []
         for address in addresses:
             group.missing_acks[address] = len(messages)
-            self._links.send(address, messages, ACK_SECONDS, partial(self._on_ack, group, address))
+            self._links.send(address, messages, SILENCE_SECONDS, partial(self._on_ack, group, address))
 
     def _on_ack(self, group: _Group, address: Address, ack: Message | None) -> None:
         is_refused = ack is not None and ack.refused > 0

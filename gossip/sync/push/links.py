@@ -8,6 +8,8 @@ Invariants:
   Requests of atomic commands are never dropped, because their coordinator would go on without the peer. Each comes from
   clients that wait for it, which limits their number.
 - Idempotent retries: if a peer closes a link that has worked, the unacked pushes are sent again on a new socket.
+- No unrecorded failure: a push to a peer fails only with a failure that counts against the peer
+  (`gossip.sync.peers.silence`). After any other, it is sent again, because an atomic command would skip the peer.
 - Deferred acks: while no ack is urgent, arriving acks don't wake the thread. It reads them together within
   `ACK_DELAY_SECONDS`, because a wake-up costs more CPU than an ack. No push times out while its ack is unread.
 """
@@ -24,9 +26,11 @@ from contextlib import suppress
 from operator import attrgetter
 
 from gossip.address import Address
+from gossip.clock import MonotonicSeconds
 from gossip.net.poller import Waker
 from gossip.sync import compat
 from gossip.sync.peers.peer_client import PeerClient
+from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.wire import codec
 from gossip.sync.wire.link import Link, OnAck, Push
 from gossip.sync.wire.messages import Message, PeerFault
@@ -51,9 +55,6 @@ ACK_DELAY_SECONDS = 0.25
 """Maximum seconds for which an ack that isn't urgent stays unread. After half this time, the thread reads it if it
 wakes for another reason."""
 
-_CONNECT_SECONDS = 1.0
-"""Timeout in seconds for connecting to a peer, with the TLS handshake. An unreachable peer is given up on sooner."""
-
 
 class Links:
     """Sends pushes to peers. Only the replicator thread uses it, except for `wake`."""
@@ -69,8 +70,8 @@ class Links:
         self._connecting: set[Link] = set()
         self._connected: dict[Link, int] = {}
         """Open links, each with the events that the selector waits for."""
-        self._connect_results: deque[tuple[Link, socket.socket | None]] = deque()
-        """Outcomes of the threads that connect to peers, as (link, socket). The socket is None after a failure."""
+        self._connect_results: deque[tuple[Link, MonotonicSeconds, socket.socket | PeerFault]] = deque()
+        """Outcomes of the threads that connect to peers, as (link, when the thread began, socket or fault)."""
         self._failed: deque[Push] = deque()
         """Pushes to peers that have failed, until `poll` reports the failure to their `on_ack` callbacks."""
         self._legacy: set[Link] = set()
@@ -272,9 +273,17 @@ class Links:
         if was_closed_by_peer or link.is_idle:
             self._reconnect(link)
         else:
-            self._client.failed(link.address, response_fault(link.address, error))
             self._disconnect(link)
+            self._on_fault(link, response_fault(link.address, error), link.waiting_since)
+
+    def _on_fault(self, link: Link, fault: PeerFault, began: MonotonicSeconds) -> None:
+        """Fails the pushes of a link that has no socket, or sends them again if the fault is no evidence."""
+        if self._client.is_evidence(link.address, fault, began):
+            self._client.failed(link.address, fault)
             self._remove(link)
+        else:
+            self._unconnected[link] = None
+            self.wake()
 
     def _check_timeouts(self, now: float) -> None:
         """Fails links whose ack is overdue, and closes long-idle ones. `now` is in monotonic seconds."""
@@ -287,8 +296,7 @@ class Links:
             is_overdue = not link.is_idle
             self._disconnect(link)
             if is_overdue:
-                self._failed += link.take_unsent()
-                self._connect(link, after_timeout=True)
+                self._on_fault(link, response_fault(link.address, TimeoutError("timed out")), link.waiting_since)
             else:
                 self._remove(link)
 
@@ -329,16 +337,15 @@ class Links:
         self._close_idle(len(self._connected) + len(self._connecting) + len(self._unconnected) - MAX_LINKS)
         for link in [*self._unconnected][: MAX_LINKS - len(self._connected) - len(self._connecting)]:
             del self._unconnected[link]
-            self._connect(link, after_timeout=False)
+            self._connect(link)
 
     def _is_crowded(self) -> bool:
         """Whether the peers' connection limits don't allow an open link from each node to each other node."""
         has_legacy_peer = any(link.last_ack > -math.inf for link in self._legacy)
         return self._client.peers.size() > (compat.MAX_LEGACY_PEERS if has_legacy_peer else MAX_LINKS)
 
-    def _connect(self, link: Link, after_timeout: bool) -> None:
-        first_push = link.unsent[0] if link.unsent else None
-        thread = threading.Thread(target=self._dial, args=(link, first_push, after_timeout), name="dial", daemon=True)
+    def _connect(self, link: Link) -> None:
+        thread = threading.Thread(target=self._dial, args=(link, link.unsent[0]), name="dial", daemon=True)
         try:
             thread.start()
         except RuntimeError:  # the system allows no more threads
@@ -346,32 +353,25 @@ class Links:
         else:
             self._connecting.add(link)
 
-    def _dial(self, link: Link, first_push: Push | None, after_timeout: bool) -> None:
-        """Opens the socket to a peer, on a thread of its own. `first_push` is the oldest queued push, if any.
-
-        With `after_timeout`, an ack has timed out, and the socket is only a probe: it shows whether the peer hangs
-        or its host is unreachable. A peer that has joined since the wait for the ack began is back from a pause, and
-        relies on getting all writes again. So it stays healthy, and the socket becomes the link's.
-        """
-        address, connected = link.address, None
+    def _dial(self, link: Link, first_push: Push) -> None:
+        """Opens the socket to a peer, on a thread of its own. `first_push` is the oldest queued push."""
+        began = time.monotonic()
+        outcome: socket.socket | PeerFault = PeerFault(f"connecting to {link.address} has failed unexpectedly")
         try:
-            if first_push:
-                self._client.verify(address, first_push.message.sender, _CONNECT_SECONDS)
-            probe_or_link = self._transport.dialer.connect(address, _CONNECT_SECONDS, fail_fast=True)
-            if after_timeout and self._client.peers[address].joined_at <= link.waiting_since:
-                probe_or_link.close()
-                raise response_fault(address, TimeoutError("timed out"))
-            connected = probe_or_link
+            self._client.verify(link.address, first_push.message.sender, SILENCE_SECONDS)
+            outcome = self._transport.dialer.connect(link.address, SILENCE_SECONDS)
         except PeerFault as fault:
-            self._client.failed(address, fault)
+            outcome = fault.with_traceback(None)
         finally:
-            self._connect_results.append((link, connected))
+            self._connect_results.append((link, began, outcome))
             self.wake()
 
-    def _on_connect(self, link: Link, connected: socket.socket | None, now: float) -> None:
+    def _on_connect(
+        self, link: Link, began: MonotonicSeconds, connected: socket.socket | PeerFault, now: float
+    ) -> None:
         self._connecting.remove(link)
-        if connected is None:
-            self._remove(link)
+        if isinstance(connected, PeerFault):
+            self._on_fault(link, connected, began)
             return
         link.attach(connected, expires_at=now + TLS_LINK_SECONDS if self._transport.dialer.uses_tls else math.inf)
         self._client.metrics.links_opened.add()

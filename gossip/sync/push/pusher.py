@@ -28,8 +28,9 @@ from gossip.store.outbox import BATCH_KEYS, BULK_KEYS
 from gossip.store.store import Store
 from gossip.sync.peers.member import Member
 from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.broadcast import Broadcaster, Delivery
-from gossip.sync.push.group_commit import ACK_SECONDS, GroupCommit
+from gossip.sync.push.group_commit import GroupCommit
 from gossip.sync.push.links import ACK_DELAY_SECONDS, MAX_LINKS, Links
 from gossip.sync.wire.codec import entries_bytes
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NO_RELAY, SMALL_MESSAGE_BYTES, Message
@@ -96,7 +97,7 @@ class _Broadcast:
 
 def push_timeout(peer: Member) -> float:
     """Returns the seconds that a peer has to ack a small push."""
-    return FAILING_PEER_SECONDS if peer.failures else ACK_SECONDS
+    return FAILING_PEER_SECONDS if peer.failures else SILENCE_SECONDS
 
 
 def _has_capacity(in_flight: set[_Broadcast]) -> bool:

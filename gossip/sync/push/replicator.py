@@ -17,9 +17,10 @@ from gossip.pubsub.bridge import Bridge
 from gossip.store.store import Store
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.peers.peer_client import PeerClient
+from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.broadcast import Broadcaster
-from gossip.sync.push.group_commit import ACK_SECONDS, GroupCommit
+from gossip.sync.push.group_commit import GroupCommit
 from gossip.sync.push.links import Links
 from gossip.sync.push.pusher import Pusher
 from gossip.sync.wire.link import OnAck
@@ -27,6 +28,9 @@ from gossip.sync.wire.messages import Message
 
 MAX_LEAVE_MESSAGES = 100
 """Maximum number of peers that a stopping node tells that it is leaving. The others find out when they push to it."""
+
+_LEAVE_SECONDS = 0.3
+"""Timeout for telling a peer that this node is leaving. It is short, because the node holds reads during its stop."""
 
 _PAUSE_AFTER_BUG = 0.01
 """Seconds that the replicator thread sleeps after an unexpected exception, so that a repeating one doesn't take a whole
@@ -92,7 +96,7 @@ class Replicator:
 
         `on_ack` gets the ack of each push, or None on failure, and runs on the replicator thread, too.
         """
-        self._links.send(address, messages, ACK_SECONDS, on_ack)
+        self._links.send(address, messages, SILENCE_SECONDS, on_ack)
 
     def relay(self, message: Message) -> None:
         """Passes a peer's push on to the next hops of its broadcast tree, if it asks for that. Returns at once."""
@@ -114,7 +118,7 @@ class Replicator:
         # The pings tell peers that this node is leaving, so that they stop choosing it to relay pushes: DNS may list
         # its address for 30 s more, while nothing answers there. Without pushes (fanout 0), no peer needs to be told.
         peers = self._client.peers.push_targets()[:MAX_LEAVE_MESSAGES] if self._fanout else []
-        self._client.ping_all(peers, self._anti_entropy.ping_message(), deadline)
+        self._client.ping_all(peers, self._anti_entropy.ping_message(), deadline, _LEAVE_SECONDS)
         self._wait_until(lambda: not self._pusher.has_relays, deadline)
 
     def stop(self) -> None:

@@ -1,7 +1,7 @@
-"""Opens TCP and TLS connections to peers, with timeouts that follow the round-trip time (RTT) to each peer.
+"""Opens TCP and TLS connections to peers, and measures the round-trip time (RTT) to each peer.
 
-The RTT is the shortest time that connecting has taken. The peer's kernel accepts connections however busy the peer's
-process is, so the RTT measures only the network.
+The RTT is the shortest time that connecting has taken lately. The peer's kernel accepts connections however busy the
+peer's process is, so the RTT measures only the network.
 """
 
 import errno
@@ -12,16 +12,20 @@ from collections.abc import Callable
 
 from gossip.address import Address
 from gossip.bounded import BoundedDict
-from gossip.sync.wire.messages import CertificateExpired, PeerDead, PeerNoResponse, PeerUnreachable, TlsFailed
+from gossip.sync.wire.messages import (
+    CertificateExpired,
+    PeerDead,
+    PeerNoResponse,
+    PeerTimedOut,
+    PeerUnreachable,
+    TlsFailed,
+)
 
-CONNECT_SECONDS = 0.25
-"""Connect timeout in seconds for a peer whose RTT is unknown."""
+RETRY_ROUND_TRIPS, MIN_RETRY_SECONDS = 3, 0.05
+"""If the first attempt to connect gets no response within so many RTTs, and at least so many seconds, a second one gets
+the rest of the timeout. The kernel would repeat a lost packet only after a second."""
 
-CONNECT_ROUND_TRIPS = 3
-"""Connect timeout for a peer whose RTT is known, in RTTs. An address that takes longer probably has no pod any more."""
-
-MIN_CONNECT_SECONDS, MAX_CONNECT_SECONDS = 0.05, 0.6
-"""Bounds in seconds of the connect timeout that is derived from the RTT."""
+_RECENT_CONNECTS = 4
 
 REQUEST_ROUND_TRIPS = 10
 """RTTs that a request may take: one to connect, up to two for TLS, and seven to send 1 MiB in TCP slow start."""
@@ -41,30 +45,25 @@ ClientTls = Callable[[], ssl.SSLContext]
 
 
 class RoundTrips:
-    """The shortest RTT to each peer, and the timeouts that follow from it. Safe to use from any thread."""
+    """The RTT to each peer, and the times that follow from it. Safe to use from any thread."""
 
     def __init__(self) -> None:
-        self._seconds: BoundedDict[Address, float] = BoundedDict(_MAX_ADDRESSES)
+        self._recent: BoundedDict[Address, tuple[float, ...]] = BoundedDict(_MAX_ADDRESSES)
 
     def connected(self, address: Address, seconds: float) -> None:
         """Records how long connecting to a peer took."""
-        self._seconds[address] = min(seconds, self._seconds.get(address, seconds))
+        self._recent[address] = (seconds, *self._recent.get(address, ()))[:_RECENT_CONNECTS]
 
-    def not_connected(self, address: Address) -> None:
-        """Forgets a peer's round-trip time (RTT) after a connect timeout. The timeout is derived from the shortest RTT
-        seen, so if the RTT has grown, keeping the old one could make every further attempt time out."""
-        self._seconds.pop(address, None)
-
-    def connect_timeout(self, address: Address) -> float:
-        """Returns the seconds after which a peer that accepts no connection counts as unreachable."""
-        seconds = self._seconds.get(address)
-        if seconds is None:
-            return CONNECT_SECONDS
-        return min(max(MIN_CONNECT_SECONDS, CONNECT_ROUND_TRIPS * seconds), MAX_CONNECT_SECONDS)
+    def retry_seconds(self, address: Address) -> float:
+        """Returns the seconds after which an attempt to connect has probably lost a packet."""
+        return max(MIN_RETRY_SECONDS, RETRY_ROUND_TRIPS * self._seconds(address))
 
     def network_seconds(self, address: Address) -> float:
         """Returns the seconds to add to the timeout of a request to this peer, for the network's latency."""
-        return min(REQUEST_ROUND_TRIPS * self._seconds.get(address, 0.0), MAX_NETWORK_SECONDS)
+        return min(REQUEST_ROUND_TRIPS * self._seconds(address), MAX_NETWORK_SECONDS)
+
+    def _seconds(self, address: Address) -> float:
+        return min(self._recent.get(address, (0.0,)))
 
 
 class Dialer:
@@ -75,33 +74,44 @@ class Dialer:
         self.uses_tls = tls is not None
         self._tls = tls
 
-    def connect(self, address: Address, timeout: float, fail_fast: bool) -> socket.socket:
-        """Returns a non-blocking socket within `timeout` seconds plus the network's latency. Blocks.
+    def connect(self, address: Address, timeout: float) -> socket.socket:
+        """Returns a non-blocking socket. Blocks. Raises PeerFault.
 
-        With `fail_fast`, it gives up after a few RTTs if nothing answers. Raises PeerUnreachable or TlsFailed.
+        The peer has `timeout` seconds to accept the connection, and again for the TLS handshake.
         """
-        began = time.monotonic()
-        connect_timeout = min(timeout, self.round_trips.connect_timeout(address)) if fail_fast else timeout
-        try:
-            connected = socket.create_connection(address, connect_timeout)
-        except (OSError, UnicodeError) as error:
-            fault = _fault_of(error)
-            if fault is PeerNoResponse:
-                self.round_trips.not_connected(address)
-            raise fault(f"{address} is not reachable: {error}") from None
-        self.round_trips.connected(address, time.monotonic() - began)
+        connected = self._connect_tcp(address, timeout)
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self._tls:
-            deadline = began + timeout + self.round_trips.network_seconds(address)
-            connected.settimeout(max(0.001, deadline - time.monotonic()))
+            connected.settimeout(timeout + self.round_trips.network_seconds(address))
             try:
                 connected = self._tls().wrap_socket(connected)
             except ssl.SSLError as error:
                 raise tls_fault(address, error) from None
+            except TimeoutError:
+                raise PeerTimedOut(f"{address} has not finished the TLS handshake in time") from None
             except OSError as error:
                 raise PeerUnreachable(f"{address} is not reachable: {error}") from None
         connected.setblocking(False)
         return connected
+
+    def _connect_tcp(self, address: Address, timeout: float) -> socket.socket:
+        """Tries to connect until the peer accepts or refuses, or `timeout` seconds have passed."""
+        deadline = time.monotonic() + timeout
+        seconds = retry_seconds = min(self.round_trips.retry_seconds(address), timeout / 2)
+        while True:
+            began = time.monotonic()
+            try:
+                connected = socket.create_connection(address, seconds)
+            except (OSError, UnicodeError) as error:
+                fault = _fault_of(error)
+                if fault is PeerNoResponse:  # a missing route fails at once, and may return
+                    time.sleep(max(0.0, min(began + retry_seconds, deadline) - time.monotonic()))
+                seconds = deadline - time.monotonic()
+                if fault is not PeerNoResponse or seconds <= 0:
+                    raise fault(f"{address} is not reachable: {error}") from None
+            else:
+                self.round_trips.connected(address, time.monotonic() - began)
+                return connected
 
 
 def _fault_of(error: OSError | UnicodeError) -> type[PeerUnreachable]:

@@ -44,6 +44,14 @@ class PeerFault(Exception):
     refusal = ""
     """The cause, for the operator, if this exception means that a node runs at the peer's address but won't work with
     this node; otherwise empty."""
+    is_timeout = False
+    """Whether nothing came back in time, so that the peer may only be slow."""
+
+
+class PeerTimedOut(PeerFault):
+    """The peer has accepted the connection, but has not answered in time."""
+
+    is_timeout = True
 
 
 class PeerUnreachable(PeerFault):
@@ -56,6 +64,7 @@ class PeerNoResponse(PeerUnreachable):
     """A connection attempt got no response from the peer's address, not even a refusal."""
 
     state = State.UNREACHABLE
+    is_timeout = True
 
 
 class PeerDead(PeerUnreachable):

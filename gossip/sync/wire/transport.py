@@ -6,6 +6,7 @@ that carry pushes use `encode_push` and `decode_response` on their own sockets.
 
 import ssl
 import time
+from contextlib import suppress
 from itertools import groupby
 from urllib.request import BaseHandler, OpenerDirector, Request
 
@@ -14,7 +15,7 @@ from gossip.bounded import BoundedDict
 from gossip.metrics import Metrics
 from gossip.security.signing import Challenge, NonceSequence, SignatureError, Signer
 from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compress, decompress, encode_chunks
-from gossip.sync.wire.dialer import MAX_CONNECT_SECONDS, ClientTls, Dialer, tls_fault
+from gossip.sync.wire.dialer import ClientTls, Dialer, tls_fault
 from gossip.sync.wire.http_heads import EXCHANGE_PATH, ResponseHead, encode_head
 from gossip.sync.wire.messages import (
     NOT_ADMITTED,
@@ -25,6 +26,7 @@ from gossip.sync.wire.messages import (
     OtherCluster,
     PeerFault,
     PeerRefused,
+    PeerTimedOut,
     SignatureRejected,
 )
 from gossip.sync.wire.pool import RECEIVE_BYTES, ConnectionEnded, ConnectionPool, PeerConnection
@@ -43,9 +45,9 @@ class PeerRequest(Request):
     full_url = ""  # overrides `Request.full_url`, whose URL parsing would be most of the CPU time of `urllib`
     timeout: float
 
-    def __init__(self, address: Address, message: bytes, fail_fast: bool) -> None:
+    def __init__(self, address: Address, message: bytes) -> None:
         super().__init__(f"http://{address}{EXCHANGE_PATH}", message, origin_req_host=address.host)
-        self.address, self.message, self.fail_fast = address, message, fail_fast
+        self.address, self.message = address, message
 
 
 class Transport(BaseHandler):
@@ -76,28 +78,26 @@ class Transport(BaseHandler):
         self._opener = OpenerDirector()
         self._opener.add_handler(self)  # the only handler, so no proxy is used and no redirect is followed
 
-    def post(self, address: Address, message: bytes, timeout: float, fail_fast: bool = False) -> bytes:
+    def post(self, address: Address, message: bytes, timeout: float) -> bytes:
         """Sends a message, and returns the peer's response. Blocks. Raises PeerFault with a message for the log.
 
-        `timeout` is in seconds, and grows with the peer's RTT. With `fail_fast`, connecting gets only a few RTTs.
+        The peer has `timeout` seconds for each step of a new connection, and for its response. The latter grows with
+        the peer's RTT.
         """
-        response: bytes | None = self._opener.open(PeerRequest(address, message, fail_fast), timeout=timeout)
+        response: bytes | None = self._opener.open(PeerRequest(address, message), timeout=timeout)
         return response or b""  # `urllib` turns an empty response into None
 
     def http_open(self, request: PeerRequest) -> bytes:
         """Makes a request for `urllib`, on a pooled connection if there is one. Raises PeerFault."""
-        began = time.monotonic()
         if connection := self._pool.take(request.address):
-            try:
-                return self._request(connection, request, began)
-            except ConnectionEnded:
-                began = time.monotonic()
-        connected = self.dialer.connect(request.address, request.timeout, request.fail_fast)
-        return self._request(PeerConnection(request.address, connected), request, began)
+            with suppress(ConnectionEnded):
+                return self._request(connection, request)
+        connected = self.dialer.connect(request.address, request.timeout)
+        return self._request(PeerConnection(request.address, connected), request)
 
-    def _request(self, connection: PeerConnection, request: PeerRequest, began: float) -> bytes:
+    def _request(self, connection: PeerConnection, request: PeerRequest) -> bytes:
         address = request.address
-        deadline = began + request.timeout + self.dialer.round_trips.network_seconds(address)
+        deadline = time.monotonic() + request.timeout + self.dialer.round_trips.network_seconds(address)
         compressed = compress(request.message) if address in self._accept_compressed else None
         request_body = compressed or request.message
         request_head, challenge = self._encode_head(address, [request_body], len(request_body), bool(compressed), None)
@@ -106,10 +106,6 @@ class Transport(BaseHandler):
             self._metrics.bytes_sent.add(len(request_body))
             return self.decode_response(address, challenge, head, body)
         except (OSError, ValueError) as error:
-            if isinstance(error, TimeoutError) and connection.was_idle:
-                # The request timed out on a reused connection. A test connection tells a slow peer from one whose host
-                # is gone: for the latter, it raises PeerUnreachable.
-                self.dialer.connect(address, MAX_CONNECT_SECONDS, fail_fast=True).close()
             raise response_fault(address, error) from None
         finally:
             self._pool.give_back(connection)
@@ -186,4 +182,5 @@ def response_fault(address: Address, error: Exception) -> PeerFault:
         return NotAuthenticated(error.kind, f"{address} sent no valid answer: {error}")
     if isinstance(error, ssl.SSLError):  # with TLS 1.3, a peer refuses our certificate only after the handshake
         return tls_fault(address, error)
-    return PeerFault(f"{address} sent no valid answer: {str(error) or type(error).__name__}")
+    fault = PeerTimedOut if isinstance(error, TimeoutError) else PeerFault
+    return fault(f"{address} sent no valid answer: {str(error) or type(error).__name__}")

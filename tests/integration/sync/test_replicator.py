@@ -128,7 +128,7 @@ def test_write_for_all_reconnects_only_if_peers_could_run_out_of_connections(pee
 
 
 def test_writes_are_pipelined_while_acks_are_outstanding(monkeypatch):
-    monkeypatch.setattr("gossip.sync.push.group_commit.ACK_SECONDS", 3600)
+    monkeypatch.setattr("gossip.sync.push.group_commit.SILENCE_SECONDS", 3600)
 
     def ack_after_three_requests(connection):
         received = b""
@@ -215,7 +215,7 @@ def test_timeout_from_before_a_peer_joined_again_does_not_make_it_suspect():
 
 
 def test_queue_of_a_peer_that_reads_nothing_is_bounded(monkeypatch):
-    monkeypatch.setattr("gossip.sync.push.group_commit.ACK_SECONDS", 60)
+    monkeypatch.setattr("gossip.sync.push.group_commit.SILENCE_SECONDS", 60)
     monkeypatch.setattr("gossip.sync.push.group_commit.RETRY_SECONDS", 60)  # a retry would be dropped and counted, too
     hung = TinyServer(lambda _: hung.over.wait())
     with hung, peer_ports(1) as ([healthy], _), Writer([hung.address, healthy]) as node:
@@ -249,7 +249,7 @@ def test_pushes_for_a_slow_peer_are_coalesced_instead_of_dropped(monkeypatch):
                 requests.append(received.count(b"POST /exchange"))
                 target.sendall(received)
 
-    monkeypatch.setattr("gossip.sync.push.group_commit.ACK_SECONDS", 60)
+    monkeypatch.setattr("gossip.sync.push.group_commit.SILENCE_SECONDS", 60)
     may_go_on, requests = threading.Event(), []
     with (
         peer_ports(2) as ([fast, behind], [_, store]),
@@ -350,8 +350,8 @@ def test_acks_of_plain_writes_are_counted_although_no_further_write_follows():
 def node_with_a_deferred_ack(monkeypatch):
     """Yields a node that would not read its peer's ack for an hour, and the peer's store."""
     monkeypatch.setattr(links, "ACK_DELAY_SECONDS", 3600)
-    monkeypatch.setattr("gossip.sync.push.pusher.ACK_SECONDS", 3600)
-    monkeypatch.setattr("gossip.sync.push.group_commit.ACK_SECONDS", 3600)
+    monkeypatch.setattr("gossip.sync.push.pusher.SILENCE_SECONDS", 3600)
+    monkeypatch.setattr("gossip.sync.push.group_commit.SILENCE_SECONDS", 3600)
     with peer_ports(1) as (addresses, [store]), Writer(addresses) as node:
         assert node.push_once() == (1, True)
         node.store.put(b"a", b"1")
@@ -384,7 +384,7 @@ def test_stopping_node_reads_its_deferred_acks(monkeypatch):
 
 def test_push_does_not_time_out_while_its_ack_is_unread(monkeypatch):
     monkeypatch.setattr(links, "ACK_DELAY_SECONDS", 3600)
-    monkeypatch.setattr("gossip.sync.push.pusher.ACK_SECONDS", 2)
+    monkeypatch.setattr("gossip.sync.push.pusher.SILENCE_SECONDS", 2)
     with peer_ports(1) as (addresses, _), Writer(addresses) as node:
         assert node.push_once() == (1, True)
         node.store.put(b"a", b"1")

@@ -1,7 +1,8 @@
 """Adds network latency for tests: forwards packets between two tap devices, after a delay.
 
 Usage: `python distance.py NEAR FAR SECONDS`. The script creates the tap devices NEAR and FAR, prints a line when it is
-ready, and forwards packets until it is killed. It replaces `tc netem`, which not every kernel has.
+ready, and forwards packets until it is killed. While SIGSTOP pauses it, the packets queue up. It replaces `tc netem`,
+which not every kernel has.
 """
 
 import fcntl

@@ -5,8 +5,10 @@ import itertools
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -180,6 +182,7 @@ class Network:
         self._hub = f"{self._name}-hub"
         self._hosts = hosts
         self._cleanup = ExitStack()
+        self._carriers: dict[int, subprocess.Popen] = {}
         self.dns_address = f"{self._prefix}1"
         self.dns = Dnsmasq(folder, (self._ip, "netns", "exec", self._hub), (self.dns_address,), 53)
 
@@ -245,12 +248,20 @@ class Network:
         command = [self._ip, "netns", "exec", self._hub, sys.executable, str(_DISTANCE), near, far, str(seconds)]
         process = self._cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
         self._cleanup.callback(process.kill)
+        self._carriers[host] = process
         assert process.stdout
         assert process.stdout.readline(), "the tap devices cannot be created"
         self._run("-n", self._hub, "link", "add", bridge, "type", "bridge")
         self._run("-n", self._hub, "link", "set", bridge, "up")
         for link, master in ((near, "bridge"), (far, bridge), (f"host{host}", bridge)):
             self._run("-n", self._hub, "link", "set", link, "master", master, "up")
+
+    def hold_packets(self, host: int, seconds: float) -> threading.Timer:
+        """Queues the packets to and from a host with `add_latency` for `seconds`. Returns the timer that ends this."""
+        self._carriers[host].send_signal(signal.SIGSTOP)
+        timer = threading.Timer(seconds, self._carriers[host].send_signal, [signal.SIGCONT])
+        timer.start()
+        return timer
 
     def drop(self, host: int, *packets: str, ipv6: bool = False) -> None:
         """Makes a host drop incoming packets that match the iptables expressions `packets`.

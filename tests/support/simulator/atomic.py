@@ -32,7 +32,7 @@ from gossip.store.errors import WriteRefused
 from gossip.store.store import Store
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient
-from gossip.sync.push.group_commit import ACK_SECONDS
+from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.receiver import Receiver
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import PeerDead, PeerFault
@@ -266,7 +266,7 @@ class Node:
                 respond(PeerDead("connection refused"))
 
         world.transmit(self.address, address, arrive)
-        self._after(ACK_SECONDS, partial(finish, PeerFault("timed out")))
+        self._after(SILENCE_SECONDS, partial(finish, PeerFault("timed out")))
 
     # Commands
 

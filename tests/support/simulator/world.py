@@ -25,7 +25,8 @@ from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.gossiper import JITTER, Gossiper
 from gossip.sync.peers.membership import Membership
-from gossip.sync.peers.peer_client import PING_TIMEOUT, PeerClient
+from gossip.sync.peers.peer_client import PeerClient
+from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.broadcast import Broadcaster, Delivery
 from gossip.sync.push.pusher import push_timeout
 from gossip.sync.receiver import Receiver
@@ -80,7 +81,7 @@ class Client(PeerClient):
     """A client that greets one peer after the other, because a world has only one thread."""
 
     def ping_all(
-        self, addresses: Collection[Address], greeting: Message, deadline: float, timeout: float = PING_TIMEOUT
+        self, addresses: Collection[Address], greeting: Message, deadline: float, timeout: float = SILENCE_SECONDS
     ) -> list[Address]:
         return [address for address in addresses if self.ping(address, greeting, timeout)]
 
@@ -149,7 +150,7 @@ class Node:
         for address in self.peers.unprobed_peers():
             self.client.ping(address, self.anti_entropy.ping_message())
 
-    def post(self, address: Address, request: bytes, timeout: float, fail_fast: bool = False) -> bytes:
+    def post(self, address: Address, request: bytes, timeout: float) -> bytes:
         """Sends a message and waits for the answer. Raises PeerFault if the network fails."""
         world, peer, process = self._world, self._world.node_at(address), self.store
 

@@ -41,7 +41,7 @@ class Node:
         self.faults = FaultReporter()
         self.metrics = Metrics()
 
-        def post(address: Address, message: bytes, timeout: float, fail_fast: bool = False) -> bytes:
+        def post(address: Address, message: bytes, timeout: float) -> bytes:
             return peers[address](message, timeout)
 
         transport = SimpleNamespace(post=post)

@@ -4,12 +4,12 @@ A history is *linearizable* if its operations have an order that keeps `Operatio
 gives the recorded replies. All keys are absent at the start.
 
 A *racing read* is a plain read that overlaps a write of one of its keys. A node answers it from the local replica, so
-two racing reads can disagree on the order of writes, and an MGET can see a part of a write. A read between a WATCH of
-its keys and a successful EXEC is never racing, because EXEC vouches for it.
+two racing reads can disagree on the order of writes. A read between a WATCH of its keys and a successful EXEC is never
+racing, because EXEC vouches for it.
 
 A racing read's value is *possible* if the key has it at some point in a linearization of the other operations: not
 before a change that was answered before the read, and not through a change that was sent after the read. Each key of
-an MGET counts by itself.
+an MGET counts by itself, unless each write names all of its keys: the MGET must then see each write whole.
 """
 
 from collections.abc import Iterator
@@ -54,7 +54,7 @@ def check(history: History) -> Violation | None:
     if violation := _search(others, history, "no order explains the replies, even without the racing reads"):
         return violation
     for read in racing:
-        for part in _by_key(read):
+        for part in _parts(read, others):
             if violation := _search(others, history, f"a racing read got an impossible value: {part}", part):
                 return violation
     return None
@@ -94,8 +94,9 @@ def _effective(history: History) -> list[Operation]:
     ]
 
 
-def _by_key(read: Operation) -> Iterator[Operation]:
-    if read.command[0] != "MGET":
+def _parts(read: Operation, others: list[Operation]) -> Iterator[Operation]:
+    writes = (other.command for other in others if may_write(other.command))
+    if read.command[0] != "MGET" or all(keys_of(read.command) <= keys_of(write) for write in writes):
         yield read
         return
     for key, value in zip(read.command[1:], read.reply, strict=True):
@@ -136,9 +137,9 @@ def _search(
 
 
 def _is_possible(read: Operation, was_possible: bool, operation: Operation, before: State, after: State) -> bool:
-    """Returns whether the value of a racing read of one key is possible in an order that ends with `operation`."""
+    """Returns whether the value of a racing read is possible in an order that ends with `operation`."""
     changed = {key for key, _ in before.entries ^ after.entries}
-    if read.command[1] not in changed or read.precedes(operation):
+    if changed.isdisjoint(read.command[1:]) or read.precedes(operation):
         return was_possible
     return _fits(read, after) or (was_possible and not operation.precedes(read))
 

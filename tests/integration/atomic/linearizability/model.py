@@ -129,6 +129,11 @@ class _Database:
         self._put(key, Entry("string", value, int(options[options.index("EX") + 1]) if "EX" in options else None))
         return OK
 
+    def do_mset(self, *pairs):
+        for key, value in zip(pairs[::2], pairs[1::2], strict=True):
+            self.do_set(key, value)
+        return OK
+
     def do_setex(self, key, seconds, value):
         return self.do_set(key, value, "EX", seconds)
 

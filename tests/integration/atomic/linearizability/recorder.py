@@ -21,12 +21,13 @@ _OUTCOME_OF_ERROR = {
 """The errors that one Redis server would not send. Each other error is a reply that the model must give, too."""
 
 
-def record(plan: Plan, ports: Callable[[], Sequence[int]]) -> History:
+def record(plan: Plan, ports: Callable[[], Sequence[int]], connect: Callable = connected) -> History:
     """Returns the history of a plan on fresh keys. The clients take the ports in turn.
 
-    `ports` is called again for the final reads, because a rollout may have replaced a node by then.
+    `ports` is called again for the final reads, because a rollout may have replaced a node by then. `connect` gets a
+    port, and returns a context manager with a client.
     """
-    recorder, clients = _Recorder(), len(plan.requests_by_client)
+    recorder, clients = _Recorder(connect), len(plan.requests_by_client)
     start, first_ports = threading.Barrier(clients), ports()
     with ThreadPoolExecutor(clients) as pool:
         runs = [
@@ -42,7 +43,8 @@ def record(plan: Plan, ports: Callable[[], Sequence[int]]) -> History:
 class _Recorder:
     """The key prefix and the clock that the clients of one history share."""
 
-    def __init__(self) -> None:
+    def __init__(self, connect: Callable) -> None:
+        self._connect = connect
         self._prefix = f"{uuid.uuid4().hex}:"
         self._began = time.perf_counter()
 
@@ -54,7 +56,7 @@ class _Recorder:
         operations: list[Operation] = []
         with suppress(ConnectionError), ExitStack() as stack:
             try:
-                connection = stack.enter_context(connected(port))
+                connection = stack.enter_context(self._connect(port))
             finally:
                 await_start()
             for think_seconds, commands in requests:

@@ -48,10 +48,16 @@ def test_racing_reads_may_disagree_on_the_order():
     assert check_strictly(history(*rows))
 
 
-def test_racing_mget_may_see_a_part_of_a_write_but_a_script_may_not():
+def test_racing_mget_sees_a_write_of_its_keys_whole():
     transfer = (0, 0, 9, "EVAL transfer a b", (-1, 1))
-    assert passes(transfer, (1, 1, 2, "MGET a b", ("-1", None)))
-    assert not passes(transfer, (1, 1, 2, "EVAL snapshot a b", ("-1", None)))
+    replies = (None, None), ("-1", None), ("-1", "1")
+    assert [passes(transfer, (1, 1, 2, "MGET a b", reply)) for reply in replies] == [True, False, True]
+
+
+def test_racing_mget_may_see_writes_of_single_keys_in_another_order_but_a_script_may_not():
+    rows = (0, 0, 9, "SET a 1", OK), (1, 1, 2, "SET a 2 NX", None), (1, 3, 4, "SET b 3", OK)
+    assert passes(*rows, (2, 5, 6, "MGET a b", (None, "3")))
+    assert not passes(*rows, (2, 5, 6, "EVAL snapshot a b", (None, "3")))
 
 
 def test_racing_read_must_return_a_possible_value():

@@ -120,7 +120,18 @@ def _renames(new: _Arguments) -> list[Command]:
         ("RENAME", other, key),
         ("DEL", key, other),
         ("EVAL", "fill", key, other, value),
+        ("MSET", key, value, other, value),
         ("MGET", key, other),
+    ]
+
+
+def _pairs(new: _Arguments) -> list[Command]:
+    (key, other), value = new.two_keys(), new.value()
+    return [
+        *[("MSET", key, value, other, new.value())] * 2,
+        Transaction((("INCR", key), ("PEXPIRE", key, f"{new.ttl()}000"), ("DECR", other))),
+        new.choice((("DEL", key, other), ("EVAL", "transfer", key, other))),
+        *[("MGET", key, other)] * 3,
     ]
 
 
@@ -181,6 +192,7 @@ WORKLOADS = {
     "counters": _Workload(_counters, (1, 2)),
     "ttls": _Workload(_ttls, (1, 2)),
     "renames": _Workload(_renames, (2, 3)),
+    "pairs": _Workload(_pairs, (2,)),
     "hashes": _Workload(_hashes, (1, 2), "HGETALL"),
     "sets": _Workload(_sets, (1, 2), "SMEMBERS"),
     "transactions": _Workload(_transactions, (2, 3)),

@@ -199,7 +199,7 @@ def _fail_to_send(address, messages, on_ack) -> None:
         on_ack(None)
 
 
-def _unreachable(address: Address, message: bytes, timeout: float, fail_fast: bool) -> bytes:
+def _unreachable(address: Address, message: bytes, timeout: float) -> bytes:
     raise PeerFault("unreachable")
 
 

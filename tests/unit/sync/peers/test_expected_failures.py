@@ -16,6 +16,7 @@ from gossip.sync.wire.messages import (
     PeerDead,
     PeerFault,
     PeerNoResponse,
+    PeerTimedOut,
     SignatureRejected,
     State,
 )
@@ -31,7 +32,7 @@ def clock():
 
 @pytest.fixture
 def client(clock):
-    return PeerClient(Membership(lambda: [PEER], (), random.Random(1), clock), None, FaultReporter(), Metrics())
+    return PeerClient(Membership(lambda: [PEER], (), random.Random(1), clock), None, FaultReporter(), Metrics(), clock)
 
 
 @pytest.mark.parametrize("fault", [PeerDead, PeerNoResponse, NotAdmitted])
@@ -65,3 +66,25 @@ def test_peer_that_has_left_is_never_a_fault(client, clock) -> None:
         client.failed(PEER, fault)
         clock.now += 3600
     assert client.faults.counts == {}
+
+
+@pytest.mark.parametrize(
+    ("fault", "seconds", "failures"),
+    [
+        (PeerNoResponse, 0.99, 0),
+        (PeerTimedOut, 0.99, 0),
+        (PeerNoResponse, 1, 1),
+        (PeerTimedOut, 1, 1),
+        (PeerDead, 0, 1),
+    ],
+)
+def test_peer_is_silent_after_a_whole_second_and_dead_at_once(client, clock, fault, seconds, failures) -> None:
+    client.failed(PEER, fault("no answer"), began=clock.now - seconds)
+    assert client.peers[PEER].failures == failures
+
+
+@pytest.mark.parametrize("fault", [PeerNoResponse, PeerTimedOut, PeerDead])
+def test_request_from_before_a_join_does_not_count_against_the_new_pod(client, clock, fault) -> None:
+    client.peers.heard(NodeMeta("c", 7, 1, 1, 5, 9, leaving=False, joining=True), PEER.host)
+    client.failed(PEER, fault("no answer"), began=clock.now - 2)
+    assert (client.peers[PEER].failures, client.faults.counts) == (0, {})

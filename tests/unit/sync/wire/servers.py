@@ -39,15 +39,6 @@ def post(transport: Transport, peer: TinyServer, times: int = 1, timeout: float 
         assert transport.post(peer.address, b"message", timeout) == b"answer"
 
 
-def fault_on_used_connection(transport: Transport, peer: TinyServer, before: Callable[[], object]) -> PeerFault:
-    """Returns the fault of a second message, which gets no answer."""
-    post(transport, peer)
-    before()
-    with pytest.raises(PeerFault, match="timed out") as caught:
-        transport.post(peer.address, b"message", 0.1)
-    return caught.value
-
-
 def http_answer(body: bytes, status: str = "200 OK", *headers: str) -> bytes:
     return "\r\n".join((f"HTTP/1.1 {status}", f"Content-Length: {len(body)}", *headers, "", "")).encode() + body
 

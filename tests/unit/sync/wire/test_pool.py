@@ -96,26 +96,19 @@ def test_only_the_connections_used_last_are_kept(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize(
-    ("round_trip", "connect", "travel"),
-    [(0.0002, 0.05, 0.002), (0.019, 0.057, 0.19), (0.15, 0.45, 1.5), (0.4, 0.6, 3.0)],
+    ("round_trip", "retry", "travel"),
+    [(0.0002, 0.05, 0.002), (0.019, 0.057, 0.19), (0.15, 0.45, 1.5), (0.4, 1.2, 3.0)],
 )
-def test_time_limits_follow_the_round_trip(round_trip: float, connect: float, travel: float) -> None:
+def test_time_limits_follow_the_round_trip(round_trip: float, retry: float, travel: float) -> None:
     round_trips = RoundTrips()
     round_trips.connected(PEER, round_trip)
-    assert round_trips.connect_timeout(PEER) == pytest.approx(connect)
+    assert round_trips.retry_seconds(PEER) == pytest.approx(retry)
     assert round_trips.network_seconds(PEER) == pytest.approx(travel)
 
 
-def test_unknown_peer_has_a_quarter_of_a_second_to_connect() -> None:
-    round_trips = RoundTrips()
-    assert (round_trips.connect_timeout(PEER), round_trips.network_seconds(PEER)) == (0.25, 0.0)
-    round_trips.connected(PEER, 0.0002)
-    round_trips.not_connected(PEER)
-    assert round_trips.connect_timeout(PEER) == 0.25
-
-
-def test_slow_connection_to_a_busy_machine_makes_no_peer_distant() -> None:
-    round_trips = RoundTrips()
-    for seconds in (0.3, 0.0002, 0.3):
+def test_peer_is_distant_only_after_four_slow_connections_in_a_row() -> None:
+    round_trips, allowances = RoundTrips(), []
+    for seconds in (0.0002, 0.2, 0.2, 0.2, 0.2):
         round_trips.connected(PEER, seconds)
-    assert round_trips.connect_timeout(PEER) == 0.05
+        allowances.append(round_trips.network_seconds(PEER))
+    assert allowances == pytest.approx([0.002, 0.002, 0.002, 0.002, 2.0])

@@ -17,6 +17,7 @@ from gossip.security.signing import Signer
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.wire import codec
+from gossip.sync.wire.dialer import Dialer
 from gossip.sync.wire.messages import (
     NotAuthenticated,
     OtherCluster,
@@ -116,8 +117,24 @@ def test_address_without_a_route_is_silent(monkeypatch: pytest.MonkeyPatch, numb
         raise OSError(number, "no route")
 
     monkeypatch.setattr(socket, "create_connection", fail)
-    message = fault_of(Address("10.0.0.1", 1), kind=PeerNoResponse)
+    message = fault_of(Address("10.0.0.1", 1), timeout=0.01, kind=PeerNoResponse)
     assert message == f"10.0.0.1:1 is not reachable: [Errno {number}] no route"
+
+
+@pytest.mark.parametrize("error", [TimeoutError(), OSError(errno.EHOSTUNREACH, "no route")], ids=["lost", "no route"])
+def test_connect_is_repeated_within_its_timeout(monkeypatch: pytest.MonkeyPatch, error: OSError) -> None:
+    timeouts, connect = [], socket.create_connection
+
+    def fail_once(address: Address, timeout: float) -> socket.socket:
+        timeouts.append(timeout)
+        if len(timeouts) == 1:
+            raise error
+        return connect(address, timeout)
+
+    monkeypatch.setattr(socket, "create_connection", fail_once)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        Dialer().connect(Address(*listener.getsockname()), 3600).close()
+    assert timeouts == [0.05, pytest.approx(3600, abs=60)]
 
 
 MALFORMED = {
@@ -250,7 +267,7 @@ def test_reply_measures_the_round_trip_and_the_peers_clock() -> None:
     now, wall = FakeMonotonicClock(1000.0), FakeWallClock(NOON)
     peer = make_anti_entropy(make_store(2, wall=FakeWallClock(NOON + 5_200_000)))
 
-    def post(address: Address, message: bytes, timeout: float, fail_fast: bool = False) -> bytes:
+    def post(address: Address, message: bytes, timeout: float) -> bytes:
         now.now += 0.4
         return codec.encode(peer.answer(codec.decode(message))[0])
 
@@ -280,7 +297,7 @@ def test_answer_says_whether_its_peer_gets_pushes() -> None:
     stores[stopping].start_draining()
     pool = Membership(lambda: [*stores], (), random.Random(1))
 
-    def post(address: Address, message: bytes, timeout: float, fail_fast: bool = False) -> bytes:
+    def post(address: Address, message: bytes, timeout: float) -> bytes:
         return codec.encode(make_anti_entropy(stores[address]).opening_message())
 
     client = PeerClient(pool, Carrier(post), FaultReporter(), Metrics())
@@ -306,7 +323,7 @@ def test_address_that_discovery_no_longer_gives_gets_no_entries_until_its_node_h
     listed, now, stores = [peer, other], FakeMonotonicClock(), {peer: make_store(2)}
     table = Membership(lambda: [*listed], (), random.Random(1), now)
 
-    def post(address: Address, message: bytes, timeout: float, fail_fast: bool = False) -> bytes:
+    def post(address: Address, message: bytes, timeout: float) -> bytes:
         received.append(len(codec.decode(message).entries))
         return codec.encode(make_anti_entropy(stores[address]).ping_message())
 
