@@ -69,7 +69,7 @@ def test_histories_are_linearizable_with_a_secret_and_with_tls(tmp_path: Path, i
     delays = (0.7, 0.45, 0.2, 0.1, 0.6) * 4 if is_full_run else (0.7, 0.45, 0.1)
     histories: dict[int, History] = {}
     # A plain write would keep its client waiting for the late pod, so the idle links get only atomic commands.
-    idle_seeds, other_seeds = seeds_of("locks", "sets"), seeds_of(*WORKLOADS.keys() - {"locks", "sets"})
+    idle_seeds, other_seeds = seeds_of("locks"), seeds_of(*WORKLOADS.keys() - {"locks"})
     with ExitStack() as stack:
         clusters = []
         for name, environ in settings.items():
