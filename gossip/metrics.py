@@ -28,24 +28,13 @@ def method_label(method: str) -> str:
 
 
 class Counter:
-    """A counter that many threads increment without a lock: each thread adds to its own cell, and `total` sums them.
-
-    Cells are keyed by thread ID. A new thread reuses the ID, and so the cell, of a finished thread, so there are never
-    more cells than the peak number of threads.
-    """
+    """A counter that many threads increment without a lock: with the GIL, no other thread runs within the addition."""
 
     def __init__(self) -> None:
-        self._cells: dict[int, int] = {}
+        self.total = 0
 
     def add(self, count: int = 1) -> None:
-        try:
-            self._cells[get_ident()] += count
-        except KeyError:
-            self._cells[get_ident()] = count
-
-    @property
-    def total(self) -> int:
-        return sum(self._cells.copy().values())
+        self.total += count
 
 
 class LabelledCounter:

@@ -2,8 +2,7 @@
 
 The replicator's thread calls `step`, so a job needs no thread while it waits for its keys or for the peers. Invariants:
 
-- Batching: while one group talks to the peers, the next jobs queue up, and then form one group. Under load, that group
-  also waits briefly for the next commands of the clients that were just answered.
+- Batching: jobs gather into groups by the rule of `gossip.sync.push.gathering`.
 - Non-blocking: a step of a coordinator that may block or take long runs on a thread of its own. So does a script
   or a slow command, whose coordinator meanwhile goes on to renew the lease.
 - At most once: a job is queued again only if its group has stored nothing of it.
@@ -34,7 +33,7 @@ from gossip.atomic.coordinator import (
 )
 from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority
 from gossip.atomic.execution import Execution
-from gossip.atomic.group import MAX_GROUP_JOBS, MAX_SHARED_REFUSALS, Group
+from gossip.atomic.group import MAX_SHARED_REFUSALS, Group
 from gossip.atomic.job import Job
 from gossip.atomic.job_queue import JobQueue
 from gossip.atomic.late_deletes import MAX_BATCH_KEYS, LateDeletes
@@ -43,16 +42,11 @@ from gossip.clock import MonotonicSeconds
 from gossip.store.draft import Draft
 from gossip.store.errors import StoreDraining, StoreFull, WriteRefused, detached
 from gossip.sync.anti_entropy import AntiEntropy
-from gossip.sync.push.group_commit import GATHER_SECONDS
+from gossip.sync.push.gathering import Gathering
 
 MIN_ATTEMPT_SECONDS = 0.5
 """Seconds that a group has at least to reserve its keys, even if a job's deadline is earlier. Otherwise, under
 overload, the oldest job would end each attempt, and none would succeed."""
-
-COMMIT_DELAY_SECONDS, COMMIT_SIBLINGS = 0.001, 3
-"""If a group ends with at least `COMMIT_SIBLINGS` jobs in it or queued, the next group waits up to
-`COMMIT_DELAY_SECONDS` for the same number of jobs. Otherwise busy clients would split into two groups that alternate,
-at twice the cost in messages."""
 
 _Progress = RoundTrip | Sleep | Execute | Claim | Commit | Exception
 """The next action of a coordinator, or the way in which it has ended."""
@@ -114,11 +108,7 @@ class Scheduler:
         """The jobs whose late deletes have fallen back to the local replica on other threads."""
         self._done: deque[Job] = deque()
         """The jobs that the current step has finished. Their clients are woken together at its end."""
-        self._latest: _Running | None = None
-        """The running group behind which new jobs gather."""
-        self._expected_jobs = 0
-        """Number of jobs to gather after that group has ended."""
-        self._gather_until: MonotonicSeconds = 0.0
+        self._gathering = Gathering()
         self._has_changed = False
         """Whether groups must be formed again, because a job has arrived, or a group has ended while jobs wait."""
         self._is_urgent = False
@@ -127,7 +117,7 @@ class Scheduler:
     def submit(self, jobs: Iterable[Job]) -> None:
         """Queues jobs, and returns at once."""
         self._submitted.extend(jobs)
-        if not (self._has_changed and self._wants_more_jobs):
+        if not (self._has_changed and self._gathering.wants_more(self._waiting)):
             self._environment.wake()
 
     def on_answered(self, job: Job) -> None:
@@ -144,8 +134,8 @@ class Scheduler:
             self._wake_urgently()
 
     @property
-    def _wants_more_jobs(self) -> bool:
-        return self._latest is not None or len(self._submitted) + len(self._queue.jobs) < self._expected_jobs
+    def _waiting(self) -> int:
+        return len(self._submitted) + len(self._queue.jobs)
 
     def _wake_urgently(self) -> None:
         self._is_urgent = True
@@ -171,7 +161,7 @@ class Scheduler:
         self._wake_clients()
         due_at = min([queue.due_at, *[running.resume_at for running in self._running]])
         if self._submitted or self._has_changed:
-            return min(due_at, self._gather_until if self._wants_more_jobs else now)
+            return min(due_at, max(now, self._gathering.due_at(self._waiting)))
         return due_at
 
     # Starting
@@ -181,11 +171,10 @@ class Scheduler:
         while self._submitted:
             queue.add(self._submitted.popleft())
             self._has_changed = True
-        is_gathering = now < self._gather_until and self._wants_more_jobs
+        is_gathering = now < self._gathering.due_at(self._waiting)
         if not (self._is_urgent or now >= queue.due_at or (self._has_changed and not is_gathering)):
             return
         self._has_changed = self._is_urgent = False
-        self._expected_jobs = 0
         for group in queue.take_groups(now):
             self._start(group, now)
 
@@ -199,7 +188,7 @@ class Scheduler:
         running = _Running(group, coordinator.run())
         self._running[running] = None
         if not group.is_slow:
-            self._latest, self._gather_until = running, now + GATHER_SECONDS
+            self._gathering.on_start(group, now)
         self._environment.on_group()
         self._resume(running, None)
 
@@ -269,11 +258,7 @@ class Scheduler:
         else:
             self._on_failure(group, outcome)
         del self._running[running]
-        if running is self._latest:
-            self._latest = None
-            siblings = len(group.jobs) + len(self._queue.jobs) + len(self._submitted)
-            self._expected_jobs = min(siblings, MAX_GROUP_JOBS) if siblings >= COMMIT_SIBLINGS else 0
-            self._gather_until = self._node.now() + COMMIT_DELAY_SECONDS
+        self._gathering.on_end(group, len(group.jobs) + self._waiting, self._node.now())
         self._queue.end_group(group, unfinished=[job for job in group.jobs if not (job.has_run or job.is_done)])
         self._has_changed = bool(self._queue.jobs)
         # On a contended key, this node's place in the line has changed.

@@ -304,7 +304,7 @@ class Executor:
                 raise error
             finally:
                 del error  # its traceback refers to this frame, a reference cycle
-        pending.acks, pending.has_reserved = self._acks_of(pending, has_fallback), True
+        pending.note_acks(self._acks_of(pending, has_fallback), has_reserved=True)
         self.report_acks(pending.acks)
         return job.result
 
@@ -318,7 +318,7 @@ class Executor:
         if self._ack_seconds is not None and isinstance(wait := self._with_ack_wait(result, job.keys), Pending):
             wait.start()
             wait.result()
-            pending.acks = wait.acks
+            pending.note_acks(wait.acks, has_reserved=False)
         return result
 
     # Acks

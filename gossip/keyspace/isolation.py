@@ -46,12 +46,12 @@ class KeyLocks:
 
         The caller must hold `mutex`, the lock around each operation on the map.
         """
-        if threading.get_ident() not in self._locked:
+        if self._locked and threading.get_ident() not in self._locked:
             self._released.wait_for(lambda: self._are_unlocked(keys), seconds)
 
     def wait_to_read(self, keys: Keys) -> None:
         """Blocks until no other thread's transaction may be writing any of `keys`. The caller must hold `mutex`."""
-        if threading.get_ident() not in self._locked:
+        if self._locked and threading.get_ident() not in self._locked:
             self._released.wait_for(lambda: self._are_unlocked(keys, ignored=self._read_only))
 
     def _are_unlocked(self, keys: Keys, ignored: Collection[int] = ()) -> bool:

@@ -87,6 +87,10 @@ class PendingJob(Pending[T]):
         self._scheduler = scheduler
         self._finish = finish
 
+    def note_acks(self, acks: Acks, has_reserved: bool) -> None:
+        """Notes the acks of the command's writes, and whether it has run with its keys reserved."""
+        self.acks, self.has_reserved = acks, has_reserved
+
     def start(self, on_done: Callable[[], object] | None = None) -> MonotonicSeconds:
         self.job.on_done = on_done
         self._scheduler.submit([self.job])
@@ -115,7 +119,7 @@ class PendingAcks(Pending[T]):
         self, result: T, record: WriteRecord, wanted: str, seconds: float, report: Callable[[Acks], object]
     ) -> None:
         """`wanted` is the wait setting, and `seconds` is the timeout. `report` gets the acks."""
-        self._result = result
+        self._result: Any = result
         self._record = record
         self._wanted = wanted
         self._seconds = seconds
@@ -131,8 +135,8 @@ class PendingAcks(Pending[T]):
 
     def then(self, step: Callable[[T], U]) -> Pending[U]:
         """Passes the result through `step` at once, so that the wait holds only what `step` returns."""
-        chained: PendingAcks[Any] = self
-        chained._result = step(self._result)
+        self._result = step(self._result)
+        chained: Pending[Any] = self
         return chained
 
     def _resolve(self) -> object:

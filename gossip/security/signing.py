@@ -13,13 +13,14 @@ Invariants:
   memory only for each session, however many requests the session carries.
 """
 
-import hashlib
 import hmac
 import os
 import re
+import struct
 import threading
 from collections.abc import Callable, Sequence
 from functools import lru_cache
+from hashlib import sha256
 from typing import NamedTuple
 
 from gossip.clock import MICROS, wall_micros
@@ -47,6 +48,7 @@ _ADVICE = "use the same PEER_SECRET_FILE on all nodes"
 
 _REQUEST_SIGNATURE = re.compile(r"([0-9]{1,20}) ([0-9a-f]{32}) ([0-9a-f]{64}) ([0-9a-f]{64})")
 _RESPONSE_SIGNATURE = re.compile(r"[0-9a-f]{64}")
+_pack_length = struct.Struct(">Q").pack
 
 
 class SignatureError(Exception):
@@ -84,33 +86,41 @@ class NonceSequence:
         return self._session + self._counter.to_bytes(_COUNTER_BYTES, "big").hex()
 
 
-def signed_bytes(direction: str, cluster: str, challenge: Challenge, coding: str, body_hash: str) -> bytes:
-    """Returns the HMAC input. Each field is length-prefixed, so that different messages never encode alike.
+def mac_of(secret: bytes, direction: str, cluster: str, challenge: Challenge, coding: str, body_hash: str) -> str:
+    """Returns a message's HMAC in hexadecimal. Each field is length-prefixed, so that no two messages encode alike.
 
     `direction` tells a request from a response, `challenge` has the request's method, path, time and nonce, and
     `coding` is the body's Content-Encoding.
     """
     method, path, time, nonce = challenge
-    return b"%b%b%b%b%b%b%b%b" % (
-        _constant_bytes("gossipcar-proof-1", direction, cluster, method, path),
-        _LENGTHS[len(time)],
-        time.encode(),
-        _LENGTHS[len(nonce)],
-        nonce.encode(),
-        _constant_bytes("", coding),
-        _LENGTHS[len(body_hash)],
-        body_hash.encode(),
+    prepared, encoded_coding = _prepare(secret, direction, cluster, method, path, coding)
+    mac = prepared.copy()
+    mac.update(
+        b"%b%b%b%b%b%b%b"
+        % (
+            _pack_length(len(time)),
+            time.encode(),
+            _pack_length(len(nonce)),
+            nonce.encode(),
+            encoded_coding,
+            _pack_length(len(body_hash)),
+            body_hash.encode(),
+        )
     )
+    return mac.hexdigest()
 
 
-_LENGTHS = [length.to_bytes(8, "big") for length in range(100)]
-"""Precomputed 8-byte length prefixes, indexed by length, for the ASCII fields of a signature (time, nonce, hash)."""
+@lru_cache(maxsize=64)  # setting up an HMAC takes longer than signing a push
+def _prepare(
+    secret: bytes, direction: str, cluster: str, method: str, path: str, coding: str
+) -> tuple[hmac.HMAC, bytes]:
+    """Returns an HMAC that has taken the fields before the time, for callers to copy, and the encoded `coding`."""
+    fields = b"".join(map(_with_length, (direction, cluster, method, path)))
+    return hmac.new(secret, b"gossipcar-proof-1" + fields, "sha256"), _with_length(coding)
 
 
-@lru_cache(maxsize=64)  # encoding a signature's constant fields each time would take longer than the HMAC
-def _constant_bytes(beginning: str, *values: str) -> bytes:
-    encoded = [value.encode() for value in values]
-    return beginning.encode() + b"".join(len(value).to_bytes(8, "big") + value for value in encoded)
+def _with_length(field: str) -> bytes:
+    return _pack_length(len(field.encode())) + field.encode()
 
 
 class Signer:
@@ -144,8 +154,11 @@ class Signer:
         large `body` may be given as chunks.
         """
         challenge = Challenge(method, path, str(self._wall()), (nonces or NonceSequence()).next())
-        body_hash = _hash(body) if isinstance(body, bytes) else _hash(*body)
-        mac = self._sign("request", challenge, coding, body_hash)
+        hashed = sha256()
+        for chunk in (body,) if isinstance(body, bytes) else body:
+            hashed.update(chunk)
+        body_hash = hashed.hexdigest()
+        mac = mac_of(self._secrets()[0], "request", self._cluster, challenge, coding, body_hash)
         return challenge, f"{challenge.time} {challenge.nonce} {body_hash} {mac}"
 
     def sign_response(self, challenge: Challenge, coding: str, body: bytes) -> str:
@@ -153,7 +166,7 @@ class Signer:
 
         `challenge` has the request's method, path, time and nonce, which bind the response to that request.
         """
-        return self._sign("answer", challenge, coding, _hash(body))
+        return mac_of(self._secrets()[0], "answer", self._cluster, challenge, coding, sha256(body).hexdigest())
 
     def verify_request(self, method: str, path: str, coding: str, signature: str) -> tuple[Challenge, str]:
         """Verifies the `signature` header of a request whose Content-Encoding is `coding`.
@@ -177,7 +190,7 @@ class Signer:
 
     def verify_body(self, body_hash: str, body: bytes) -> None:
         """Raises SignatureError unless the body has the hash that the request's headers were signed with."""
-        if _hash(body) != body_hash:
+        if sha256(body).hexdigest() != body_hash:
             raise SignatureError("wrong signature", "the signature does not match the body")
 
     def verify_response(self, challenge: Challenge, signature: str, coding: str, body: bytes) -> None:
@@ -189,7 +202,7 @@ class Signer:
             return
         if not _RESPONSE_SIGNATURE.fullmatch(signature):
             raise SignatureError("missing signature", f"its answer has no signature; {_ADVICE}")
-        if not self._is_valid(signature, "answer", challenge, coding, _hash(body)):
+        if not self._is_valid(signature, "answer", challenge, coding, sha256(body).hexdigest()):
             reason = f"the signature of its answer is from another secret or answer; {_ADVICE}"
             raise SignatureError("wrong signature", reason)
 
@@ -200,20 +213,11 @@ class Signer:
             raise SignatureError("clock off", f"the clocks of the two nodes differ by {off}")
         self._replay_cache.add(time, nonce, now)
 
-    def _sign(self, direction: str, challenge: Challenge, coding: str, body_hash: str) -> str:
-        message = signed_bytes(direction, self._cluster, challenge, coding, body_hash)
-        return hmac.digest(self._secrets()[0], message, "sha256").hex()
-
     def _is_valid(self, mac: str, direction: str, challenge: Challenge, coding: str, body_hash: str) -> bool:
-        message = signed_bytes(direction, self._cluster, challenge, coding, body_hash)
-        return any(hmac.compare_digest(hmac.digest(secret, message, "sha256").hex(), mac) for secret in self._secrets())
-
-
-def _hash(*chunks: bytes) -> str:
-    hashed = hashlib.sha256()
-    for chunk in chunks:
-        hashed.update(chunk)
-    return hashed.hexdigest()
+        for secret in self._secrets():
+            if hmac.compare_digest(mac_of(secret, direction, self._cluster, challenge, coding, body_hash), mac):
+                return True
+        return False
 
 
 class ReplayCache:

@@ -226,8 +226,6 @@ class Table:
         """Number of changed keys that were hashed into the Merkle tree since the start."""
         self._leaves: list[dict[bytes, _Stored] | None] = [None] * LEAVES
         """The entries of each Merkle leaf. This is a list, because resizing a dict would copy megabytes at a time."""
-        self._last_found: tuple[bytes, Entry | None] = b"", None
-        """The entry that `find` unpacked last, as (packed, unpacked). A write finds an entry before it replaces it."""
         self._extension: Extension | None = None
         self._dirty: dict[bytes, Entry | None] = {}
         """The dirty keys, each with the old entry that the Merkle tree still includes."""
@@ -257,9 +255,7 @@ class Table:
         form = stored[0]
         head = _HEADS[form]
         stamp, origin, attributes = head.unpack_from(stored)
-        entry = new_entry((stamp, origin, stored[head.size :] if form < _TOMBSTONE else None, attributes))
-        self._last_found = stored, entry
-        return entry
+        return new_entry((stamp, origin, stored[head.size :] if form < _TOMBSTONE else None, attributes))
 
     def find_all(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
         """Returns (key, stored entry) for each of the keys that has an entry, in the order of `keys`."""
@@ -342,8 +338,7 @@ class Table:
             leaf = self._leaves[index] = {}
         old = leaf.get(key)
         if isinstance(old, bytes):
-            packed, found = self._last_found
-            old = found if old is packed else _unpack(old)
+            old = _unpack(old)
         if new is None:
             del leaf[key]
             if not leaf:

@@ -214,7 +214,7 @@ class AntiEntropy:
     ) -> tuple[Message, MergeResult]:
         """Merges the entries of a push whose sender metadata is identical to that of an earlier push, and so needs no
         processing. Returns the ack and the result of the merge. `merge` replaces `Store.merge`."""
-        merged = (merge or self._store.merge)(entries)
+        merged = (merge or self._store.merge)(entries) if entries else MergeResult()
         return self._cached_ack(self._store.draining, sum(merged.refused.values()) if merged.refused else 0), merged
 
     def _make_ack(self, leaving: bool, refused: int) -> Message:

@@ -47,7 +47,7 @@ class Cluster:
         self.peers = Membership(lambda: self.addresses, (), random.Random(1), self.clock, port=1)
         self._client = PeerClient(self.peers, None, self.faults, self.metrics)
         anti_entropy = make_anti_entropy(self.store, budget=budget)
-        self.group_commit = GroupCommit(self.store.outbox, anti_entropy, self.peers, self, fanout)
+        self.group_commit = GroupCommit(self.store.outbox, anti_entropy, self.peers, self, fanout, self.clock)
         broadcaster = Broadcaster(anti_entropy, self.peers, fanout, random.Random(1))
         self.pusher = Pusher(
             self.store, self.broker.bridge, broadcaster, self.peers, self, self.group_commit, self.metrics, self.clock

@@ -64,7 +64,7 @@ def read_values(services: ApiServices, request: Request) -> Response:
     if not keys:
         raise HttpError(422, "no key given; name the keys to read: GET /map?k=<key>&k=<key>")
     if (parameters or b"accept" in head.headers) and asks_for_json(head):
-        return _read_json(services.executor.admit(READ, is_slow=True), request, keys)
+        return _read_json(services.executor.admit(READ, len(keys) > _FEW_KEYS), request, keys)
     keyspace = services.executor.admit(READ, len(keys) > _MAX_SHORT_KEYS)
     lines = _lines(request, keyspace.get_many(keys))
     if lines is None:

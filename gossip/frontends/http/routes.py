@@ -147,7 +147,8 @@ class Router:
             methods[route.method] = route, endpoint
             if route.method == "GET":
                 methods["HEAD"] = methods["GET"]
-        self._prefixes = [path for path in self._routes if path.endswith(b"/") and path != b"/"]
+        self.key_prefixes = [path for path in self._routes if path.endswith(b"/") and path != b"/"]
+        """The paths that match all paths below them."""
         paths = ", ".join(dict.fromkeys(route.path for route in routes))
         self._not_found = f"no such path on this port; use one of {paths}"
 
@@ -171,7 +172,7 @@ class Router:
         """Returns the route and the endpoint for each method that a path supports; None if the path is unknown."""
         if path in self._routes:
             return self._routes[path]
-        for prefix in self._prefixes:
+        for prefix in self.key_prefixes:
             if path.startswith(prefix):
                 return self._routes[prefix]
         return None

@@ -5,7 +5,8 @@ before it is decompressed, so that unauthenticated clients use little memory. Wi
 an unsigned message must pass `gossip.sync.peers.admission`. No refusal reveals the cluster's name.
 
 The event loop answers small pushes at once, and gossip from peers that are in sync, because a switch to a worker
-thread would take longer than the answer. All other messages are answered on a worker thread.
+thread would take longer than the answer. `answer_small` does so for signed and unsigned messages alike. All other
+messages are answered on a worker thread.
 """
 
 import threading
@@ -14,13 +15,14 @@ from functools import partial
 
 from gossip.frontends.http.services import ApiServices
 from gossip.net.blocking import require_worker
+from gossip.net.errors import NeedsThread
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import Headers, HttpError, Response, text_response
-from gossip.security.signing import SIGNATURE_HEADER, Challenge, SignatureError
+from gossip.security.signing import SIGNATURE_HEADER, Challenge, SignatureError, Signer
 from gossip.sync.peers.admission import STRANGER_REFUSED
 from gossip.sync.wire import codec
 from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compress, decompress
-from gossip.sync.wire.http_heads import CLAIM_HEADER
+from gossip.sync.wire.http_heads import CLAIM_HEADER, EXCHANGE_PATH
 from gossip.sync.wire.messages import (
     LARGE_MESSAGE_BYTES,
     NOT_ADMITTED,
@@ -56,71 +58,110 @@ def exchange_limit(services: ApiServices) -> BodyLimit:
     )
 
 
-def _is_slow(services: ApiServices, request: Request) -> bool:
-    """Returns whether answering a peer's message may take too long for the event loop.
-
-    The event loop answers only small, uncompressed messages that push writes or carry this store's Merkle root hash,
-    and only while this node is bootstrapped and has synced recently. Verifying an unknown sender takes a thread, too.
-    So do atomic commands after a vote with a large value, because only a thread can wait for the memory budget.
-    """
-    length, last = request.head.framing.length, services.gossiper.last_exchange
-    synced_recently = (
-        last is not None and services.monotonic() - last < _RECENT_SECONDS and services.bootstrap.serves_reads
-    )
-    is_small = length and length <= SMALL_MESSAGE_BYTES and not _coding(request)
-    if not (synced_recently and is_small):
-        return True
-    admission = services.admission
-    if admission and not _is_signed(services, request) and not admission.known_host(request.client_ip, _claim(request)):
-        return True
-    body, store = request.body, services.store
-    if time.monotonic() < services.receiver.large_votes_until and codec.split_atomic(body)[0]:
-        return True
-    if codec.is_cheap_to_answer(body):
-        return False
-    return store.needs_sweep or codec.sent_fingerprint(body) != store.fingerprint()
-
-
 def answer_peer(services: ApiServices, request: Request) -> Response:
     """Handles `POST /exchange`: verifies a peer's message, and returns the HTTP response with this node's answer.
 
     The status is 400 for malformed messages, 401 for messages without a valid signature, 403 for other clusters and for
     browsers, 415 for unknown versions of the protocol, and 503 for senders that are not admitted.
     """
-    if not _BROWSER_HEADERS.isdisjoint(request.head.headers):
+    head = request.head
+    if not _BROWSER_HEADERS.isdisjoint(head.headers):
         raise HttpError(403, "the request comes from a web page; this port is for peers only")
-    if not request.may_block and _is_slow(services, request):
-        require_worker()
-    coding = _coding(request)
-    host = _admit(services, request)
+    coding, signature = _coding(request), head.headers.get(_SIGNATURE_FIELD)
+    if not request.may_block and not coding and 0 < (head.framing.length or 0) <= SMALL_MESSAGE_BYTES:
+        return answer_small(services, request.client_ip, _claim(request), signature, request.body)
+    require_worker()
     try:
-        challenge, body = _verify_body(services, request, coding)
-        if not request.may_block:
-            return _counted(services, _answer(services, request, host, challenge, body, briefly=True))
-
-        def answer() -> Response:
-            with _answering:
-                return _answer(services, request, host, challenge, _decompress(services, coding, body))
-
-        response = answer()
-        if len(body) <= LARGE_MESSAGE_BYTES < (size := len(response.body[0])):
-            # A large response must not be held while it waits for memory. Answering a message twice does no harm.
-            del response
-            request.acquire_memory(size)
-            response = answer()
+        return _answer_on_worker(services, request, coding, signature)
     except (PeerFault, SignatureError) as fault:
-        services.faults.report(fault.kind, f"from {request.client_ip}: {fault}")
-        headers = _CHALLENGE if isinstance(fault, SignatureError) else ()
-        text = "this node belongs to another cluster" if isinstance(fault, OtherCluster) else str(fault)
-        raise HttpError(_status(fault), text, headers) from None
+        raise _refusal(services, request.client_ip, fault) from None
+
+
+def answer_small(services: ApiServices, source: str, claim: str, signature: bytes | None, body: bytes) -> Response:
+    """Answers a small, uncompressed message from the IP address `source`, on the event loop.
+
+    `claim` and `signature` are the request's headers. Raises HttpError as `answer_peer` does, or NeedsThread before it
+    has changed anything.
+    """
+    signer, admission, parts = _signer_for(services, signature), services.admission, codec.split(body)
+    host = admission.known_host(source, claim) if admission and not signer else source
+    if not host or _is_slow(services, parts):
+        raise NeedsThread
+    try:
+        challenge = None
+        if signer:
+            challenge, body_hash = signer.verify_request("POST", EXCHANGE_PATH, "", _decode(signature or b""))
+            signer.verify_body(body_hash, body)
+        services.metrics.bytes_received.add(len(body))
+        answer = services.receiver.answer(body, host, briefly=True, parts=parts)
+    except (PeerFault, SignatureError) as fault:
+        raise _refusal(services, source, fault) from None
+    services.metrics.bytes_sent.add(len(answer))
+    return _response(signer, challenge, answer, coding="")
+
+
+def _is_slow(services: ApiServices, parts: codec.Parts) -> bool:
+    """Returns whether answering a small message may take too long for the event loop.
+
+    The event loop answers pushes with known metadata. Other pushes, and messages with this store's Merkle root hash,
+    it answers only while this node is bootstrapped and has synced recently. After a vote with a large value, it answers
+    no atomic command, because only a thread can wait for the memory budget.
+    """
+    receiver, store, last = services.receiver, services.store, services.gossiper.last_exchange
+    if parts.atomic_request and time.monotonic() < receiver.large_votes_until:
+        return True
+    if receiver.known_sender(parts.metadata):
+        return False
+    if last is None or services.monotonic() - last >= _RECENT_SECONDS or not services.bootstrap.serves_reads:
+        return True
+    if codec.is_cheap_to_answer(parts.metadata):
+        return False
+    return store.needs_sweep or codec.sent_fingerprint(parts.metadata) != store.fingerprint()
+
+
+def _answer_on_worker(services: ApiServices, request: Request, coding: str, signature: bytes | None) -> Response:
+    """Answers a message of any size, and compresses the answer if that is worthwhile. Blocks."""
+    signer, challenge, body_hash = _signer_for(services, signature), None, ""
+    host = request.client_ip if signer else _admit(services, request)
+    if signer:
+        challenge, body_hash = signer.verify_request("POST", EXCHANGE_PATH, coding, _decode(signature or b""))
+    body = request.body
+    if signer:
+        signer.verify_body(body_hash, body)
+    services.metrics.bytes_received.add(len(body))
+    accepts_compression = CONTENT_ENCODING.encode() in request.head.headers.get(b"accept-encoding", b"").lower()
+
+    def answer() -> Response:
+        with _answering:
+            plain = services.receiver.answer(_decompress(services, coding, body), host)
+            compressed = compress(plain) if accepts_compression else None
+            return _response(signer, challenge, compressed or plain, CONTENT_ENCODING if compressed else "")
+
+    response = answer()
+    if len(body) <= LARGE_MESSAGE_BYTES < (size := len(response.body[0])):
+        # A large response must not be held while it waits for memory. Answering a message twice does no harm.
+        del response
+        request.acquire_memory(size)
+        response = answer()
     body = b""  # frees the request body before waiting for the response's memory budget
     request.acquire_memory(len(response.body[0]))
-    return _counted(services, response)
-
-
-def _counted(services: ApiServices, response: Response) -> Response:
     services.metrics.bytes_sent.add(len(response.body[0]))
     return response
+
+
+def _response(signer: Signer | None, challenge: Challenge | None, body: bytes, coding: str) -> Response:
+    """Returns the response with an answer, which is signed if its request was."""
+    headers = (*ACCEPTED_CODING, ("Content-Encoding", coding)) if coding else ACCEPTED_CODING
+    if signer and challenge:
+        headers += ((SIGNATURE_HEADER, signer.sign_response(challenge, coding, body)),)
+    return Response(200, (body,), codec.CONTENT_TYPE, headers)
+
+
+def _refusal(services: ApiServices, source: str, fault: PeerFault | SignatureError) -> HttpError:
+    """Reports a message that is refused, and returns the error for its sender."""
+    services.faults.report(fault.kind, f"from {source}: {fault}")
+    text = "this node belongs to another cluster" if isinstance(fault, OtherCluster) else str(fault)
+    return HttpError(_status(fault), text, _CHALLENGE if isinstance(fault, SignatureError) else ())
 
 
 def token_hash(services: ApiServices, request: Request) -> Response:
@@ -134,16 +175,16 @@ def token_hash(services: ApiServices, request: Request) -> Response:
 
 
 def _admit(services: ApiServices, request: Request) -> str:
-    """Returns the IP address of a request's sender. Raises HttpError if the sender must be a known peer but isn't.
+    """Returns the IP address of an unsigned request's sender. Raises HttpError unless it is admitted. Blocks.
 
     A new pod is refused, too, until DNS lists it. The status is 503, so that it retries. After a 403, it would assume
     that this node is in another cluster, and begin to serve clients without copying this node's map.
     """
     admission, source = services.admission, request.client_ip
-    if not admission or _is_signed(services, request):
+    if not admission:
         return source
     host = admission.known_host(source, _claim(request))
-    if not host and request.may_block:
+    if not host:
         host = admission.admit(source, _claim(request), partial(_node_id, request))
     if not host:
         is_expected = admission.may_be_new_pod(_claim(request))
@@ -161,11 +202,10 @@ def _claim(request: Request) -> str:
     return _decode(request.head.headers.get(_CLAIM_FIELD, b""))
 
 
-def _is_signed(services: ApiServices, request: Request) -> bool:
-    """Returns whether this node verifies the signature of a peer's request: always if peers must sign with the shared
-    secret, and if signing is optional (permissive mode), only if the request has a signature."""
+def _signer_for(services: ApiServices, signature: bytes | None) -> Signer | None:
+    """Returns the signer that must verify a request; None without a secret, or if permissive mode lets it pass."""
     signer = services.signer
-    return signer is not None and (not signer.permissive or _SIGNATURE_FIELD in request.head.headers)
+    return None if signer and signer.permissive and signature is None else signer
 
 
 def _status(fault: PeerFault | SignatureError) -> int:
@@ -174,25 +214,6 @@ def _status(fault: PeerFault | SignatureError) -> int:
     if isinstance(fault, OtherCluster):
         return 403
     return 415 if isinstance(fault, codec.UnknownVersion) else 400
-
-
-def _verify_body(services: ApiServices, request: Request, coding: str) -> tuple[Challenge | None, bytes]:
-    """Verifies a request's signature, if one is needed, and returns (challenge, body as sent). Raises SignatureError.
-
-    The challenge is the request's method, path, time and nonce, which the answer's signature must cover; None if the
-    request is not verified. `coding` is the request's Content-Encoding.
-    """
-    signer = services.signer if _is_signed(services, request) else None
-    challenge, body_hash = None, ""
-    if signer:
-        head = request.head
-        signature = _decode(head.headers.get(_SIGNATURE_FIELD, b""))
-        challenge, body_hash = signer.verify_request(head.method, _decode(head.path), coding, signature)
-    body = request.body
-    services.metrics.bytes_received.add(len(body))
-    if signer:
-        signer.verify_body(body_hash, body)
-    return challenge, body
 
 
 def _decompress(services: ApiServices, coding: str, body: bytes) -> bytes:
@@ -204,31 +225,6 @@ def _decompress(services: ApiServices, coding: str, body: bytes) -> bytes:
         return decompress(body, message_limit(services.store.limits))
     except DecompressionError as error:
         raise HttpError(400, f"the message can't be decompressed: {error}") from None
-
-
-def _answer(
-    services: ApiServices,
-    request: Request,
-    host: str,
-    challenge: Challenge | None,
-    message: bytes,
-    briefly: bool = False,
-) -> Response:
-    """Returns the signed answer to a message from the IP address `host`, compressed if possible and worthwhile.
-
-    `challenge` has the request's method, path, time and nonce, which the signature covers; with None, the answer is
-    unsigned. An answer may carry map entries that the sender lacks. With `briefly`, they are left to a later gossip
-    round if they exceed MAX_BRIEF_BYTES in total. Raises PeerFault.
-    """
-    body = services.receiver.answer(message, host, briefly)
-    headers, coding = ACCEPTED_CODING, ""
-    compressed = compress(body)
-    if compressed and CONTENT_ENCODING.encode() in request.head.headers.get(b"accept-encoding", b"").lower():
-        body, coding = compressed, CONTENT_ENCODING
-        headers += (("Content-Encoding", coding),)
-    if services.signer and challenge:
-        headers += ((SIGNATURE_HEADER, services.signer.sign_response(challenge, coding, body)),)
-    return Response(200, [body], codec.CONTENT_TYPE, headers)
 
 
 def _coding(request: Request) -> str:

@@ -23,11 +23,11 @@ from gossip.address import Address
 from gossip.metrics import OTHER_METHOD
 from gossip.net.connection import COALESCE_BYTES, TURN_SECONDS, Host
 from gossip.net.errors import ClientGone, NeedsThread
-from gossip.net.http.parser import RequestHead, parse_head
+from gossip.net.http.parser import RequestHead
 from gossip.net.http.pipelining import PipelinedConnection
 from gossip.net.http.reader import IncompleteRequest, request_timeout
-from gossip.net.http.request import Endpoint, Request, Router
-from gossip.net.http.request_cache import RequestCache, RoutedHead
+from gossip.net.http.request import Endpoint, Request
+from gossip.net.http.request_cache import RequestCache, Routing
 from gossip.net.http.response import AwaitedEvent, HttpError, Response, StreamResponse, encode_head, text_response
 
 _MAX_LOGGED_CHARACTERS = 200
@@ -40,14 +40,14 @@ access_log = logging.getLogger("gossipcar.access")
 class HttpHost(Host, Protocol):
     """The attributes of an HTTP server that its connections use."""
 
-    route: Router
     request_cache: RequestCache
 
 
 class _Parked(NamedTuple):
     """A request whose response is held back until an event, such as the acks of a write, has happened."""
 
-    routed: RoutedHead
+    head: RequestHead
+    routing: Routing
     pending: AwaitedEvent
     started: float
     """When the wait began, in seconds on the monotonic clock."""
@@ -62,6 +62,7 @@ class Connection(PipelinedConnection):
         super().__init__(client, address, server)
         self._loop_tally = server.requests.of_this_thread
         """The request counters of the event loop's thread, which creates all connections and runs the fast path."""
+        self._cache = server.request_cache
         self._parked: _Parked | None = None
 
     @property
@@ -92,8 +93,8 @@ class Connection(PipelinedConnection):
             self._send_parked(self._parked)
         return super().serve_blocking()
 
-    def _park(self, routed: RoutedHead, pending: AwaitedEvent) -> None:
-        self._parked = _Parked(routed, pending, started=time.monotonic())
+    def _park(self, head: RequestHead, routing: Routing, pending: AwaitedEvent) -> None:
+        self._parked = _Parked(head, routing, pending, started=time.monotonic())
         self.deadline = pending.start(on_done=partial(self.server.notify, self))
         self.server.wake_at(self.deadline)
 
@@ -102,12 +103,12 @@ class Connection(PipelinedConnection):
         response = parked.pending.complete()
         self._parked, self.deadline = None, math.inf
         tally = self.server.requests.of_this_thread
-        tally.count(parked.routed.method_label, response.status)
+        tally.count(parked.routing.method_label, response.status)
         tally.set_own_start(parked.started)
         if self.reader.may_block:
             self.work_started = tally.time(self.work_started)
         self.lingering = self.server.stopping
-        self._send(response, parked.routed.head, "close" if self.lingering else "")
+        self._send(response, parked.head, "close" if self.lingering else "")
 
     def _serve_fast_path(self, received: bytes) -> bytes:
         """Answers the small, non-blocking requests at the start of `received`, and returns the bytes that are left for
@@ -118,18 +119,17 @@ class Connection(PipelinedConnection):
         """
         start, turn_ends = 0, 0.0
         while found := self._find_simple_request(received, start):
-            routed, body_start = found
-            end = body_start + routed.body_length
+            head, routing, body_start = found
+            end = body_start + routing.body_length
             if end > len(received):
                 if self.partial:
                     break
                 self._keep_partial(IncompleteRequest(received[start:], size=end - start, part="body"))
                 return b""
-            head, endpoint = routed.head, routed.endpoint
             body = None if head.framing.length is None else received[body_start:end]
             request = Request(head, self.reader, received_body=body)
             try:
-                response = endpoint.answer(request)
+                response = routing.endpoint.answer(request)
             except NeedsThread:
                 if start or not self.partial:  # otherwise `prepare_for_thread` passes the bytes on
                     self.partial = None
@@ -141,14 +141,14 @@ class Connection(PipelinedConnection):
                 response, self.lingering = _internal_error(), True
             if response.pending:
                 self.partial = None
-                self._park(routed, response.pending)
+                self._park(head, routing, response.pending)
                 if end < len(received):
                     self.reader.feed(received[end:])
                     raise NeedsThread  # pipelined requests must wait behind the write that waits for acks
                 return b""
             if self.server.stopping:
                 self.lingering = True
-            self._loop_tally.count(routed.method_label, response.status)
+            self._loop_tally.count(routing.method_label, response.status)
             self._send(response, head, "close" if self.lingering else "")
             start = end
             if end == len(received) or self.lingering or self._unsent_bytes > COALESCE_BYTES:
@@ -159,8 +159,8 @@ class Connection(PipelinedConnection):
                 break  # The fast path's time slice is over. The general path can yield to other connections.
         return received[start:]
 
-    def _find_simple_request(self, received: bytes, start: int) -> tuple[RoutedHead, int] | None:
-        """Returns the request head that begins at offset `start`, and the offset of its body.
+    def _find_simple_request(self, received: bytes, start: int) -> tuple[RequestHead, Routing, int] | None:
+        """Returns the request head that begins at offset `start`, its routing, and the offset of its body.
 
         Returns None if the head is incomplete or invalid, or if the fast path cannot serve the request.
         """
@@ -170,27 +170,10 @@ class Connection(PipelinedConnection):
         body_start = blank_line + 4
         raw = received[start:body_start]
         try:
-            routed = self.server.request_cache.get(raw) or self._parse_and_route(raw, len(received) - body_start)
+            head, routing = self._cache.get(raw) or self._cache.find(raw)
         except Exception:
             return None  # Outside the fast path, the request head is parsed again and gets its error response.
-        return (routed, body_start) if routed.is_simple else None
-
-    def _parse_and_route(self, raw: bytes, bytes_after_head: int) -> RoutedHead:
-        """Parses and routes a request head that missed the request cache. Raises HttpError if the head is invalid.
-
-        The parsed head and its endpoint are cached if the same bytes, `raw`, arrive repeatedly. `bytes_after_head` says
-        how many further bytes have arrived.
-        """
-        cache = self.server.request_cache
-        version = cache.version
-        head = parse_head(raw, self.server.limits)
-        routed = RoutedHead(head, self.server.route(head))
-        # A head is normally cached only once the same bytes arrive again. But a request that cannot be answered right
-        # now will be looked up in the request cache again when it resumes, so its head is cached at once.
-        is_deferred = not routed.is_simple or routed.body_length > bytes_after_head
-        if is_deferred or cache.record_miss(raw):
-            cache.add(raw, routed, version)
-        return routed
+        return (head, routing, body_start) if routing.is_simple else None
 
     def _serve_next_request(self) -> None:
         """Reads the next request from the reader and answers it. This is the general path, for any kind of request.
@@ -200,12 +183,12 @@ class Connection(PipelinedConnection):
         raw, request, method_label = b"", None, OTHER_METHOD
         try:
             raw = self.reader.read_head()
-            routed = self.server.request_cache.get(raw) or self._parse_and_route(raw, self.reader.unread_bytes)
-            method_label = routed.method_label
-            request = Request(routed.head, self.reader, self._send_continue, routed.endpoint.limit)
+            head, routing = self._cache.get(raw) or self._cache.find(raw)
+            method_label = routing.method_label
+            request = Request(head, self.reader, self._send_continue, routing.endpoint.limit)
             if not self.reader.may_block:
-                self._prepare(routed.endpoint, request)
-            response, close = routed.endpoint.answer(request).completed(), False
+                self._prepare(routing.endpoint, request)
+            response, close = routing.endpoint.answer(request).completed(), False
         except HttpError as error:
             response, close = error.response, error.close
         except IncompleteRequest as incomplete:

@@ -123,11 +123,6 @@ class Reader:
         """Whether the buffer holds received bytes that have not been read yet."""
         return self._position < len(self._buffer)
 
-    @property
-    def unread_bytes(self) -> int:
-        """The number of bytes in the buffer that have not been read yet."""
-        return len(self._buffer) - self._position
-
     def move_to_worker(self) -> None:
         """Lets reads wait for bytes, because a worker thread serves the connection from now on."""
         self.may_block = True

@@ -8,6 +8,7 @@
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
+from gossip.net.blocking import require_worker
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.reader import Reader
 from gossip.net.http.response import HttpError, Response, StreamResponse
@@ -97,12 +98,13 @@ class Request:
         """Returns the result of `read`, after acquiring memory for a response that contains it. Raises HttpError 503.
 
         `size` returns an upper bound in bytes for the response that contains a given value. A large value is dropped
-        while the request waits for memory, and `read` is then called again.
+        while the request waits for memory, and `read` is then called again. That needs a worker thread.
         """
         content = read()
         length = size(content)
         if length > SMALL_BODY_BYTES:
             del content
+            require_worker()
             self.acquire_memory(length)
             content = read()
         return content

@@ -1,30 +1,41 @@
-"""The cache of parsed and routed request heads, with which a request for a hot key skips the parser and the router.
+"""The cache of parsed and routed request heads, with which a client's further requests skip the parser and the router.
 
-- Bounded memory: the cache takes a few MiB, and 20 MiB in the worst case. A full cache is cleared.
-- No churn: a head is admitted when it arrives for the second time. Heads that never repeat, for example because of a
-  tracing header, therefore do not displace the heads that do.
+A client's requests differ mostly in their keys and tracing headers. A head without these is its *shape*.
+
+- Routed by shape: the parser and the router get only the shape, so their result holds for each request that has it. A
+  request that differs in anything else, such as its token or its origin, gets a decision of its own.
+- Bounded memory: the cache takes a few MiB, and 40 MiB in the worst case. A full cache is cleared.
 - Fresh routes: the cache is cleared when the state that routing depends on has changed, such as the valid tokens.
 """
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterable
 
 from gossip.bounded import BoundedDict
 from gossip.metrics import method_label
-from gossip.net.http.parser import RequestHead
-from gossip.net.http.request import Endpoint
+from gossip.net.http.parser import RequestHead, parse_head
+from gossip.net.http.request import Endpoint, Router
+from gossip.net.limits import Limits
 
 _MAX_CACHED_HEADS = 1024
 _MAX_CACHED_HEAD_BYTES = 1024
 
+_blank_tracing = re.compile(
+    rb"\r\n(?i:x-|trace|baggage|b3|sentry-|uber-|request-|newrelic|elastic-)[0-9A-Za-z-]*:[ -~]*"
+).subn
+"""Replaces each line with a tracing header, or an `X-` header, as proxies add. No endpoint reads these."""
+_BLANK_LINE = b"\r\nx-:"
+"""Takes the place of such a line, which still counts for the limit on headers."""
+_blank_keys = re.compile(rb"(?<![^&])k=[^&]*").sub
 
-class RoutedHead:
-    """A parsed request head, with the endpoint that answers it."""
 
-    __slots__ = ("body_length", "endpoint", "head", "is_simple", "method_label")
+class Routing:
+    """The endpoint for a request head, and what else the connection needs to know about the head."""
+
+    __slots__ = ("body_length", "endpoint", "is_simple", "method_label")
 
     def __init__(self, head: RequestHead, endpoint: Endpoint) -> None:
         framing = head.framing
-        self.head = head
         self.endpoint = endpoint
         self.method_label = method_label(head.method)
         """The request method, as the label that the metrics use."""
@@ -41,44 +52,61 @@ class RoutedHead:
         special framing, and the connection stays open."""
 
 
-class RequestCache(BoundedDict[bytes, RoutedHead]):
-    """Maps the raw bytes of a request head to the parsed head and its endpoint."""
+RoutedHead = tuple[RequestHead, Routing]
 
-    def __init__(self, get_version: Callable[[], object] = lambda: None) -> None:
-        """`get_version` returns the state that routing depends on besides the request head, such as the valid
-        tokens."""
-        super().__init__(_MAX_CACHED_HEADS)
+
+class RequestCache:
+    """Parses and routes request heads. Thread-safe."""
+
+    def __init__(
+        self, route: Router, limits: Limits, get_version: Callable[[], object], key_prefixes: Iterable[bytes]
+    ) -> None:
+        """`get_version` returns the state that `route` depends on besides the head, such as the valid tokens. A path
+        that begins with one of the `key_prefixes` goes on with a key."""
+        self._route = route
+        self._limits = limits
         self._get_version = get_version
-        self._seen_hashes: set[int] = set()
-        """The hashes of recent request heads that missed the cache, to recognize a head that repeats."""
-        self.version: object = None
-        """The routing state, such as the valid tokens, for which the cached endpoints are valid."""
+        self._version: object = None
+        self._by_shape: BoundedDict[bytes, RoutedHead] = BoundedDict(_MAX_CACHED_HEADS)
+        self._by_bytes: BoundedDict[bytes, RoutedHead] = BoundedDict(_MAX_CACHED_HEADS)
+        self.get = self._by_bytes.get
+        """Returns the result of `find` if a recent request had the very same head, as for a hot key; otherwise None."""
+        prefixes = b"".join(re.escape(prefix) + b"|" for prefix in key_prefixes)
+        self._match_start = re.compile(rb'[A-Z]+ ((%b/[!"$->@-~]*)[!"$->@-~]*)\??([!"$-~]*)(?= )' % prefixes).match
+        """Matches a method and a valid target. The groups are the path, the path without its key, and the query."""
+
+    def find(self, raw: bytes) -> RoutedHead:
+        """Returns a request's parsed head and its routing. Raises HttpError if the head is invalid."""
+        start, version = self._match_start(raw), self._version
+        if start is None or (end := start.end()) > self._limits.target_bytes:
+            return self._parse_and_route(raw)
+        path, query = start.group(1, 3)
+        rest, tracing_headers = _blank_tracing(_BLANK_LINE, raw[end:])
+        shape = b"%b?%b%b" % (raw[: start.end(2)], _blank_keys(b"k=", query), rest)
+        found = self._by_shape.get(shape)
+        if found is None:
+            self._add(self._by_shape, shape, found := self._parse_and_route(shape), version)
+        (method, _, _, minor, headers, framing), routing = found
+        found = RequestHead(method, path, query, minor, headers, framing), routing
+        if not tracing_headers:
+            self._add(self._by_bytes, raw, found, version)
+        return found
 
     def refresh(self) -> None:
         """Clears the cache if the state that routing depends on has changed. Only the event loop calls this method."""
         version = self._get_version()
-        if version != self.version:
-            # The routing state is updated before the cache is cleared, so that a concurrent `add` does not cache an
-            # endpoint that was routed with the old state.
-            self.version = version
-            self.clear()
+        if version != self._version:
+            self._version = version  # first, so that a concurrent `_add` takes its outdated head out again
+            self._by_shape.clear()
+            self._by_bytes.clear()
 
-    def record_miss(self, raw: bytes) -> bool:
-        """Notes that a request head was not in the cache. Returns whether the same head has missed recently before."""
-        head_hash = hash(raw)
-        if head_hash in self._seen_hashes:
-            return True
-        if len(self._seen_hashes) >= _MAX_CACHED_HEADS:
-            self._seen_hashes.clear()
-        self._seen_hashes.add(head_hash)
-        return False
+    def _parse_and_route(self, raw: bytes) -> RoutedHead:
+        head = parse_head(raw, self._limits)
+        return head, Routing(head, self._route(head))
 
-    def add(self, raw: bytes, routed: RoutedHead, version: object) -> None:
-        """Caches a parsed request head under its bytes, `raw`, unless it is too long or its endpoint is outdated.
-
-        `version` is the routing state (`self.version`), such as the valid tokens, from before the head was routed.
-        """
+    def _add(self, cache: dict[bytes, RoutedHead], raw: bytes, found: RoutedHead, version: object) -> None:
+        """Caches a head, unless it is long, or `version` has changed since it was routed."""
         if len(raw) <= _MAX_CACHED_HEAD_BYTES:
-            self[raw] = routed
-            if version is not self.version:
-                self.pop(raw, None)
+            cache[raw] = found
+            if version is not self._version:
+                cache.pop(raw, None)

@@ -5,7 +5,7 @@ The server runs the event loop of `gossip.net.server` instead of a thread per co
 parser takes longer than a whole GET.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from http.server import ThreadingHTTPServer
 
 from gossip.metrics import RequestMetrics
@@ -30,16 +30,17 @@ class HttpServer(Server, ThreadingHTTPServer):
         connection_class: ConnectionClass = Connection,
         tls: ServerTls | None = None,
         route_version: Callable[[], object] = lambda: None,
+        key_prefixes: Iterable[bytes] = (),
         memory_budgets: MemoryBudgets | None = None,
         before_serving: Callable[[], object] = lambda: None,
     ) -> None:
         """Binds the socket and listens. Raises OSError.
 
         `route_version` returns the state that `route` depends on besides the request head; the request cache is cleared
-        when that state changes. `Server` explains the other arguments.
+        when that state changes. A path that begins with one of the `key_prefixes` goes on with a key, which `route`
+        doesn't get (`request_cache.py`). `Server` explains the other arguments.
         """
-        self.route = route
-        self.request_cache = RequestCache(route_version)
+        self.request_cache = RequestCache(route, limits, route_version, key_prefixes)
         super().__init__(host, port, limits, connection_class, requests, tls, memory_budgets, before_serving)
 
     def service_actions(self) -> None:

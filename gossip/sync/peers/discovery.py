@@ -269,11 +269,11 @@ def known_peers(fixed: Sequence[Address], discoveries: Sequence[AnyDiscovery]) -
     If only one source has addresses, returns that source's own sequence, so that callers can cheaply detect with `is`
     that nothing has changed.
     """
-    # Fast path, because each `wait=all` write calls this function to check for peers.
-    if not discoveries:
-        return fixed
-    sources = [source for source in (fixed, *(found.addresses for found in discoveries)) if source]
-    return sources[0] if len(sources) == 1 else list(dict.fromkeys(chain(*sources)))
+    known = fixed
+    for discovery in discoveries:
+        if found := discovery.addresses:
+            known = [*dict.fromkeys((*known, *found))] if known else found
+    return known
 
 
 class DnsUnavailable(Exception):

@@ -2,7 +2,7 @@
 
 Invariants:
 
-- Batching: while one group waits for its acks, the next writes queue up, and then form one group.
+- Batching: writes gather into groups by the rule of `gathering.py`.
 - Once per peer: a group that goes to all peers takes its keys out of the outbox, so they are not pushed again.
 - No head-of-line blocking: a slow peer delays no write that other peers can ack, and a write that a peer refuses
   delays no other write of its group.
@@ -16,8 +16,9 @@ Invariants:
 import logging
 import math
 import random
+import time
 from collections import deque
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -27,12 +28,10 @@ from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.acks import PendingWrite
+from gossip.sync.push.gathering import Gathering
 from gossip.sync.push.links import MAX_LINKS, Links
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import NO_RELAY, Message
-
-GATHER_SECONDS = 0.01
-"""Maximum seconds that writes queue behind an earlier group of writes whose acks are slow, as from a distant peer."""
 
 RETRY_SECONDS = 0.05
 """Seconds between two attempts to send a group of writes to the peers that have failed or refused it."""
@@ -60,7 +59,15 @@ class _Group:
 class GroupCommit:
     """Counts the acks of waiting writes. Only the replicator thread uses it, except for `submit`."""
 
-    def __init__(self, outbox: Outbox, anti_entropy: AntiEntropy, peers: Membership, links: Links, fanout: int) -> None:
+    def __init__(
+        self,
+        outbox: Outbox,
+        anti_entropy: AntiEntropy,
+        peers: Membership,
+        links: Links,
+        fanout: int,
+        now: Callable[[], float] = time.monotonic,
+    ) -> None:
         """In a cluster of at most `fanout` healthy peers, each batch of client writes is sent to all of them, even if
         the clients wait for fewer acks."""
         self._outbox = outbox
@@ -72,8 +79,8 @@ class GroupCommit:
         self._groups: dict[_Group, None] = {}
         """Ordered set of the unfinished batches of client writes: a client still waits for peers' acks, or a push with
         the batch's entries is still unanswered."""
-        self._latest: _Group | None = None
-        """The batch of writes that was last sent to peers; None once no client that made them waits for acks."""
+        self._gathering = Gathering()
+        self._now = now
         self.last_sent = -math.inf
         """When the latest group of writes was sent to peers, in seconds on the monotonic clock."""
         self._retry_at = 0.0
@@ -83,7 +90,7 @@ class GroupCommit:
         """Queues a write to be sent to peers in the next batch. Returns whether to wake the replicator thread.
         Thread-safe."""
         self._submitted.append(write)
-        return self._latest is None or len(self._submitted) == 1
+        return len(self._submitted) == 1 or not self._gathering.wants_more(len(self._submitted))
 
     @property
     def is_sending(self) -> bool:
@@ -101,12 +108,12 @@ class GroupCommit:
             self._retry_at = now + RETRY_SECONDS
             for group in [*self._groups]:
                 self._retry(group, now)
-        if self._submitted and (self._latest is None or now >= self.last_sent + GATHER_SECONDS):
+        if self._submitted and now >= self._gathering.due_at(len(self._submitted)):
             self.last_sent = now
             for writes in self._take_submitted():
-                self._start(writes)
+                self._start(writes, now)
         if self._submitted:
-            return min(self._retry_at, self.last_sent + GATHER_SECONDS) if self._latest else now
+            return min(self._retry_at, max(now, self._gathering.due_at(len(self._submitted))))
         return self._retry_at if self._groups else math.inf
 
     def _take_submitted(self) -> Iterable[list[PendingWrite]]:
@@ -119,7 +126,7 @@ class GroupCommit:
             keys += len(write.keys)
         return by_wanted.values()
 
-    def _start(self, writes: list[PendingWrite]) -> None:
+    def _start(self, writes: list[PendingWrite], now: float) -> None:
         keys = {key: None for write in writes for key in write.keys}
         wanted, healthy = writes[0].wanted, self._peers.push_targets()
         targets = self._first_targets(wanted, healthy)
@@ -129,7 +136,8 @@ class GroupCommit:
             # Only some peers get this batch. So the written keys go back to the queue of keys to push (the outbox),
             # from which the background pushes bring them to the other peers.
             self._outbox.release(keys)
-        group = self._latest = self._new_group(writes, keys)
+        group = self._new_group(writes, keys)
+        self._gathering.on_start(group, now)
         self._send(group, targets)
         self._update(group)
 
@@ -217,15 +225,13 @@ class GroupCommit:
     def _update(self, group: _Group) -> None:
         """Releases the clients of a group of writes once it needs no more acks. Drops the group once none of its
         messages is in flight."""
-        if group.writes and self._needs_no_more_acks(group):
-            is_enough = group.wanted != "all" or bool(group.acked_by) or self._peers.is_alone()
-            writes, group.writes = group.writes, []
-            for write in writes:
-                write.finish(is_enough)
-        if group.writes:
+        if group.writes and not self._needs_no_more_acks(group):
             return
-        if group is self._latest:
-            self._latest = None
+        writes, group.writes = group.writes, []
+        self._gathering.on_end(group, len(writes) + len(self._submitted), self._now())
+        is_enough = group.wanted != "all" or bool(group.acked_by) or self._peers.is_alone()
+        for write in writes:
+            write.finish(is_enough)
         if not group.missing_acks:
             del self._groups[group]
             if not group.acked_by and self._peers.any_is_suspect():

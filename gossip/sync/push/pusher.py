@@ -33,7 +33,7 @@ from gossip.sync.push.broadcast import Broadcaster, Delivery
 from gossip.sync.push.group_commit import GroupCommit
 from gossip.sync.push.links import ACK_DELAY_SECONDS, MAX_LINKS, Links
 from gossip.sync.wire.codec import entries_bytes
-from gossip.sync.wire.messages import MESSAGE_BUDGET, NO_RELAY, SMALL_MESSAGE_BYTES, Message
+from gossip.sync.wire.messages import MESSAGE_BUDGET, NO_RELAY, Message
 
 FIRST_WRITE_SECONDS = 0.001
 """Seconds by which the first push after a quiet time is delayed. The writing thread meanwhile replies to its client or,
@@ -350,7 +350,7 @@ class Pusher:
         if broadcast not in self._own or len(self._own) >= MAX_IN_FLIGHT // 2 or self.is_draining:
             return True
         message = broadcast.deliveries[0].message  # the messages differ only in their relay ranges
-        is_large = message.truncated or not 0 < len(message.encoded) <= SMALL_MESSAGE_BYTES
+        is_large = message.truncated or not 0 < len(message.encoded) <= MAX_IN_FLIGHT_BYTES // (MAX_IN_FLIGHT // 2)
         return is_large or any(delivery.message.relay_to != NO_RELAY for delivery in broadcast.deliveries)
 
     def _on_ack(self, broadcast: _Broadcast, delivery: Delivery, ack: Message | None) -> None:

@@ -13,7 +13,7 @@ import struct
 import zlib
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from functools import lru_cache, partial
+from functools import lru_cache
 from ipaddress import IPv6Address
 from typing import NamedTuple
 
@@ -143,7 +143,7 @@ def with_relay_range(message: Message, relay_to: BroadcastRange) -> Message:
     """
     if not message.encoded:
         return replace(message, relay_to=relay_to)
-    encoded = message.encoded + _SECTION.pack(_TAG_RELAY_TO, _RANGE.size) + _RANGE.pack(*relay_to)
+    encoded = message.encoded + _relay_section(relay_to)
     return Message(
         message.sender, truncated=message.truncated, entries=message.entries, relay_to=relay_to, encoded=encoded
     )
@@ -156,14 +156,43 @@ def encode(message: Message) -> bytes:
 
 def encode_chunks(message: Message) -> list[bytes]:
     """Returns a message in the wire format, as chunks. Each value is a chunk of its own, and is not copied."""
-    sender = message.sender
+    header, sender_sections = _encode_metadata(
+        message.sender, message.opening, message.truncated, message.supports_links, message.refused
+    )
+    chunks = [header]
+    if message.atomic:
+        chunks += _section(_TAG_ATOMIC, [message.atomic])
+    if message.child_hashes:
+        hashes = [_CHILD_HASHES.pack(subtree, *hashes) for subtree, hashes in message.child_hashes.items()]
+        chunks += _section(_TAG_CHILD_HASHES, hashes)
+    if message.key_digests:
+        digests = [chunk for digest in message.key_digests for chunk in _encode_key_digest(digest)]
+        chunks += _section(_TAG_KEY_DIGESTS, digests)
+    if message.wants:
+        chunks += _section(_TAG_WANTS, [chunk for key in message.wants for chunk in (_WANT.pack(len(key)), key)])
+    if message.entries:
+        chunks += _section(_TAG_ENTRIES, _encode_entries(message.entries))
+    chunks.append(sender_sections)
+    if message.newcomers:
+        newcomers = [_NEWCOMER.pack(node_id, _pack_ip(host)) for node_id, host in message.newcomers]
+        chunks += _section(_TAG_NEWCOMERS, newcomers)
+    if message.relay_to:
+        chunks.append(_relay_section(message.relay_to))
+    return chunks
+
+
+@lru_cache(maxsize=4)  # pushes repeat their metadata for seconds
+def _encode_metadata(
+    sender: NodeMeta, opening: bool, truncated: bool, supports_links: bool, refused: int
+) -> tuple[bytes, bytes]:
+    """Returns a message's header with the cluster's name, and the sections that describe its sender."""
     flags = (
-        (_OPENING if message.opening else 0)
-        | (_TRUNCATED if message.truncated else 0)
+        (_OPENING if opening else 0)
+        | (_TRUNCATED if truncated else 0)
         | (_LEAVING if sender.leaving else 0)
         | (_STARTING if sender.starting else 0)
         | (_JOINING if sender.joining else 0)
-        | (_SUPPORTS_LINKS if message.supports_links else 0)
+        | (_SUPPORTS_LINKS if supports_links else 0)
     )
     cluster = sender.cluster.encode()
     header = _HEADER.pack(
@@ -175,53 +204,35 @@ def encode_chunks(message: Message) -> list[bytes]:
         sender.latest_time,
         sender.fingerprint,
         sender.max_value_bytes,
-        message.refused,
+        refused,
         len(cluster),
     )
-    sections: dict[int, list[bytes]] = {}
-    if message.atomic:
-        sections[_TAG_ATOMIC] = [message.atomic]
-    if message.child_hashes:
-        sections[_TAG_CHILD_HASHES] = [
-            _CHILD_HASHES.pack(subtree, *hashes) for subtree, hashes in message.child_hashes.items()
-        ]
-    if message.key_digests:
-        sections[_TAG_KEY_DIGESTS] = [chunk for digest in message.key_digests for chunk in _encode_key_digest(digest)]
-    if message.wants:
-        sections[_TAG_WANTS] = [chunk for key in message.wants for chunk in (_WANT.pack(len(key)), key)]
-    if message.entries:
-        sections[_TAG_ENTRIES] = _encode_entries(message.entries)
+    chunks = []
     if sender.sync_window != (0, 0):
-        sections[_TAG_SYNC_WINDOW] = [_TWO_TIMES.pack(*sender.sync_window)]
+        chunks += _section(_TAG_SYNC_WINDOW, [_TWO_TIMES.pack(*sender.sync_window)])
     if sender.gc_watermark:
-        sections[_TAG_GC_WATERMARK] = [_TWO_TIMES.pack(*sender.gc_watermark)]
+        chunks += _section(_TAG_GC_WATERMARK, [_TWO_TIMES.pack(*sender.gc_watermark)])
     if sender.eviction_watermark:
-        sections[_TAG_EVICTION_WATERMARK] = [_TWO_TIMES.pack(*sender.eviction_watermark)]
+        chunks += _section(_TAG_EVICTION_WATERMARK, [_TWO_TIMES.pack(*sender.eviction_watermark)])
     if sender.name or sender.version:
-        sections[_TAG_NAME] = [f"{sender.version}\n{sender.name}".encode()]
+        chunks += _section(_TAG_NAME, [f"{sender.version}\n{sender.name}".encode()])
     if sender.host:
-        sections[_TAG_HOST] = [_pack_ip(sender.host)]
-    if message.newcomers:
-        sections[_TAG_NEWCOMERS] = [_NEWCOMER.pack(node_id, _pack_ip(host)) for node_id, host in message.newcomers]
-    if message.relay_to:
-        sections[_TAG_RELAY_TO] = [_RANGE.pack(*message.relay_to)]
-    return _append_sections(header + cluster, sections)
+        chunks += _section(_TAG_HOST, [_pack_ip(sender.host)])
+    return header + cluster, b"".join(chunks)
+
+
+def _relay_section(relay_to: BroadcastRange) -> bytes:
+    return _SECTION.pack(_TAG_RELAY_TO, _RANGE.size) + _RANGE.pack(*relay_to)
 
 
 def with_vote(ack: bytes, vote: bytes, entries: list[tuple[bytes, Entry]]) -> bytes:
     """Returns an encoded ack with the encoded vote on an atomic command, and the entries that go with the vote."""
-    sections = {_TAG_ATOMIC: [vote]}
-    if entries:
-        sections[_TAG_ENTRIES] = _encode_entries(entries)
-    return b"".join(_append_sections(ack, sections))
+    ack += _SECTION.pack(_TAG_ATOMIC, len(vote)) + vote
+    return b"".join((ack, *_section(_TAG_ENTRIES, _encode_entries(entries)))) if entries else ack
 
 
-def _append_sections(start: bytes, sections: dict[int, list[bytes]]) -> list[bytes]:
-    encoded = [start]
-    for tag, chunks in sections.items():
-        encoded.append(_SECTION.pack(tag, sum(map(len, chunks))))
-        encoded += chunks
-    return encoded
+def _section(tag: int, content: list[bytes]) -> list[bytes]:
+    return [_SECTION.pack(tag, sum(map(len, content))), *content]
 
 
 def _pack_ip(host: str) -> bytes:
@@ -265,53 +276,47 @@ def decode(data: bytes) -> Message:
         raise MalformedMessage(f"the message is malformed: {error}") from None
 
 
-def decode_entries(data: bytes) -> list[tuple[bytes, Entry]]:
-    """Returns the (key, entry) pairs in a push's entries section, as cut out by `split_push`. Raises
-    MalformedMessage."""
+class Parts(NamedTuple):
+    """An encoded message, split so that a push needn't be decoded as a whole."""
+
+    metadata: bytes
+    """The message without the two sections below. Consecutive pushes of a peer have the same."""
+    atomic_request: bytes
+    """The content of the atomic section, if the message begins with one."""
+    entries_start: int
+    entries_stop: int
+    """The offsets of the content of the entries section that comes next; equal if there is none."""
+
+
+def split(data: bytes) -> Parts:
+    """Splits an encoded message without validating it, and without copying its entries."""
+    try:
+        first = start = stop = _HEADER.size + data[_CLUSTER_LENGTH_OFFSET]
+        tag, length = _SECTION.unpack_from(data, first)
+        atomic = b""
+        if tag == _TAG_ATOMIC:
+            start = stop = first + _SECTION.size + length
+            atomic = data[stop - length : stop]
+            tag, length = _SECTION.unpack_from(data, stop)
+    except (IndexError, struct.error):
+        return Parts(data, b"", 0, 0)
+    if tag == _TAG_ENTRIES:
+        start += _SECTION.size
+        stop = start + length
+    return Parts(data if stop == first else data[:first] + data[stop:], atomic, start, stop)
+
+
+def decode_entries(data: bytes, parts: Parts) -> list[tuple[bytes, Entry]]:
+    """Returns the (key, entry) pairs that `split` has found in a message. Raises MalformedMessage."""
     entries: list[tuple[bytes, Entry]] = []
     try:
-        _read_entries(data, 0, len(data), entries, items=1)
+        _read_entries(data, parts.entries_start, parts.entries_stop, entries, items=1)
     except (struct.error, UnicodeDecodeError) as error:
         raise MalformedMessage(f"the message is malformed: {error}") from None
     return entries
 
 
-def _split_first_section(wanted_tag: int, data: bytes) -> tuple[bytes, bytes]:
-    try:
-        start = _HEADER.size + data[_CLUSTER_LENGTH_OFFSET]
-        tag, length = _SECTION.unpack_from(data, start)
-    except (IndexError, struct.error):
-        return b"", data
-    if tag != wanted_tag:
-        return b"", data
-    content = start + _SECTION.size
-    end = content + length
-    return data[content:end], data[:start] + data[end:]
-
-
-split_push = partial(_split_first_section, _TAG_ENTRIES)
-"""Splits an encoded push, without decoding it, into the content of its entries section and the remaining bytes: the
-sender's metadata and the relay range. If the first section is not an entries section, returns `(b"", data)`."""
-
-split_atomic = partial(_split_first_section, _TAG_ATOMIC)
-"""Splits an encoded push, without decoding it, into the request of an atomic command and the push without it. If the
-first section is no such request, returns `(b"", data)`."""
-
-
 def is_cheap_to_answer(data: bytes) -> bool:
-    """Returns whether an encoded message is cheap to answer: it may carry entries, but no hashes, digests or wanted
-    keys.
-
-    Returns False if the lengths of the sections don't add up.
-    """
-    _, push = split_atomic(data)
-    _, metadata = split_push(push)
-    return _has_no_anti_entropy_sections(metadata)
-
-
-# Cached, because consecutive pushes of a peer are identical once their entries are cut out, as they are in `data`.
-@lru_cache(maxsize=64)
-def _has_no_anti_entropy_sections(data: bytes) -> bool:
     """Returns whether an encoded message has only complete sections, and none with hashes, digests or wanted keys."""
     if len(data) < _HEADER.size:
         return False
@@ -332,11 +337,6 @@ def sent_fingerprint(data: bytes) -> int | None:
 def sent_node_id(data: bytes) -> int | None:
     """Returns the sender's node ID from an encoded message; None if the header is incomplete."""
     return _Header._make(_HEADER.unpack_from(data)).node_id if len(data) >= _HEADER.size else None
-
-
-def sent_max_value_bytes(data: bytes) -> int:
-    """Returns the size of the longest value that the sender accepts, from an encoded message that is valid."""
-    return _Header._make(_HEADER.unpack_from(data)).max_value_bytes
 
 
 def _decode(data: bytes) -> Message:

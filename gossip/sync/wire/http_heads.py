@@ -19,6 +19,8 @@ MAX_ERROR_BYTES = 300
 
 _MAX_HEAD_BYTES = 16 * 1024
 
+_CONTENT_LINES = f"Content-Type: {CONTENT_TYPE}\r\nAccept-Encoding: {CONTENT_ENCODING}\r\n"
+_SIGNATURE_START = f"\r\n{SIGNATURE_HEADER}: "
 _STATUS_LINE = re.compile(r"HTTP/1\.([01]) ([0-9]{3})(?: .*)?")
 
 
@@ -26,8 +28,6 @@ class ResponseHead(NamedTuple):
     """The fields of a peer's response head that this node uses."""
 
     status: int
-    size: int
-    """Length of the head in bytes, including the empty line."""
     body_bytes: int | None
     """The Content-Length; None if the response has none, or is chunked."""
     keeps_alive: bool
@@ -38,6 +38,8 @@ class ResponseHead(NamedTuple):
     """Whether the peer says that it accepts compressed requests."""
     signature: str
     """The value of the signature header; empty if there is none."""
+    size: int
+    """Length of the head in bytes, including the empty line."""
 
 
 def encode_head(address: Address, length: int, coding: str = "", signature: str = "", claim: str = "") -> bytes:
@@ -47,47 +49,42 @@ def encode_head(address: Address, length: int, coding: str = "", signature: str 
     a random token, by which the peer can verify the sender (see `gossip.sync.peers.admission`). Each header is left out
     if its value is empty. The order of the headers is fixed, because receivers have a fast path for exactly this form.
     """
-    head = b"%bContent-Length: %d\r\n" % (_constant_lines(address, claim), length)
-    if coding:
-        head += f"Content-Encoding: {coding}\r\n".encode()
-    if signature:
-        head += f"{SIGNATURE_HEADER}: {signature}\r\n".encode()
-    return head + b"\r\n"
+    claim_line = f"{CLAIM_HEADER}: {claim}\r\n" if claim else ""
+    coding_line = f"Content-Encoding: {coding}\r\n" if coding else ""
+    signature_line = f"{SIGNATURE_HEADER}: {signature}\r\n" if signature else ""
+    return (
+        f"POST {EXCHANGE_PATH} HTTP/1.1\r\nHost: {address}\r\n{claim_line}{_CONTENT_LINES}"
+        f"Content-Length: {length}\r\n{coding_line}{signature_line}\r\n"
+    ).encode()
 
 
-@lru_cache(maxsize=256)
-def _constant_lines(address: Address, claim: str) -> bytes:
-    lines = f"POST {EXCHANGE_PATH} HTTP/1.1\r\nHost: {address}\r\n"
-    if claim:
-        lines += f"{CLAIM_HEADER}: {claim}\r\n"
-    return f"{lines}Content-Type: {CONTENT_TYPE}\r\nAccept-Encoding: {CONTENT_ENCODING}\r\n".encode()
-
-
-match_plain_head = re.compile(
+match_usual_head = re.compile(
     (
-        rf"POST {EXCHANGE_PATH} HTTP/1\.1\r\nHost: [!-~]+\r\n"
-        rf"(?:{CLAIM_HEADER}: ([ -~]+)\r\n)?"
-        rf"Content-Type: {re.escape(CONTENT_TYPE)}\r\nAccept-Encoding: {CONTENT_ENCODING}\r\n"
-        r"Content-Length: ([0-9]{1,9})\r\n\r\n"
+        rf"POST {EXCHANGE_PATH} HTTP/1\.1\r\nHost: [!-~]+\r\n(?:{CLAIM_HEADER}: ([!-~]+ [!-~]+)\r\n)?"
+        rf"{re.escape(_CONTENT_LINES)}Content-Length: ([0-9]{{1,9}})\r\n"
+        rf"(?:{SIGNATURE_HEADER}: ([0-9][ 0-9a-f]+[0-9a-f])\r\n)?\r\n"
     ).encode()
 ).match
-"""Matches the head that `encode_head` makes for a request that is neither compressed nor signed. The groups are the
-claim, if any, and the length of the body."""
+"""Matches the head that `encode_head` makes for a request that is not compressed. The groups are the claim, if any, the
+length of the body, and the signature, if any."""
 
 
 def parse_head(received: bytes | bytearray) -> ResponseHead | None:
     """Returns the response head with which `received` begins; None if it is incomplete. Raises ValueError."""
     end = received.find(b"\r\n\r\n", 0, _MAX_HEAD_BYTES + 4)
     if end >= 0:
-        return _parse_whole_head(bytes(received[:end]))
+        before, _, rest = received[:end].decode("latin-1").partition(_SIGNATURE_START)
+        signature, line_end, after = rest.partition("\r\n")
+        head = _parse_whole_head(before + line_end + after)
+        return ResponseHead._make((*head[:-2], signature.strip() or head.signature, end + 4))
     if len(received) > _MAX_HEAD_BYTES:
         raise ValueError("its headers are too long")
     return None
 
 
-@lru_cache(maxsize=8)  # the heads of unsigned acks change only with their Date header
-def _parse_whole_head(head: bytes) -> ResponseHead:
-    status_line, *lines = head.decode("latin-1").split("\r\n")
+@lru_cache(maxsize=8)  # without their signature, the heads of acks change only with their Date header
+def _parse_whole_head(head: str) -> ResponseHead:
+    status_line, *lines = head.split("\r\n")
     match = _STATUS_LINE.fullmatch(status_line)
     if not match:
         raise ValueError("it isn't HTTP/1.1")

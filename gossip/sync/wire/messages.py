@@ -355,9 +355,14 @@ Answering a message of this size takes about 0.1 s, so slow nodes answer in time
 """
 
 
-SMALL_MESSAGE_BYTES = 8 * 1024
-"""Size in bytes up to which a peer answers a push on its event loop, in about a millisecond at most. The event loop
-takes only uncompressed pushes, so senders don't compress a push this small."""
+SMALL_MESSAGE_BYTES, SMALL_MESSAGE_ENTRIES = 32 * 1024, 200
+"""A peer answers an uncompressed push of up to so many bytes on its event loop. Senders leave such a push uncompressed
+unless it has more entries, which would hold that loop for over about 3 ms, and which compress well."""
+
+
+def is_small(push: Message) -> bool:
+    """Whether a push is meant for the peer's event loop."""
+    return 0 < len(push.encoded) <= SMALL_MESSAGE_BYTES and len(push.entries) <= SMALL_MESSAGE_ENTRIES
 
 
 LARGE_MESSAGE_BYTES = 4 * MESSAGE_BUDGET

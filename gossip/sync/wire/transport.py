@@ -19,7 +19,6 @@ from gossip.sync.wire.dialer import ClientTls, Dialer, tls_fault
 from gossip.sync.wire.http_heads import EXCHANGE_PATH, ResponseHead, encode_head
 from gossip.sync.wire.messages import (
     NOT_ADMITTED,
-    SMALL_MESSAGE_BYTES,
     Message,
     NotAdmitted,
     NotAuthenticated,
@@ -28,6 +27,7 @@ from gossip.sync.wire.messages import (
     PeerRefused,
     PeerTimedOut,
     SignatureRejected,
+    is_small,
 )
 from gossip.sync.wire.pool import RECEIVE_BYTES, ConnectionEnded, ConnectionPool, PeerConnection
 
@@ -121,7 +121,7 @@ class Transport(BaseHandler):
         So does a push without a cached encoding, whose large values are not copied.
         """
         compressed = None
-        if len(push.encoded) > SMALL_MESSAGE_BYTES and address in self._accept_compressed:
+        if push.encoded and not is_small(push) and address in self._accept_compressed:
             if push.compressed is None:
                 push.compressed = compress(push.encoded) or b""
             compressed = push.compressed

@@ -86,6 +86,7 @@ def writes_beside_a_hung_pod(nodes: list[HostNode]) -> dict[str, Write]:
     wait_for_cluster(nodes)
     nodes[2].process.send_signal(signal.SIGSTOP)
     try:
+        os.waitid(os.P_PID, nodes[2].process.pid, os.WSTOPPED | os.WNOWAIT)
         outcomes = {"all-at-first": write(nodes[0], "hung-all-at-first", "all", BRIEF)}
         for wait, timeout in (("2", BRIEF), ("0", PATIENT), ("1", PATIENT), ("majority", PATIENT), ("all", PATIENT)):
             outcomes[wait] = write(nodes[0], f"hung-{wait}", wait, timeout)

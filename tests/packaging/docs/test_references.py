@@ -11,7 +11,7 @@ from gossip.frontends.http.openapi import document
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.frontends.memcached.commands import COMMANDS as MEMCACHED_COMMANDS
 from gossip.frontends.redis.command_table import COMMANDS as REDIS_COMMANDS
-from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, NONE, OVERWRITE, READ
+from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, NONE, OVERWRITE, READ, READ_WRITE
 from tests.packaging.docs.markdown import API, DOCS
 from tests.support.cluster import cluster
 from tests.unit.cli.redis_import.facts import about, server
@@ -91,7 +91,8 @@ def test_redis_commands_and_which_are_atomic() -> None:
     (table,) = tables(DOCS / "redis.md", "Redis commands")
     listed = [(name, words) for _, commands, words in table for name in names(commands)]
     assert sorted(name for name, _ in listed) == sorted(name.decode() for name in REDIS_COMMANDS)
-    meanings = {"no": (NONE, OVERWRITE, READ, IN_PLACE), "if writes wait": (CHECKED, CONDITIONAL), "yes": (ATOMIC,)}
+    plain = NONE, OVERWRITE, READ, READ_WRITE, IN_PLACE
+    meanings = {"no": plain, "if writes wait": (CHECKED, CONDITIONAL), "yes": (ATOMIC,)}
     for name, words in listed:
         if words in meanings:
             assert REDIS_COMMANDS[name.encode()].effect([b"key", b"value"]) in meanings[words], name

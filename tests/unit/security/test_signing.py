@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.security.signing import Challenge, NonceSequence, ReplayCache, SignatureError, Signer, signed_bytes
+from gossip.security.signing import Challenge, NonceSequence, ReplayCache, SignatureError, Signer, mac_of
 from tests.support.fakes import NOON, FakeWallClock
 from tests.unit.security.replays import accepted, size
 
@@ -219,13 +219,12 @@ TEXT = st.text("ab:\n\0", max_size=5)
 
 
 @given(st.tuples(*[TEXT] * 8), st.tuples(*[TEXT] * 8))
-def test_no_two_messages_have_the_same_bytes(one: tuple[str, ...], other: tuple[str, ...]) -> None:
-    def signed(message: tuple[str, ...]) -> bytes:
+def test_no_two_messages_have_the_same_mac(one: tuple[str, ...], other: tuple[str, ...]) -> None:
+    def signed(message: tuple[str, ...]) -> str:
         direction, cluster, method, path, time, nonce, coding, body_hash = message
-        return signed_bytes(direction, cluster, Challenge(method, path, time, nonce), coding, body_hash)
+        return mac_of(SECRET, direction, cluster, Challenge(method, path, time, nonce), coding, body_hash)
 
     assert (signed(one) == signed(other)) == (one == other)
-    assert one == other or not signed(one).startswith(signed(other))
 
 
 def test_only_valid_messages_fill_the_replay_cache() -> None:

@@ -1,22 +1,13 @@
-"""Parses keys and parameters from the path and the query of a request.
-
-Parsed queries are cached by their raw bytes, because clients repeat queries such as `ttl=60` or the name of a hot key.
-Callers share the cached results, and must not modify them.
-"""
+"""Parses keys and parameters from the path and the query of a request."""
 
 import re
-from collections.abc import Callable, Mapping
-from typing import NamedTuple, TypeVar
+from collections.abc import Mapping
+from typing import NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from gossip.keyspace.keys import InvalidKey, KeyProblem, check_key
 from gossip.net.http.response import HttpError
 from gossip.store.entries.entry import MAX_KEY_BYTES
-
-T = TypeVar("T")
-
-_CACHED_BYTES = 128 * 1024
-"""Maximum total bytes of the URL query strings in the parse cache. Their parsed forms take up to 100 times as much."""
 
 _PERCENT = ord("%")
 """The percent sign as an integer, for which `in` searches bytes several times as fast as for `b"%"`."""
@@ -42,28 +33,8 @@ class Query(NamedTuple):
     """All URL query parameters except `k` (the map keys), decoded, by name. A repeated name has its last value."""
 
 
-class ParseCache(dict[bytes, T]):
-    """A dict that computes a missing value by calling `parse` on the key. It is cleared when its keys exceed a total
-    size.
-
-    `functools.lru_cache` would bound only the number of entries, not their size.
-    """
-
-    def __init__(self, parse: Callable[[bytes], T]) -> None:
-        self._parse = parse
-        self._bytes = 0
-
-    def __missing__(self, text: bytes) -> T:
-        parsed = self._parse(text)
-        self._bytes += len(text)
-        if self._bytes > _CACHED_BYTES:
-            self.clear()
-            self._bytes = len(text)
-        self[text] = parsed
-        return parsed
-
-
-def _parse_query(query: bytes) -> Query:
+def parse_query(query: bytes) -> Query:
+    """Parses a query string. Raises HttpError 422 for an invalid key, but not for other parameters."""
     keys: list[bytes] = []
     others: dict[str, str] = {}
     for parameter in query.split(b"&"):
@@ -82,10 +53,6 @@ def parse_path_key(text: bytes) -> bytes:
             raise HttpError(422, "a key has a % without two hexadecimal digits after it; write % itself as %25")
         text = unquote_to_bytes(text)
     return validate_key(text)
-
-
-parse_query: Callable[[bytes], Query] = ParseCache(_parse_query).__getitem__
-"""Parses a query string, with caching. Raises HttpError 422 for an invalid key, but not for other parameters."""
 
 
 def validate_key(key: bytes) -> bytes:

@@ -118,7 +118,8 @@ def test_range_that_may_be_a_part_is_refused(content_range: str) -> None:
 @pytest.mark.parametrize(
     ("method", "target", "blocks"),
     [
-        ("GET", "/map?k=a", False), ("GET", "/map?k=a&format=json", True), ("GET", "/map?" + "k=a&" * 101, True),
+        ("GET", "/map?k=a", False), ("GET", "/map?" + "k=a&" * 101, True),
+        ("GET", "/map?k=a&format=json", False), ("GET", "/map?format=json" + "&k=a" * 65, True),
         ("PUT", "/map?k=a", False), ("PUT", "/map?k=wait", False), ("PUT", "/map?k=a&wait=1", True),
         ("PUT", "/map?k=a&%77ait=1", True), ("DELETE", "/map/a?wait=all", True), ("POST", "/map", True),
         ("DELETE", "/map?k=a", False), ("DELETE", "/map?" + "k=a&" * 20, True),
@@ -134,6 +135,7 @@ def test_requests_that_take_long_or_wait_never_block_the_event_loop(method: str,
 @pytest.mark.parametrize(
     ("method", "target", "size", "blocks"),
     [
+        ("GET", "/map?k=flags/a&format=json", 10_000, False), ("GET", "/map?k=flags/a&format=json", 70_000, True),
         ("POST", "/take?k=flags/a", 65_536, False), ("POST", "/take?k=flags/a", 65_537, True),
         ("POST", "/ofrep/v1/evaluate/flags/a", 4096, False), ("POST", "/ofrep/v1/evaluate/flags/a", 4097, True),
     ],

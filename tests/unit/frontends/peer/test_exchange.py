@@ -283,7 +283,7 @@ def answering_thread(api: PeerApi, *pieces: bytes) -> str:
     [
         (SMALL_PUSH, {}, 990.0, True),
         (push(), {}, 990.0, True),
-        (push((b"k", Entry(NOON, 2, bytes(900)))) + bytes(8000), {}, 990.0, False),
+        (push((b"k", Entry(NOON, 2, bytes(900)))) + bytes(32_000), {}, 990.0, False),
         (zlib.compress(SMALL_PUSH), {"Content_Encoding": "deflate"}, 990.0, False),
         (codec.encode(opening()), {}, 990.0, True),
         (codec.encode(differing()), {}, 990.0, False),
@@ -315,7 +315,7 @@ def test_sender_of_each_push_on_a_connection_is_known(api: PeerApi) -> None:
     """Peers find new nodes by the address that messages come from."""
     api.services.gossiper.last_exchange = 990.0
     hosts: list[str] = []
-    api.services.receiver.answer = lambda _, host, briefly: hosts.append(host) or b""  # type: ignore
+    api.services.receiver.answer = lambda _, host, **options: hosts.append(host) or b""  # type: ignore
     with serving(api.endpoint) as server, connect(server) as client:
         for _ in range(3):
             client.sendall(request_bytes(SMALL_PUSH))

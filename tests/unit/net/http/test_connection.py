@@ -28,7 +28,6 @@ from tests.unit.net.http.serving import (
     connect,
     connect_with_small_buffer,
     counted,
-    echo,
     endpoint_of,
     not_found,
     serving,
@@ -243,27 +242,6 @@ def test_closed_connection_takes_no_memory(connection_class: type[Connection]) -
             wait_until(lambda: talk(server, LAST_GET) and not connections[0](), 30, "the end of the connection")
         finally:
             gc.unfreeze()
-
-
-def routed_paths(*requests: bytes) -> list[bytes]:
-    """Sends the requests one by one, and returns the paths of those that missed the request cache."""
-    paths: list[bytes] = []
-    with serving() as server, connect(server) as client:
-        server.route = lambda head: paths.append(head.path) or echo
-        for raw in requests:
-            client.sendall(raw)
-            assert statuses(client.recv(1000)) == [200]
-    return paths
-
-
-def test_repeated_request_is_routed_only_twice() -> None:
-    assert routed_paths(*[GET] * 5) == [b"/", b"/"]
-
-
-@pytest.mark.slow
-def test_unique_requests_do_not_displace_a_repeated_one_from_the_cache() -> None:
-    traced = [b"GET /traced HTTP/1.1\r\nHost: x\r\ntraceparent: %d\r\n\r\n" % number for number in range(1100)]
-    assert routed_paths(GET, GET, *traced, GET).count(b"/") == 2
 
 
 def test_complete_head_over_the_limit_is_refused() -> None:

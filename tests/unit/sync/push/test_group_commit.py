@@ -62,9 +62,33 @@ def test_writes_during_a_group_form_the_next_group():
         writes.append(cluster.write(b"%d" % number))
         cluster.run()
     cluster.hanging.clear()
-    cluster.run()
+    cluster.run(0.002)
     assert [len(message.entries) for _, message in cluster.received] == [1, 1, 40, 40]
     assert {write.result for write in writes} == {(2, True)}
+
+
+@pytest.mark.parametrize(("clients", "sizes"), [(2, [2, 1, 1]), (4, [4, 4])])
+def test_busy_clients_stay_in_one_group_and_two_clients_never_wait(clients, sizes):
+    cluster = Cluster(1)
+    for number in range(clients):
+        cluster.write(b"first %d" % number)
+    cluster.run()
+    for number in range(clients):
+        write = cluster.write(b"second %d" % number)
+        cluster.run()
+    assert ([len(message.entries) for _, message in cluster.received], write.result) == (sizes, (1, True))
+
+
+def test_write_waits_a_millisecond_for_clients_that_do_not_come_back():
+    cluster = Cluster(1)
+    for number in range(4):
+        cluster.write(b"%d" % number)
+    cluster.run()
+    write = cluster.write(b"last")
+    cluster.run()
+    assert not write.is_finished
+    cluster.run(0.001)
+    assert write.result == (1, True)
 
 
 def test_write_for_all_without_any_ack_is_not_enough_and_does_not_wait():
