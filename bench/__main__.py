@@ -14,11 +14,9 @@ DEFAULT = "headline"
 SUBCOMMANDS = {
     "headline": "throughput, latency and CPU of three nodes, beside Redis with two replicas (the default)",
     "atomic": "cost of atomic commands: uncontended, on a hot key, beside a slow pod, and by the size of a hash",
-    "compare": "CPU and throughput of this checkout, relative to another git revision or folder",
-    "plain-writes": "CPU of plain HTTP writes on eight nodes, relative to release 0.5 or another version",
+    "compare": "CPU per operation of this checkout, relative to another git revision or folder",
     "scale": "latency, CPU and new connections of a write that waits for up to 64 nodes",
     "cpu": "CPU of each pod by writes per second, number of pods and wait setting",
-    "protocols": "a lone node beside Redis and memcached, with pipelines and reads of many keys",
     "replication-lag": "time until a write is on all nodes, for single writes and under load",
     "messages": "latency, loss and order of pub/sub messages in a cluster",
     "watchers": "memory and CPU that clients of GET /watch cost a node",

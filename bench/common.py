@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.support.load import Client
+from tests.support.nodes import ROOT
 
 
 def argument_parser(subcommand: str, description: str | None) -> argparse.ArgumentParser:
@@ -35,10 +36,12 @@ def add_run_options(parser: argparse.ArgumentParser, runs: int, seconds: float) 
 
 
 def machine() -> str:
-    """Returns a line with this machine's CPU model, the number of usable cores, and the Python version."""
+    """Returns a line with the CPU model, the number of usable cores, and the Python version beside the image's."""
     model = re.search(r"^model name\s*: (.+)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
     cores = len(os.sched_getaffinity(0))
-    return f"{model[1] if model else platform.machine()}, {cores} cores, Python {platform.python_version()}"
+    python, image = platform.python_version(), re.findall(r"python:(3\.\d+)", (ROOT / "Dockerfile").read_text())[0]
+    remark = "" if python.startswith(f"{image}.") else f" (the image has {image}; use that for published figures)"
+    return f"{model[1] if model else platform.machine()}, {cores} cores, Python {python}{remark}"
 
 
 def print_cells(*cells: object) -> None:

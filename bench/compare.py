@@ -1,133 +1,161 @@
-"""Compares the CPU per operation and the throughput of this checkout with those of another version.
+"""Compares the CPU per operation of this checkout with that of another version, to within a few percent.
 
-Both versions run at the same time, and get the load in turns, in alternating order. Each figure is a median of the
-runs. Each ratio is this checkout's figure divided by the other version's, so a lower CPU ratio is better. CPU is summed
-over all nodes of the measured cluster, and includes replication. Keys and values are those of the headline benchmark.
+A machine's speed changes from one moment to the next. So a cluster of each version runs on the same single core, and
+both get each request at the same moment. A sample is their CPU time during about 0.1 s, summed over their nodes. The
+ratio is the median over the samples, and is below 1 if this checkout is cheaper. The interval holds the true median
+with a probability of 95 percent.
 
-Closed-loop clients connect to one node, unless the row says "at each node". Paced writes, such as "80/s", go to all
-nodes in turn. `--only atomic` selects the atomic commands, and the non-atomic `SETEX` and `GET` as their controls. The
-script needs the extra `lupa`.
-
-A row whose requests fail shows the error, and makes the exit status 1. The exception is the hot key: its errors are
-summed over the runs, and are not operations. With the defaults, the comparison takes about ten minutes.
+Keys, values and headers are those of the headline benchmark. A row whose requests fail shows the error, and makes the
+exit status 1. With the defaults, the comparison takes about three minutes.
 """
 
-import secrets
+import math
+import os
+import select
 import tempfile
-from collections.abc import Callable, Iterator
+import time
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from functools import partial
+from itertools import groupby
 from pathlib import Path
+from statistics import median
 from typing import NamedTuple
 
 from bench import servers, workloads
-from bench.common import add_run_options, argument_parser, machine, print_cells, print_table_head
-from bench.load import BadReply, Workload
-from bench.measurement import Load, measure_interleaved
+from bench.common import argument_parser, machine, print_cells, print_table_head
+from bench.load import REPLY_TIMEOUT_SECONDS, BadReply, Connection, Workload
+from bench.measurement import cpu_seconds
 from tests.support.nodes import ROOT
 
-CLOSED_LOOP = (Load(clients=1), Load(clients=8))
-EIGHT_CLIENTS = (Load(clients=8),)
-PACED = (Load(per_second=80), Load(per_second=1000))
-
-
-class Setup(NamedTuple):
-    """The size and settings of a cluster. Rows with equal setups share one running cluster per version."""
-
-    nodes: int
-    has_secret: bool = False
-    redis_waits: bool = True
-
-    def flags(self, secret_file: Path) -> list[str]:
-        """Returns the flags by which the nodes differ from the default settings."""
-        flags = [f"--peer-secret-file={secret_file}"] if self.has_secret else []
-        return flags if self.redis_waits else [*flags, "--redis-wait=0"]
+SAMPLE_SECONDS = 0.1
+WARM_UP_SAMPLES = 3
+BUSY_REQUESTS = 10
+"""Requests that each of several clients sends in a step, each as soon as it has the previous reply."""
 
 
 class Row(NamedTuple):
     """One line of the comparison."""
 
-    operation: str
+    name: str
     make_workload: Callable[[], Workload]
-    setup: Setup
-    load: Load
-
-    @property
-    def name(self) -> str:
-        """The text in the row's first column, in which `--only` searches."""
-        nodes = "lone node" if self.setup.nodes == 1 else f"{self.setup.nodes} nodes"
-        return f"{self.operation}, {nodes}, {self.load}"
+    clients: int = 1
+    step_seconds: float = 0.0
+    """If set, steps start at this interval, and go to all nodes in turn. Otherwise all go to the first node."""
+    nodes: int = 3
 
 
-def all_rows() -> Iterator[Row]:
-    """Yields the rows. Atomic rows come last in their setup, because they add and delete keys."""
-    waiting_put = partial(workloads.http_put, wait_for_all=True)
-    for operation, make_workload, setup, loads in (
-        ("non-atomic waiting SETEX", workloads.redis_setex, Setup(3), CLOSED_LOOP),
-        ("non-atomic Redis GET", workloads.redis_get, Setup(3), CLOSED_LOOP),
-        ("HTTP PUT wait=all", waiting_put, Setup(3), CLOSED_LOOP),
-        ("HTTP PUT no wait", workloads.http_put, Setup(3), CLOSED_LOOP),
-        ("HTTP GET", workloads.http_get, Setup(3), CLOSED_LOOP),
-        ("atomic SET NX", workloads.redis_set_nx, Setup(3), (*CLOSED_LOOP, Load(clients=50))),
-        ("atomic INCR", workloads.redis_incr_many_keys, Setup(3), EIGHT_CLIENTS),
-        ("atomic DEL", workloads.redis_del, Setup(3), EIGHT_CLIENTS),
-        ("atomic HSET", workloads.redis_hset, Setup(3), EIGHT_CLIENTS),
-        ("atomic EVAL of a rate limiter", workloads.redis_rate_limit, Setup(3), CLOSED_LOOP),
-        ("atomic HINCRBY of a hot key", workloads.redis_hot_key, Setup(3), (Load(clients=8, at_all_processes=True),)),
-        ("waiting SETEX", workloads.redis_setex, Setup(8), CLOSED_LOOP),
-        ("HTTP PUT wait=all", waiting_put, Setup(8), CLOSED_LOOP),
-        ("HTTP PUT no wait", workloads.http_put, Setup(8), PACED),
-        ("waiting SETEX with secret", workloads.redis_setex, Setup(3, has_secret=True), CLOSED_LOOP),
-        ("waiting SETEX with secret", workloads.redis_setex, Setup(8, has_secret=True), CLOSED_LOOP),
-        ("SETEX", workloads.redis_setex, Setup(1), CLOSED_LOOP),
-        ("SETEX no wait", workloads.redis_setex, Setup(3, redis_waits=False), CLOSED_LOOP),
-        ("SETEX no wait", workloads.redis_setex, Setup(8, redis_waits=False), PACED),
-    ):
-        for load in loads:
-            yield Row(operation, make_workload, setup, load)
+ROWS = [
+    Row("Redis GET", workloads.redis_get),
+    Row("SETEX", workloads.redis_setex),
+    Row("SETEX, 100 per second", workloads.redis_setex, step_seconds=0.01),
+    Row("SETEX, 8 clients", workloads.redis_setex, clients=8),
+    Row("SETEX of 10 kB", workloads.redis_setex_page),
+    Row("SET NX", workloads.redis_set_nx),
+    Row("SET NX, 8 clients", workloads.redis_set_nx, clients=8),
+    Row("INCR", workloads.redis_incr_many_keys),
+    Row("HTTP GET", workloads.http_get),
+    Row("HTTP GET that accepts JSON", workloads.http_json_get),
+    Row("HTTP PUT", workloads.http_put),
+    Row("HTTP PUT, 100 per second", workloads.http_put, step_seconds=0.01),
+    Row("HTTP PUT with wait=all", workloads.http_waiting_put),
+    Row("HTTP PUT, 8 nodes, 80 per second", workloads.http_put, step_seconds=0.0125, nodes=8),
+]
 
 
-def compare_row(row: Row, clusters: list[servers.Cluster], runs: int, seconds: float) -> bool:
+def run_step(connections: Sequence[Connection], requests: int) -> None:
+    """Sends so many requests on each connection, one after the other. All connections start at the same moment."""
+    left = dict.fromkeys(connections, requests)
+    for connection in connections:
+        connection.send()
+    while left:
+        readable, _, _ = select.select([*left], [], [], REPLY_TIMEOUT_SECONDS)
+        if not readable:
+            raise BadReply(f"no reply within {REPLY_TIMEOUT_SECONDS} s")
+        for connection in readable:
+            if connection.receive() is not None:
+                left[connection] -= 1
+                if left[connection]:
+                    connection.send()
+                else:
+                    del left[connection]
+
+
+def take_samples(row: Row, clusters: Sequence[servers.Cluster], count: int) -> list[list[float]]:
+    """Returns the samples of a row. Each has the microseconds of CPU time per operation of each cluster."""
+    loads = [row.make_workload() for _ in clusters]
+    protocol, requests = loads[0].protocol, BUSY_REQUESTS if row.clients > 1 else 1
+    samples, steps = [], 0
+
+    def cpu() -> list[float]:
+        return [sum(map(cpu_seconds, cluster.pids)) for cluster in clusters]
+
+    for cluster in clusters:
+        cluster.preload(protocol)
+    with ExitStack() as stack:
+        by_node = [
+            [
+                stack.enter_context(Connection(cluster.ports[protocol][node], workload))
+                for _ in range(row.clients)
+                for cluster, workload in zip(clusters, loads, strict=True)
+            ]
+            for node in range(row.nodes if row.step_seconds else 1)
+        ]
+        for _ in range(WARM_UP_SAMPLES + count):
+            before, started, operations = cpu(), time.perf_counter(), 0
+            while time.perf_counter() < started + SAMPLE_SECONDS:
+                step_ends = time.perf_counter() + row.step_seconds
+                connections = by_node[steps % len(by_node)]
+                connections.reverse()  # each version is the first in every other step
+                run_step(connections, requests)
+                steps, operations = steps + 1, operations + requests * row.clients
+                time.sleep(max(0.0, step_ends - time.perf_counter()))
+            samples.append([(now - then) / operations * 1e6 for now, then in zip(cpu(), before, strict=True)])
+    if unacked := sum(cluster.unacked_writes() for cluster in clusters):
+        raise BadReply(f"{unacked:.0f} writes got too few acks in time")
+    return samples[WARM_UP_SAMPLES:]
+
+
+def compare_row(row: Row, clusters: Sequence[servers.Cluster], count: int) -> bool:
     """Measures this checkout's cluster and the other version's, and prints the row. Returns whether it is valid."""
-    subjects = [(cluster, row.make_workload()) for cluster in clusters]
     try:
-        this, other = measure_interleaved(subjects, row.load, runs, seconds)
+        samples = take_samples(row, clusters, count)
     except BadReply as error:
         print_cells(row.name, f"FAILED: {error}")
         return False
-    cpu = f"{this.cpu_micros:,.1f}", f"{other.cpu_micros:,.1f}", f"{this.cpu_micros / other.cpu_micros:.2f}"
-    throughput = f"{this.per_second:,.0f}", f"{other.per_second:,.0f}", f"{this.per_second / other.per_second:.2f}"
-    print_cells(row.name, *cpu, *throughput, this.errors, other.errors)
+    ratios = sorted(this / other for this, other in samples)
+    outside = max(0, math.floor(count / 2 - math.sqrt(count)))  # the ranks of the sign test
+    micros = (f"{median(column):,.0f}" for column in zip(*samples, strict=True))
+    print_cells(row.name, *micros, f"{median(ratios):.2f}", f"{ratios[outside]:.2f} to {ratios[-1 - outside]:.2f}")
     return True
 
 
 def main(arguments: list[str]) -> None:
     parser = argument_parser("compare", __doc__)
     parser.add_argument("other", help="a git revision, or a folder that contains gossipcar.py")
-    add_run_options(parser, runs=5, seconds=1)
+    parser.add_argument("--samples", type=int, default=60, help="samples for each row; default 60")
+    parser.add_argument("--no-secret", action="store_true", help="run the nodes without a peer secret")
     parser.add_argument(
         "--only", action="append", metavar="SUBSTRING", help="measure only rows whose name contains this; repeatable"
     )
     options = parser.parse_args(arguments)
-    rows_by_setup: dict[Setup, list[Row]] = {}
-    for row in all_rows():
-        if any(text.lower() in row.name.lower() for text in options.only or [""]):
-            rows_by_setup.setdefault(row.setup, []).append(row)
-    if not rows_by_setup:
+    rows = [row for row in ROWS if any(text.lower() in row.name.lower() for text in options.only or [""])]
+    if not rows:
         wanted = " or ".join(map(repr, options.only))
-        parser.error(f"no row contains {wanted}; the rows are:\n" + "\n".join(row.name for row in all_rows()))
+        parser.error(f"no row contains {wanted}; the rows are:\n" + "\n".join(row.name for row in ROWS))
+    if options.samples < 1:
+        parser.error("--samples must be at least 1")
+    print(f"{machine()}; this checkout beside {options.other}")
+    os.sched_setaffinity(0, [max(os.sched_getaffinity(0))])  # the nodes inherit it
     valid = []
     with tempfile.TemporaryDirectory() as scratch:
         roots = ROOT, servers.find_code(options.other, Path(scratch))
-        secret_file = Path(scratch) / "secret"
-        secret_file.write_text(secrets.token_hex(32))
-        print(f"{machine()}; this checkout beside {options.other}")
-        cpu_columns = "CPU per operation, µs", "other", "CPU ratio"
-        print_table_head(["workload"], [*cpu_columns, "operations/s", "other", "throughput ratio", "errors", "other"])
-        for setup, rows in rows_by_setup.items():
+        print_table_head(["workload"], ["CPU per operation, µs", "other", "ratio", "interval"])
+        for nodes, group in groupby(rows, lambda row: row.nodes):
             with ExitStack() as stack:
-                flags = setup.flags(secret_file)
-                clusters = [stack.enter_context(servers.cluster(setup.nodes, *flags, root=root)) for root in roots]
-                valid += [compare_row(row, clusters, options.runs, options.seconds) for row in rows]
+                clusters = [
+                    stack.enter_context(servers.cluster(nodes, root=root, has_secret=not options.no_secret))
+                    for root in roots
+                ]
+                valid += [compare_row(row, clusters, options.samples) for row in group]
     if not all(valid):
         raise SystemExit(1)

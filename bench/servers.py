@@ -1,9 +1,11 @@
 """The servers that benchmarks measure: clusters of real nodes, Redis with replicas, and memcached.
 
-Each server is a process on this machine, with free ports. Leaving the server's `with` block stops the process.
+Each server is a process on this machine, with free ports. Leaving the server's `with` block stops the process. As in
+the install, nodes have a peer secret, and find their peers by name.
 """
 
 import re
+import secrets
 import subprocess
 import tempfile
 from collections.abc import Iterator, Sequence
@@ -14,7 +16,6 @@ import requests
 
 from bench import workloads
 from bench.load import Connection
-from tests.support.cluster import peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.programs import server_process
@@ -64,7 +65,6 @@ class Cluster(Service):
         ports = {
             "http": [node.client_port for node in nodes],
             "redis": [node.redis_port for node in nodes],
-            "memcached": [node.memcached_port for node in nodes],
         }
         super().__init__([node.process.pid for node in nodes], ports)
         self.nodes = nodes
@@ -105,17 +105,31 @@ class Cluster(Service):
 
 @contextmanager
 def cluster(
-    size: int, *flags: str, root: Path = ROOT, writers: int | None = None, first_python_flags: Sequence[str] = ()
+    size: int,
+    *flags: str,
+    root: Path = ROOT,
+    has_secret: bool = True,
+    has_tls: bool = False,
+    writers: int | None = None,
+    first_python_flags: Sequence[str] = (),
 ) -> Iterator[Cluster]:
-    """Runs `size` nodes from the code in `root`, with the Redis port open and otherwise only the given flags.
+    """Runs `size` nodes from the code in `root`, with the Redis port open, and with the given flags.
 
     `writers` is the number of nodes, from the first on, that will get writes; by default all. `first_python_flags` are
     arguments for the Python interpreter of the first node.
     """
     ports = free_ports(size)
     if size > 1:
-        flags = (peers_flag(ports), *flags)
+        flags = ("--peers=" + ",".join(f"localhost:{port}" for port in ports), *flags)
     with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        if has_secret:
+            (folder / "secret").write_text(secrets.token_hex(32))
+            flags = (f"--peer-secret-file={folder / 'secret'}", *flags)
+        if has_tls:
+            from tests.support.authority import Authority  # needs trustme, which the other benchmarks don't
+
+            flags = (*Authority(folder).flags(), *flags)
         nodes = []
         for port in ports:
             python_flags = () if nodes else first_python_flags

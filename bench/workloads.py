@@ -7,6 +7,7 @@ Invariants:
 """
 
 import itertools
+import json
 import random
 from collections.abc import Callable, Iterable, Iterator
 
@@ -19,7 +20,7 @@ VALUE_BYTES = 300
 TTL_SECONDS = 3600
 """Longer than any benchmark, so that no read misses and no expiry adds CPU time."""
 BATCH = 100
-"""Number of keys in a pipeline or in a read of several keys."""
+"""Number of keys in a pipeline."""
 INCREMENTS_PER_KEY = 10
 """Number of increments after which a workload of many counters replaces a key by a new one."""
 
@@ -30,11 +31,18 @@ ITEMS = [
 ]
 """All (key, value) pairs, in random order."""
 
-_HTTP_HEADERS = (
+_REQUESTS_HEADERS = (
     b"Host: localhost\r\n"
     b"User-Agent: python-requests/2.32.3\r\n"
     b"Accept-Encoding: gzip, deflate\r\n"
     b"Accept: */*\r\n"
+    b"Connection: keep-alive\r\n"
+)
+_AXIOS_HEADERS = (
+    b"Accept: application/json, text/plain, */*\r\n"
+    b"User-Agent: axios/1.7.9\r\n"
+    b"Accept-Encoding: gzip, compress, deflate, br\r\n"
+    b"Host: localhost\r\n"
     b"Connection: keep-alive\r\n"
 )
 _trace_ids = itertools.count(_random.getrandbits(127))
@@ -53,48 +61,51 @@ def fixed_reply(prefix: bytes, length: int | None = None) -> Callable[[bytes], b
     return is_complete
 
 
-def http_reply(statuses: tuple[bytes, ...], body_bytes: int) -> Callable[[bytes], bool]:
-    """Returns a check for HTTP responses that have one of the status codes, and a body of `body_bytes` bytes."""
+def http_reply(statuses: tuple[bytes, ...], min_body_bytes: int = 0) -> Callable[[bytes], bool]:
+    """Returns a check for HTTP responses that have one of the status codes, and a body of at least this size."""
     status_lines = tuple(b"HTTP/1.1 %b " % status for status in statuses)
 
     def is_complete(reply: bytes) -> bool:
-        _, blank_line, body = reply.partition(b"\r\n\r\n")
+        head, blank_line, body = reply.partition(b"\r\n\r\n")
         if not blank_line:
             return False
-        if not reply.startswith(status_lines) or len(body) > body_bytes:
+        length = int(head.partition(b"Content-Length: ")[2].partition(b"\r")[0] or 0)
+        if not reply.startswith(status_lines) or length < max(min_body_bytes, len(body)):
             raise BadReply(f"expected status {b' or '.join(statuses).decode()}, got {reply[:400]!r}")
-        return len(body) == body_bytes
+        return len(body) == length
 
     return is_complete
 
 
-def _traced(requests: Iterable[tuple[bytes, bytes]]) -> Iterator[bytes]:
+def _traced(requests: Iterable[tuple[bytes, bytes]], headers: bytes = _REQUESTS_HEADERS) -> Iterator[bytes]:
     """Yields HTTP requests without end, from (request line and own headers, body) pairs, each with a new trace ID."""
-    prepared = [(head + _HTTP_HEADERS, body) for head, body in requests]
+    prepared = [(head + headers, body) for head, body in requests]
     for head, body in itertools.cycle(prepared):
         trace_id = next(_trace_ids)
         yield b"%btraceparent: 00-%032x-%016x-01\r\n\r\n%b" % (head, trace_id, trace_id % 2**64, body)
 
 
-def http_put(wait_for_all: bool = False) -> Workload:
-    """Returns `PUT /map/<key>?ttl=…`, optionally with `wait=all`. Status 202 (too few acks) is a failure."""
-    query = b"ttl=%d" % TTL_SECONDS + (b"&wait=all" if wait_for_all else b"")
-    head = b"PUT /map/%b?%b HTTP/1.1\r\nContent-Length: %d\r\n"
+def http_put(query: bytes = b"") -> Workload:
+    """Returns `PUT /map?k=<key>`, followed by `query`. Status 202 (too few acks) is a failure."""
+    head = b"PUT /map?k=%b%b HTTP/1.1\r\nContent-Length: %d\r\n"
     requests = _traced((head % (key, query, len(value)), value) for key, value in ITEMS)
-    return Workload("http", requests, http_reply((b"201", b"204"), body_bytes=0), is_write=True)
+    return Workload("http", requests, http_reply((b"201", b"204")), is_write=True)
 
 
-def http_plain_put() -> Workload:
-    """Returns the original API's `PUT /map?k=<key>`, with values of 100 bytes, no TTL and no optional headers."""
-    head = b"PUT /map?k=%b HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n"
-    requests = [head % key + value[:100] for key, value in ITEMS]
-    return Workload("http", itertools.cycle(requests), http_reply((b"201", b"204"), body_bytes=0), is_write=True)
+def http_waiting_put() -> Workload:
+    """Returns `PUT /map?k=<key>` with a TTL and `wait=all`."""
+    return http_put(b"&ttl=%d&wait=all" % TTL_SECONDS)
 
 
-def http_get() -> Workload:
-    """Returns `GET /map/<key>`. A miss is a failure."""
-    requests = _traced((b"GET /map/%b HTTP/1.1\r\n" % key, b"") for key, _ in ITEMS)
-    return Workload("http", requests, http_reply((b"200",), body_bytes=VALUE_BYTES))
+def http_get(headers: bytes = _REQUESTS_HEADERS) -> Workload:
+    """Returns `GET /map?k=<key>`. A miss is a failure."""
+    requests = _traced(((b"GET /map?k=%b HTTP/1.1\r\n" % key, b"") for key, _ in ITEMS), headers)
+    return Workload("http", requests, http_reply((b"200",), VALUE_BYTES))
+
+
+def http_json_get() -> Workload:
+    """Returns `GET /map?k=<key>` as axios sends it, which accepts JSON."""
+    return http_get(_AXIOS_HEADERS)
 
 
 def _batches() -> list[list[tuple[bytes, bytes]]]:
@@ -116,6 +127,16 @@ def redis_setex() -> Workload:
     return Workload("redis", itertools.cycle(requests), fixed_reply(b"+OK\r\n"), is_write=True)
 
 
+def redis_setex_page() -> Workload:
+    """Returns `SETEX` of `BATCH` cached pages: 10 kB of JSON each."""
+    products = [
+        {"id": number, "name": value[:12].decode(), "in_stock": True} for number, (_, value) in enumerate(ITEMS)
+    ]
+    pages = [json.dumps(products[start : start + 200]).encode()[:10_000] for start in range(BATCH)]
+    requests = [_setex(b"page:%d" % number, page) for number, page in enumerate(pages)]
+    return Workload("redis", itertools.cycle(requests), fixed_reply(b"+OK\r\n"), is_write=True)
+
+
 def redis_setex_and_wait(replicas: int) -> Workload:
     """Returns `SETEX` and `WAIT` in one round trip, which makes a Redis server wait for the acks of its replicas."""
     requests = [_setex(key, value) + encode("WAIT", replicas, 1000) for key, value in ITEMS]
@@ -134,25 +155,11 @@ def redis_get() -> Workload:
     return Workload("redis", itertools.cycle(requests), fixed_reply(_BULK_HEADER, _BULK_BYTES))
 
 
-def redis_mget() -> Workload:
-    """Returns `MGET` of `BATCH` keys."""
-    requests = [encode("MGET", *(key for key, _ in batch)) for batch in _batches()]
-    header = b"*%d\r\n" % BATCH
-    check = fixed_reply(header + _BULK_HEADER, len(header) + BATCH * _BULK_BYTES)
-    return Workload("redis", itertools.cycle(requests), check)
-
-
 def integer_reply(reply: bytes) -> bool:
     """The check for a Redis reply that is any integer."""
     if not reply.startswith(b":"):
         raise BadReply(f"expected an integer, got {reply[:200]!r}")
     return reply.endswith(b"\r\n")
-
-
-def redis_incr() -> Workload:
-    """Returns `INCR` of `BATCH` different counters, one in each request."""
-    requests = [encode("INCR", f"counter:{number}") for number in range(BATCH)]
-    return Workload("redis", itertools.cycle(requests), integer_reply, is_write=True)
 
 
 def _counter_keys() -> Iterator[bytes]:
@@ -229,24 +236,8 @@ def redis_release_lock() -> Workload:
     return Workload("redis", itertools.cycle(requests), check, is_write=True, deletable_keys=KEY_COUNT)
 
 
-def memcached_set() -> Workload:
-    """Returns the memcached command `set`, with a TTL."""
-    requests = [b"set %b 0 %d %d\r\n%b\r\n" % (key, TTL_SECONDS, len(value), value) for key, value in ITEMS]
-    return Workload("memcached", itertools.cycle(requests), fixed_reply(b"STORED\r\n"), is_write=True)
-
-
-def memcached_get(key_count: int = 1) -> Workload:
-    """Returns the memcached command `get` for `key_count` keys, a divisor of `KEY_COUNT`."""
-    keys = [key for key, _ in ITEMS]
-    requests = [b"get %b\r\n" % b" ".join(keys[start : start + key_count]) for start in range(0, KEY_COUNT, key_count)]
-    key, value = ITEMS[0]
-    item_bytes = len(b"VALUE %b 0 %d\r\n%b\r\n" % (key, len(value), value))
-    check = fixed_reply(b"VALUE ", key_count * item_bytes + len(b"END\r\n"))
-    return Workload("memcached", itertools.cycle(requests), check)
-
-
 def preload(protocol: str) -> tuple[Workload, int]:
     """Returns a write workload for the protocol, and the number of its requests that write each key once."""
     if protocol == "redis":  # Pipelined, so that the preload waits for peers once per batch instead of once per key.
         return redis_setex_pipeline(), KEY_COUNT // BATCH
-    return http_put() if protocol == "http" else memcached_set(), KEY_COUNT
+    return http_put(), KEY_COUNT

@@ -15,17 +15,9 @@ TINY = ("--runs=1", "--seconds=0.02")
 TINY_RUNS = {
     "headline": [*TINY, "--clients=1"],
     "atomic": TINY,
-    "compare": [
-        str(ROOT),
-        *TINY,
-        "--only=GET, 3 nodes, 1 client",
-        "--only=SETEX no wait, 8 nodes, 80/s",
-        "--only=hot key",
-    ],
-    "plain-writes": [str(ROOT), "--nodes=2", "--rates=80", *TINY],
+    "compare": [str(ROOT), "--samples=1"],
     "scale": ["--nodes=2", *TINY],
     "cpu": ["--nodes=2", "--rates", "0", "10", *TINY],
-    "protocols": [*TINY, "--clients=1"],
     "replication-lag": ["--nodes=2", "--writes=2", "--rate=100", "--seconds=0.2"],
     "messages": ["--nodes=2", "--rates=100", "--seconds=0.2"],
     "watchers": ["--watchers=2", "--rate=100", "--seconds=0.5"],
@@ -48,9 +40,10 @@ GOSSIPCAR_OPERATIONS = [
     "`SETEX`, waits for all pods",
     "`SET NX EX`, atomic across pods",
     "`GET`",
-    "HTTP `PUT /map/<key>?ttl=…&wait=all`",
-    "HTTP `PUT /map/<key>?ttl=…`",
-    "HTTP `GET /map/<key>`",
+    "HTTP `GET`",
+    "HTTP `GET` that accepts JSON",
+    "HTTP `PUT`",
+    "HTTP `PUT` with `wait=all`",
 ]
 
 
@@ -71,12 +64,13 @@ def table(output):
 @pytest.mark.release
 def test_default_run_prints_the_headline_table():
     output = bench(*TINY)
-    assert re.fullmatch(r".+, \d+ cores, Python 3\.\S+", output.splitlines()[0])
+    assert re.fullmatch(r".+, \d+ cores, Python 3\..+", output.splitlines()[0])
     headings, rows = table(output)
     assert headings[3:] == ["operations/s", "median, ms", "p99, ms", "CPU per operation, µs"]
     expected = [["Gossipcar", operation] for operation in GOSSIPCAR_OPERATIONS]
+    expected.append(["Gossipcar with TLS", GOSSIPCAR_OPERATIONS[0]])
     if shutil.which("redis-server"):
-        expected += [["Redis", "`SETEX` + `WAIT 2`"], ["Redis", "`SET NX EX` + `WAIT 2`"], ["Redis", "`GET`"]]
+        expected += [["Redis", "`SETEX` and `WAIT 2`"], ["Redis", "`SET NX EX` and `WAIT 2`"], ["Redis", "`GET`"]]
     else:
         assert "redis-server is not installed" in output
     assert sorted(row[:3] for row in rows) == sorted([*row, clients] for row in expected for clients in ("1", "8"))
@@ -84,8 +78,8 @@ def test_default_run_prints_the_headline_table():
 
 
 def test_compare_measures_only_the_chosen_rows():
-    _, rows = table(bench("compare", str(ROOT), "--only=lone node", *TINY))
-    assert [row[0] for row in rows] == ["SETEX, lone node, 1 client", "SETEX, lone node, 8 clients"]
+    _, rows = table(bench("compare", str(ROOT), "--only=set nx", "--samples=1"))
+    assert [row[0] for row in rows] == ["SET NX", "SET NX, 8 clients"]
 
 
 def test_help_lists_each_subcommand():
@@ -104,7 +98,7 @@ def test_each_subcommand_has_a_tiny_run():
 
 def pytest_generate_tests(metafunc):
     if "tried_subcommand" in metafunc.fixturenames:
-        metafunc.parametrize("tried_subcommand", TINY_RUNS if metafunc.config.getoption("--full") else ["plain-writes"])
+        metafunc.parametrize("tried_subcommand", TINY_RUNS if metafunc.config.getoption("--full") else ["sessions"])
 
 
 def test_subcommand_runs_at_a_tiny_size(tried_subcommand, tmp_path):

@@ -12,7 +12,7 @@ from tests.support.resp import encode
 @pytest.mark.parametrize(
     ("workload", "reply"),
     [
-        (workloads.http_put(wait_for_all=True), b"HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n"),
+        (workloads.http_waiting_put(), b"HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n"),
         (workloads.http_get(), b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"),
         (workloads.redis_get(), b"$-1\r\n"),
         (workloads.redis_setex(), b"-ERR\r\n"),
@@ -24,7 +24,6 @@ from tests.support.resp import encode
         (workloads.redis_incr_many_keys(), b"-ERR\r\n"),
         (workloads.redis_rate_limit(), b"-ERR\r\n"),
         (workloads.redis_hot_key(), b"$-1\r\n"),
-        (workloads.memcached_get(), b"END\r\n"),
     ],
 )
 def test_error_miss_or_missing_ack_invalidates_the_run(workload, reply):
