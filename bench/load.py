@@ -68,9 +68,6 @@ class Connection:
     def __exit__(self, *_: object) -> None:
         self.socket.close()
 
-    def fileno(self) -> int:
-        return self.socket.fileno()
-
     def send(self) -> None:
         """Sends the workload's next request."""
         request = next(self._workload.requests)
@@ -93,6 +90,10 @@ class Connection:
     def round_trip(self) -> float:
         """Sends the workload's next request, waits for the whole reply, and returns the latency in seconds."""
         self.send()
+        return self.await_reply()
+
+    def await_reply(self) -> float:
+        """Waits for the whole reply to the last request, and returns the latency in seconds."""
         while True:
             if not select.select([self.socket], [], [], REPLY_TIMEOUT_SECONDS)[0]:
                 raise BadReply(f"no reply within {REPLY_TIMEOUT_SECONDS} s")

@@ -4,8 +4,6 @@ Invariant: only the event loop's thread uses a `Poller`, except for the thread-s
 """
 
 import math
-import select
-import selectors
 import socket
 import threading
 import time
@@ -13,45 +11,11 @@ from collections import deque
 
 from gossip.net.connection import ClientConnection
 from gossip.net.limits import Limits
-
-_HAS_EPOLL = hasattr(select, "epoll")
-_READ = selectors.EVENT_READ
-_WRITE = select.EPOLLOUT if _HAS_EPOLL else selectors.EVENT_WRITE
+from gossip.net.polling import READ, WRITE, Waker, new_selector, wake_after_turn
 
 _UNUSED_SECONDS = 1.0
 """Minimum idle seconds before a connection may be closed to admit a new one. A more recently used connection may
 have its next request in flight."""
-
-
-class Waker:
-    """A socket pair with which any thread can interrupt another thread's `poll` (the self-pipe trick)."""
-
-    def __init__(self) -> None:
-        self._sender, self._receiver = socket.socketpair()
-        self._sender.setblocking(False)
-        self._receiver.setblocking(False)
-
-    def fileno(self) -> int:
-        """Returns the descriptor to poll, which becomes readable after `wake`."""
-        return self._receiver.fileno()
-
-    def wake(self) -> None:
-        """Makes the polling thread's current or next poll return. Does not block."""
-        try:
-            self._sender.send(b"\0")
-        except OSError:
-            pass  # if the wake-up socket is full, the poll returns anyway; if it is closed, no thread polls
-
-    def clear(self) -> None:
-        """Consumes pending wake-ups, so that the next poll blocks again."""
-        try:
-            self._receiver.recv(4096)
-        except BlockingIOError:
-            pass
-
-    def close(self) -> None:
-        self._sender.close()
-        self._receiver.close()
 
 
 class Poller:
@@ -75,9 +39,8 @@ class Poller:
         self._listener = listener.fileno()
         self._accepting = False
         self._connections: dict[int, ClientConnection] = {}
-        # Use epoll directly, because the `selectors` wrapper costs as much CPU as the system call.
-        self._selector = select.epoll() if _HAS_EPOLL else _Selector()
-        self._selector.register(self._waker.fileno(), _READ)
+        self._selector = new_selector()
+        self._selector.register(self._waker.fileno(), READ)
         self._resume_accepting()
 
     def wait(self, seconds: float) -> list[ClientConnection | None]:
@@ -107,9 +70,7 @@ class Poller:
         """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
         self._notified.append(connection)
         if self._is_waiting:
-            # Later calls now skip `wake`, so notifying many connections at once wakes the event loop only once.
-            self._is_waiting = False
-            self.wake()
+            wake_after_turn(self.wake)
 
     def wake_at(self, deadline: float) -> None:
         """Makes the event loop's `wait` return by a connection's new `deadline`, in seconds on the monotonic clock."""
@@ -203,7 +164,7 @@ class Poller:
     def _resume_accepting(self) -> None:
         if not self._accepting:
             self._accepting = True
-            self._selector.register(self._listener, _READ)
+            self._selector.register(self._listener, READ)
 
     def close(self) -> list[ClientConnection]:
         """Closes the poller. Returns its remaining connections, which the caller must finish or close."""
@@ -215,11 +176,4 @@ class Poller:
 
 
 def _events(connection: ClientConnection) -> int:
-    return (_READ if connection.waits_to_read else 0) | (_WRITE if connection.waits_to_write else 0)
-
-
-class _Selector(selectors.DefaultSelector):
-    """Replaces epoll on systems without it."""
-
-    def poll(self, seconds: float | None) -> list[tuple[int, int]]:
-        return [(key.fd, events) for key, events in self.select(seconds)]
+    return (READ if connection.waits_to_read else 0) | (WRITE if connection.waits_to_write else 0)

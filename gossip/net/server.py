@@ -26,6 +26,7 @@ from gossip.net.connection import ClientConnection
 from gossip.net.errors import NeedsThread, Takeover
 from gossip.net.limits import Limits, MemoryBudgets, open_files_limit
 from gossip.net.poller import Poller
+from gossip.net.polling import taking_turns
 from gossip.net.tls import ServerTls, TlsConnection
 
 _SWEEP_SECONDS = 0.5
@@ -142,21 +143,23 @@ class Server(socketserver.ThreadingTCPServer):
         """Runs the event loop until `stop` is called, sweeping for timeouts every `poll_interval` seconds."""
         next_sweep = 0.0
         tally = self.requests.of_this_thread
-        while not self.stopping:
-            ready = self._poller.wait(poll_interval)
-            self._before_serving()
-            started = time.monotonic()
-            is_sweep_due = started >= next_sweep
-            if is_sweep_due:
-                next_sweep = started + poll_interval
-                self.service_actions()  # refreshes state, such as cached routes, that went stale during the poll
-            self._serve_ready(ready)
-            if is_sweep_due:
-                self._serve_ready(self._poller.late())
-            tally.time(started)  # all requests of one poll get one latency, as their responses are sent together
-            if is_sweep_due:
-                for connection in self._poller.sweep():
-                    self._close(connection)
+        with taking_turns() as end_turn:
+            while not self.stopping:
+                end_turn()
+                ready = self._poller.wait(poll_interval)
+                self._before_serving()
+                started = time.monotonic()
+                is_sweep_due = started >= next_sweep
+                if is_sweep_due:
+                    next_sweep = started + poll_interval
+                    self.service_actions()  # refreshes state, such as cached routes, that went stale during the poll
+                self._serve_ready(ready)
+                if is_sweep_due:
+                    self._serve_ready(self._poller.late())
+                tally.time(started)  # one latency for all requests of a poll, whose responses are sent together
+                if is_sweep_due:
+                    for connection in self._poller.sweep():
+                        self._close(connection)
         for connection in self._poller.close():
             if connection.has_pending_replies:  # at shutdown, a worker thread sends the remaining replies
                 self.serve_in_thread(connection)

@@ -162,7 +162,7 @@ def test_benchmarks_import_only_the_support_of_the_tests() -> None:
 
 STANDARD_LIBRARY_ATTRIBUTES = {
     "error": "__traceback__ __context__ __cause__",
-    "_thread": "may_block",  # a threading.local
+    "_thread": "may_block wake_ups",  # a threading.local
     "context": "check_hostname minimum_version verify_flags verify_mode",  # an ssl.SSLContext, as is `server`
     "server": "num_tickets options",
     "logging": "raiseExceptions",

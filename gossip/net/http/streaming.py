@@ -27,7 +27,7 @@ from gossip.net.connection import ClientConnection
 from gossip.net.http.backlog import Backlog, SendQueue
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.response import Feed, HttpError, Response, StreamResponse
-from gossip.net.poller import Waker
+from gossip.net.polling import Waker
 
 MAX_BACKLOG_BYTES = 32 * 2**20
 """Memory limit in bytes for the partly sent data of all streamed HTTP responses (watches, subscriptions) together."""

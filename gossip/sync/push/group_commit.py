@@ -81,8 +81,6 @@ class GroupCommit:
         the batch's entries is still unanswered."""
         self._gathering = Gathering()
         self._now = now
-        self.last_sent = -math.inf
-        """When the latest group of writes was sent to peers, in seconds on the monotonic clock."""
         self._retry_at = 0.0
         self._has_warned = False
 
@@ -109,7 +107,6 @@ class GroupCommit:
             for group in [*self._groups]:
                 self._retry(group, now)
         if self._submitted and now >= self._gathering.due_at(len(self._submitted)):
-            self.last_sent = now
             for writes in self._take_submitted():
                 self._start(writes, now)
         if self._submitted:

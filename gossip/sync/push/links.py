@@ -16,7 +16,6 @@ Invariants:
 
 import math
 import queue
-import selectors
 import socket
 import threading
 import time
@@ -27,7 +26,7 @@ from operator import attrgetter
 
 from gossip.address import Address
 from gossip.clock import MonotonicSeconds
-from gossip.net.poller import Waker
+from gossip.net.polling import READ, WRITE, Waker, new_selector
 from gossip.sync import compat
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.peers.silence import SILENCE_SECONDS
@@ -82,9 +81,10 @@ class Links:
         """By when to read the acks that aren't urgent, in monotonic seconds; infinite if none is deferred."""
         self._check_at = math.inf
         """When to next check the links for overdue acks and idle timeouts, in monotonic seconds."""
-        self._selector = selectors.DefaultSelector()
+        self._by_descriptor: dict[int, Link] = {}
+        self._selector = new_selector()
         self._waker = Waker()
-        self._selector.register(self._waker, selectors.EVENT_READ)
+        self._selector.register(self._waker.fileno(), READ)
         self._wake_ups: queue.SimpleQueue[None] = queue.SimpleQueue()
         """Not empty if `wake` was called since the last wait. Unlike `_waker`, it costs the caller no GIL switch."""
         self._is_selecting = False
@@ -152,11 +152,11 @@ class Links:
         until = now if self._failed else min(until, self._check_at)
         ready = self._wait(until, now)
         now = time.monotonic()
-        for key, events in ready:
-            if key.data is None:
+        for descriptor, events in ready:
+            if descriptor not in self._by_descriptor:
                 self._waker.clear()
-            elif events & selectors.EVENT_READ:
-                self._read(key.data, now)
+            elif events != WRITE:
+                self._read(self._by_descriptor[descriptor], now)
         while self._connect_results:
             self._on_connect(*self._connect_results.popleft(), now)
         # Acks are read first, as they may have been deferred, or have arrived while this process was paused.
@@ -174,8 +174,8 @@ class Links:
 
     # Sending and receiving
 
-    def _wait(self, until: float, now: float) -> list[tuple[selectors.SelectorKey, int]]:
-        """Waits at most until `until`, and returns the sockets that are ready; none while acks are deferred.
+    def _wait(self, until: float, now: float) -> list[tuple[int, int]]:
+        """Waits at most until `until`, and returns the ready (descriptor, events); none while acks are deferred.
 
         Times are in monotonic seconds.
         """
@@ -191,7 +191,7 @@ class Links:
         self._is_selecting = True
         if not self._wake_ups.empty():
             until = now
-        ready = self._selector.select(None if until == math.inf else max(0.0, until - now))
+        ready = self._selector.poll(None if until == math.inf else max(0.0, until - now))
         self._is_selecting = False
         while not self._wake_ups.empty():
             self._wake_ups.get()
@@ -211,11 +211,11 @@ class Links:
             self._on_error(link, error)
             return math.inf
         self._check_at = min(self._check_at, link.ack_deadline)
-        events = selectors.EVENT_READ | (selectors.EVENT_WRITE if link.output else 0)
+        events = READ | WRITE if link.output else READ
         if events != self._connected[link]:
             assert link.socket
             self._connected[link] = events
-            self._selector.modify(link.socket, events, link)
+            self._selector.modify(link.socket.fileno(), events)
         if not (link.unsent or link.output):
             del self._writable[link]
         return link.next_send if link.unsent and link.next_send > now else math.inf
@@ -240,7 +240,7 @@ class Links:
         """Returns a peer's ack; None if it is malformed, or if the peer is leaving and so can't keep the entries."""
         try:
             # A deferred ack may be older than the news that the peer has failed, left or restarted.
-            if self._client.peers.has_news_since(link.address, push.deferred_at):
+            if push.deferred_at < math.inf and self._client.peers.has_news_since(link.address, push.deferred_at):
                 ack = codec.decode(encoded)
             else:
                 ack = self._client.read_ack(link.address, push.message, encoded)
@@ -311,8 +311,8 @@ class Links:
 
     def _disconnect(self, link: Link) -> None:
         assert link.socket
-        self._selector.unregister(link.socket)
-        del self._connected[link]
+        self._selector.unregister(link.socket.fileno())
+        del self._connected[link], self._by_descriptor[link.socket.fileno()]
         self._writable.pop(link, None)
         link.detach()
 
@@ -375,6 +375,6 @@ class Links:
             return
         link.attach(connected, expires_at=now + TLS_LINK_SECONDS if self._transport.dialer.uses_tls else math.inf)
         self._client.metrics.links_opened.add()
-        self._selector.register(connected, selectors.EVENT_READ, link)
-        self._connected[link] = selectors.EVENT_READ
+        self._selector.register(connected.fileno(), READ)
+        self._connected[link], self._by_descriptor[connected.fileno()] = READ, link
         self._writable[link] = None

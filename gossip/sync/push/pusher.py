@@ -132,10 +132,6 @@ class Pusher:
         self.is_scheduled = False
         """Whether the replicator thread will look for new writes and pub/sub messages by itself, and needs no
         wake-up."""
-        self.is_polling = False
-        """Whether the replicator thread will soon look for new writes by itself, because writes that wait for acks are
-        frequent. Such a write would otherwise wake the thread twice: when the store queues its key like any other, and
-        when it is submitted to collect acks."""
         self._push_at = 0.0
         """When the next push may start, after the pause that batches writes, in seconds on the monotonic clock."""
         self._defers_acks_until = 0.0
@@ -220,13 +216,10 @@ class Pusher:
         if self.is_scheduled and now < self._push_at:
             return self._push_at
         was_scheduled = self.is_scheduled
-        # Cleared before `_has_unsent` is read: a concurrent write is then either seen there, or finds both flags false
-        # and wakes this thread.
-        self.is_scheduled = self.is_polling = False
+        # Cleared before `_has_unsent` is read: a concurrent write is then either seen there, or wakes this thread.
+        self.is_scheduled = False
         if not self._has_unsent:
-            poll_at = self._group_commit.last_sent + WRITE_PAUSE
-            self.is_polling = now < poll_at
-            return poll_at if self.is_polling else math.inf
+            return math.inf
         self.is_scheduled = True
         if not was_scheduled and now >= self._defers_acks_until:
             self._push_at = max(self._push_at, now + FIRST_WRITE_SECONDS)

@@ -11,8 +11,10 @@ import random
 import threading
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from gossip.address import Address
+from gossip.net.polling import taking_turns, wake_after_turn
 from gossip.pubsub.bridge import Bridge
 from gossip.store.store import Store
 from gossip.sync.anti_entropy import AntiEntropy
@@ -63,7 +65,7 @@ class Replicator:
         broadcaster = Broadcaster(anti_entropy, client.peers, fanout, random.Random())
         self._pusher = Pusher(store, bridge, broadcaster, client.peers, links, self._group_commit, client.metrics)
         self._step_atomic: Step = _nothing_due
-        self.wake = links.wake
+        self.wake = partial(wake_after_turn, links.wake)
         """Makes the replicator thread take its next step soon."""
         self._drain_is_requested = self._is_stopping = False
         self._stepped = threading.Condition()
@@ -77,8 +79,8 @@ class Replicator:
         """
         self._step_atomic = step_atomic
         if self._fanout:
-            self._store.outbox.start(self._on_new_write)
-        self._bridge.start(self._on_new_publication)
+            self._store.outbox.start(self._wake_pusher)
+        self._bridge.start(self._wake_pusher)
         self._thread.start()
 
     @property
@@ -89,7 +91,7 @@ class Replicator:
     def replicate(self, write: PendingWrite) -> None:
         """Sends a write to the peers, and finishes it once enough of them have acked. Returns at once."""
         if self._group_commit.submit(write):
-            self._links.wake()
+            self.wake()
 
     def send(self, address: Address, messages: Sequence[Message], on_ack: OnAck) -> None:
         """Queues pushes for a peer. Only the replicator thread may call this.
@@ -101,7 +103,7 @@ class Replicator:
     def relay(self, message: Message) -> None:
         """Passes a peer's push on to the next hops of its broadcast tree, if it asks for that. Returns at once."""
         if self._pusher.relay(message):
-            self._links.wake()
+            self.wake()
 
     def in_bulk_load(self) -> bool:
         """Returns whether this node or a peer probably has many more writes to push."""
@@ -133,21 +135,21 @@ class Replicator:
             while self.alive and self._stepped.wait(max(0.0, deadline - time.monotonic())) and not condition():
                 pass
 
-    def _on_new_write(self) -> None:
-        if not (self._pusher.is_scheduled or self._pusher.is_polling):
-            self._links.wake()
-
-    def _on_new_publication(self) -> None:
+    def _wake_pusher(self) -> None:
         if not self._pusher.is_scheduled:
-            self._links.wake()
+            self.wake()
 
     def _run(self) -> None:
-        while not self._is_stopping:
-            try:
-                self._links.poll(until=self._step())
-            except Exception:  # a bug may cost some messages, but must not end the replicator thread
-                log.exception("pushing updates failed")
-                time.sleep(_PAUSE_AFTER_BUG)
+        with taking_turns() as end_turn:
+            while not self._is_stopping:
+                try:
+                    end_turn()  # acked clients don't wait for the step, which may encode a bulk load
+                    until = self._step()
+                    end_turn()
+                    self._links.poll(until)
+                except Exception:  # a bug may cost some messages, but must not end the replicator thread
+                    log.exception("pushing updates failed")
+                    time.sleep(_PAUSE_AFTER_BUG)
         self._links.close()
 
     def _step(self) -> float:
