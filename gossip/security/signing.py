@@ -185,7 +185,11 @@ class Signer:
         if not self._is_valid(mac, "request", challenge, coding, body_hash):
             reason = f"the signature is from another secret, cluster or message; {_ADVICE}"
             raise SignatureError("wrong signature", reason)
-        self._check_time_and_nonce(int(time), bytes.fromhex(nonce))
+        signed_at, now = int(time), self._wall()
+        if abs(now - signed_at) > MAX_AGE:
+            off = f"{(signed_at - now) / MICROS:+.0f} s (limit {MAX_AGE // MICROS} s); sync them, for example with NTP"
+            raise SignatureError("clock off", f"the clocks of the two nodes differ by {off}")
+        self._replay_cache.add(signed_at, bytes.fromhex(nonce), now)
         return challenge, body_hash
 
     def verify_body(self, body_hash: str, body: bytes) -> None:
@@ -205,13 +209,6 @@ class Signer:
         if not self._is_valid(signature, "answer", challenge, coding, sha256(body).hexdigest()):
             reason = f"the signature of its answer is from another secret or answer; {_ADVICE}"
             raise SignatureError("wrong signature", reason)
-
-    def _check_time_and_nonce(self, time: int, nonce: bytes) -> None:
-        now = self._wall()
-        if abs(now - time) > MAX_AGE:
-            off = f"{(time - now) / MICROS:+.0f} s (limit {MAX_AGE // MICROS} s); sync them, for example with NTP"
-            raise SignatureError("clock off", f"the clocks of the two nodes differ by {off}")
-        self._replay_cache.add(time, nonce, now)
 
     def _is_valid(self, mac: str, direction: str, challenge: Challenge, coding: str, body_hash: str) -> bool:
         for secret in self._secrets():

@@ -15,7 +15,7 @@ from gossip.frontends.peer.exchange import answer_small
 from gossip.net.errors import NeedsThread
 from gossip.net.http.connection import Connection, HttpHost
 from gossip.net.http.response import HttpError
-from gossip.sync.wire.http_heads import match_usual_head
+from gossip.sync.wire.http_heads import encode_response_head, match_usual_head
 from gossip.sync.wire.messages import SMALL_MESSAGE_BYTES
 
 
@@ -30,14 +30,18 @@ class PeerPortConnection(Connection):
         head = match_usual_head(received)
         if not head or self.server.stopping:
             return super()._serve_fast_path(received)
-        (claim, length, signature), body = head.groups(), received[head.end() :]
+        (claim, length, signature), body = head.groups(b""), received[head.end() :]
         if not 0 < len(body) == int(length) <= SMALL_MESSAGE_BYTES:
             return super()._serve_fast_path(received)
         try:
-            response = answer_small(self._services, self.reader.client_ip, (claim or b"").decode(), signature, body)
+            answer, proof = answer_small(
+                self._services, self.reader.client_ip, claim.decode(), signature.decode() or None, body
+            )
         except HttpError as error:
-            response = error.response
+            self._send(error.response, None, "")
         except NeedsThread:
             return received  # the general path moves to a worker thread
-        self._send(response, None, "")
+        else:
+            self._unsent += encode_response_head(len(answer), proof), answer
+            self._unsent_bytes += len(answer)
         return b""

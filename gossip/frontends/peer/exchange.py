@@ -18,7 +18,7 @@ from gossip.net.blocking import require_worker
 from gossip.net.errors import NeedsThread
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import Headers, HttpError, Response, text_response
-from gossip.security.signing import SIGNATURE_HEADER, Challenge, SignatureError, Signer
+from gossip.security.signing import SIGNATURE_HEADER, SignatureError, Signer
 from gossip.sync.peers.admission import STRANGER_REFUSED
 from gossip.sync.wire import codec
 from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compress, decompress
@@ -67,9 +67,10 @@ def answer_peer(services: ApiServices, request: Request) -> Response:
     head = request.head
     if not _BROWSER_HEADERS.isdisjoint(head.headers):
         raise HttpError(403, "the request comes from a web page; this port is for peers only")
-    coding, signature = _coding(request), head.headers.get(_SIGNATURE_FIELD)
+    coding, header = _coding(request), head.headers.get(_SIGNATURE_FIELD)
+    signature = None if header is None else _decode(header)
     if not request.may_block and not coding and 0 < (head.framing.length or 0) <= SMALL_MESSAGE_BYTES:
-        return answer_small(services, request.client_ip, _claim(request), signature, request.body)
+        return _response(*answer_small(services, request.client_ip, _claim(request), signature, request.body))
     require_worker()
     try:
         return _answer_on_worker(services, request, coding, signature)
@@ -77,54 +78,54 @@ def answer_peer(services: ApiServices, request: Request) -> Response:
         raise _refusal(services, request.client_ip, fault) from None
 
 
-def answer_small(services: ApiServices, source: str, claim: str, signature: bytes | None, body: bytes) -> Response:
+def answer_small(
+    services: ApiServices, source: str, claim: str, signature: str | None, body: bytes
+) -> tuple[bytes, str]:
     """Answers a small, uncompressed message from the IP address `source`, on the event loop.
 
-    `claim` and `signature` are the request's headers. Raises HttpError as `answer_peer` does, or NeedsThread before it
-    has changed anything.
+    `claim` and `signature` are the request's headers. Returns the answer and its signature, if any. Raises HttpError as
+    `answer_peer` does, or NeedsThread before it has changed anything.
     """
-    signer, admission, parts = _signer_for(services, signature), services.admission, codec.split(body)
+    receiver, signer, admission = services.receiver, _signer_for(services, signature), services.admission
     host = admission.known_host(source, claim) if admission and not signer else source
-    if not host or _is_slow(services, parts):
+    parts = codec.split(body)
+    sender = receiver.known_sender(parts.metadata)
+    if not host or (not sender and _is_slow(services, parts.metadata)):
         raise NeedsThread
+    if parts.atomic_request and time.monotonic() < receiver.large_votes_until:
+        raise NeedsThread  # only a thread can wait for the memory budget
     try:
-        challenge = None
         if signer:
-            challenge, body_hash = signer.verify_request("POST", EXCHANGE_PATH, "", _decode(signature or b""))
+            challenge, body_hash = signer.verify_request("POST", EXCHANGE_PATH, "", signature or "")
             signer.verify_body(body_hash, body)
         services.metrics.bytes_received.add(len(body))
-        answer = services.receiver.answer(body, host, briefly=True, parts=parts)
+        answer = receiver.ack(sender, body, parts, host) if sender else receiver.answer(body, host, briefly=True)
     except (PeerFault, SignatureError) as fault:
         raise _refusal(services, source, fault) from None
     services.metrics.bytes_sent.add(len(answer))
-    return _response(signer, challenge, answer, coding="")
+    return answer, signer.sign_response(challenge, "", answer) if signer else ""
 
 
-def _is_slow(services: ApiServices, parts: codec.Parts) -> bool:
-    """Returns whether answering a small message may take too long for the event loop.
+def _is_slow(services: ApiServices, metadata: bytes) -> bool:
+    """Returns whether answering a small message with new metadata may take too long for the event loop.
 
-    The event loop answers pushes with known metadata. Other pushes, and messages with this store's Merkle root hash,
-    it answers only while this node is bootstrapped and has synced recently. After a vote with a large value, it answers
-    no atomic command, because only a thread can wait for the memory budget.
+    The event loop answers pushes, and messages with this store's Merkle root hash, but only while this node is
+    bootstrapped and has synced recently.
     """
-    receiver, store, last = services.receiver, services.store, services.gossiper.last_exchange
-    if parts.atomic_request and time.monotonic() < receiver.large_votes_until:
-        return True
-    if receiver.known_sender(parts.metadata):
-        return False
+    store, last = services.store, services.gossiper.last_exchange
     if last is None or services.monotonic() - last >= _RECENT_SECONDS or not services.bootstrap.serves_reads:
         return True
-    if codec.is_cheap_to_answer(parts.metadata):
+    if codec.is_cheap_to_answer(metadata):
         return False
-    return store.needs_sweep or codec.sent_fingerprint(parts.metadata) != store.fingerprint()
+    return store.needs_sweep or codec.sent_fingerprint(metadata) != store.fingerprint()
 
 
-def _answer_on_worker(services: ApiServices, request: Request, coding: str, signature: bytes | None) -> Response:
+def _answer_on_worker(services: ApiServices, request: Request, coding: str, signature: str | None) -> Response:
     """Answers a message of any size, and compresses the answer if that is worthwhile. Blocks."""
-    signer, challenge, body_hash = _signer_for(services, signature), None, ""
+    signer = _signer_for(services, signature)
     host = request.client_ip if signer else _admit(services, request)
     if signer:
-        challenge, body_hash = signer.verify_request("POST", EXCHANGE_PATH, coding, _decode(signature or b""))
+        challenge, body_hash = signer.verify_request("POST", EXCHANGE_PATH, coding, signature or "")
     body = request.body
     if signer:
         signer.verify_body(body_hash, body)
@@ -135,7 +136,8 @@ def _answer_on_worker(services: ApiServices, request: Request, coding: str, sign
         with _answering:
             plain = services.receiver.answer(_decompress(services, coding, body), host)
             compressed = compress(plain) if accepts_compression else None
-            return _response(signer, challenge, compressed or plain, CONTENT_ENCODING if compressed else "")
+            content, used = (compressed, CONTENT_ENCODING) if compressed else (plain, "")
+            return _response(content, signer.sign_response(challenge, used, content) if signer else "", used)
 
     response = answer()
     if len(body) <= LARGE_MESSAGE_BYTES < (size := len(response.body[0])):
@@ -149,11 +151,10 @@ def _answer_on_worker(services: ApiServices, request: Request, coding: str, sign
     return response
 
 
-def _response(signer: Signer | None, challenge: Challenge | None, body: bytes, coding: str) -> Response:
-    """Returns the response with an answer, which is signed if its request was."""
+def _response(body: bytes, signature: str, coding: str = "") -> Response:
     headers = (*ACCEPTED_CODING, ("Content-Encoding", coding)) if coding else ACCEPTED_CODING
-    if signer and challenge:
-        headers += ((SIGNATURE_HEADER, signer.sign_response(challenge, coding, body)),)
+    if signature:
+        headers += ((SIGNATURE_HEADER, signature),)
     return Response(200, (body,), codec.CONTENT_TYPE, headers)
 
 
@@ -202,7 +203,7 @@ def _claim(request: Request) -> str:
     return _decode(request.head.headers.get(_CLAIM_FIELD, b""))
 
 
-def _signer_for(services: ApiServices, signature: bytes | None) -> Signer | None:
+def _signer_for(services: ApiServices, signature: str | None) -> Signer | None:
     """Returns the signer that must verify a request; None without a secret, or if permissive mode lets it pass."""
     signer = services.signer
     return None if signer and signer.permissive and signature is None else signer

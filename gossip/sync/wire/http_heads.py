@@ -1,7 +1,6 @@
-"""The HTTP heads of the peer protocol: encodes and recognizes requests, and parses responses."""
+"""The HTTP heads of the peer protocol: encodes and recognizes the usual ones, and parses any response's."""
 
 import re
-from functools import lru_cache
 from typing import NamedTuple
 
 from gossip.address import Address
@@ -20,7 +19,6 @@ MAX_ERROR_BYTES = 300
 _MAX_HEAD_BYTES = 16 * 1024
 
 _CONTENT_LINES = f"Content-Type: {CONTENT_TYPE}\r\nAccept-Encoding: {CONTENT_ENCODING}\r\n"
-_SIGNATURE_START = f"\r\n{SIGNATURE_HEADER}: "
 _STATUS_LINE = re.compile(r"HTTP/1\.([01]) ([0-9]{3})(?: .*)?")
 
 
@@ -28,6 +26,8 @@ class ResponseHead(NamedTuple):
     """The fields of a peer's response head that this node uses."""
 
     status: int
+    size: int
+    """Length of the head in bytes, including the empty line."""
     body_bytes: int | None
     """The Content-Length; None if the response has none, or is chunked."""
     keeps_alive: bool
@@ -38,8 +38,6 @@ class ResponseHead(NamedTuple):
     """Whether the peer says that it accepts compressed requests."""
     signature: str
     """The value of the signature header; empty if there is none."""
-    size: int
-    """Length of the head in bytes, including the empty line."""
 
 
 def encode_head(address: Address, length: int, coding: str = "", signature: str = "", claim: str = "") -> bytes:
@@ -62,28 +60,41 @@ match_usual_head = re.compile(
     (
         rf"POST {EXCHANGE_PATH} HTTP/1\.1\r\nHost: [!-~]+\r\n(?:{CLAIM_HEADER}: ([!-~]+ [!-~]+)\r\n)?"
         rf"{re.escape(_CONTENT_LINES)}Content-Length: ([0-9]{{1,9}})\r\n"
-        rf"(?:{SIGNATURE_HEADER}: ([0-9][ 0-9a-f]+[0-9a-f])\r\n)?\r\n"
+        rf"(?:{SIGNATURE_HEADER}: ([!-~][ -~]*)\r\n)?\r\n"
     ).encode()
 ).match
 """Matches the head that `encode_head` makes for a request that is not compressed. The groups are the claim, if any, the
 length of the body, and the signature, if any."""
 
 
+def encode_response_head(length: int, signature: str) -> bytes:
+    """Returns the head of a response with an uncompressed message. Without a `signature`, that header is left out."""
+    signature_line = f"{SIGNATURE_HEADER}: {signature}\r\n" if signature else ""
+    return f"HTTP/1.1 200 OK\r\n{_CONTENT_LINES}{signature_line}Content-Length: {length}\r\n\r\n".encode()
+
+
+_match_usual_response = re.compile(
+    (
+        rf"HTTP/1\.1 200 OK\r\n{re.escape(_CONTENT_LINES)}(?:{SIGNATURE_HEADER}: ([!-~]+)\r\n)?"
+        r"Content-Length: ([0-9]{1,9})\r\n(?:Date: [ -~]{29}\r\n)?\r\n"
+    ).encode()
+).match
+
+
 def parse_head(received: bytes | bytearray) -> ResponseHead | None:
     """Returns the response head with which `received` begins; None if it is incomplete. Raises ValueError."""
+    if usual := _match_usual_response(received):
+        signature, length = usual.groups(b"")
+        return ResponseHead(200, usual.end(), int(length), True, "", True, signature.decode())
     end = received.find(b"\r\n\r\n", 0, _MAX_HEAD_BYTES + 4)
     if end >= 0:
-        before, _, rest = received[:end].decode("latin-1").partition(_SIGNATURE_START)
-        signature, line_end, after = rest.partition("\r\n")
-        head = _parse_whole_head(before + line_end + after)
-        return ResponseHead._make((*head[:-2], signature.strip() or head.signature, end + 4))
+        return _parse_any_head(received[:end].decode("latin-1"))
     if len(received) > _MAX_HEAD_BYTES:
         raise ValueError("its headers are too long")
     return None
 
 
-@lru_cache(maxsize=8)  # without their signature, the heads of acks change only with their Date header
-def _parse_whole_head(head: str) -> ResponseHead:
+def _parse_any_head(head: str) -> ResponseHead:
     status_line, *lines = head.split("\r\n")
     match = _STATUS_LINE.fullmatch(status_line)
     if not match:

@@ -60,7 +60,7 @@ class Peer:
         response, self._received = self._received[:end], self._received[end:]
         if self.signer and head.status == 200:
             self.signer.verify_response(self.challenge, head.signature, "", response[head.size :])
-        return re.sub(rb"(Date|Gossip-Proof): .*\r\n", rb"\1\r\n", response)
+        return re.sub(rb"Date: .*\r\n|(?<=Gossip-Proof: )\w+", b"", response)
 
     def push(self, key, **options):
         return self.send(self.request(self.message(key, **options)))

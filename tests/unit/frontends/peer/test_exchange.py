@@ -315,7 +315,7 @@ def test_sender_of_each_push_on_a_connection_is_known(api: PeerApi) -> None:
     """Peers find new nodes by the address that messages come from."""
     api.services.gossiper.last_exchange = 990.0
     hosts: list[str] = []
-    api.services.receiver.answer = lambda _, host, **options: hosts.append(host) or b""  # type: ignore
+    api.services.receiver.answer = lambda _, host, briefly: hosts.append(host) or b""  # type: ignore
     with serving(api.endpoint) as server, connect(server) as client:
         for _ in range(3):
             client.sendall(request_bytes(SMALL_PUSH))
