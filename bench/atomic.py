@@ -1,4 +1,4 @@
-"""Measures atomic commands on nodes with default settings.
+"""Measures atomic commands on nodes with a peer secret.
 
 - uncontended: commands on different keys at one of three nodes, taking turns with a `SETEX` that waits for all pods.
   `INCR` and `DEL` should cost no more CPU than `SET NX`. Keys and values are those of the headline benchmark.

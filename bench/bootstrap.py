@@ -7,6 +7,7 @@ baseline.
 
 import argparse
 import itertools
+import os
 import subprocess
 import sys
 import threading
@@ -20,6 +21,7 @@ import requests
 from bench.common import argument_parser, child_command, percentile_99, print_target_head, print_target_row, verdict
 from bench.load import Run, Workload, run_closed_loop
 from bench.measurement import cpu_seconds
+from bench.servers import secret_file
 from bench.workloads import http_reply
 from gossip import settings
 from gossip.cli.run_node import GIL_SWITCH_SECONDS
@@ -41,7 +43,7 @@ def run_full_node(peer_port: int, client_port: int, count: int) -> None:
     """Runs a node with `count` entries in this process, until the process is killed."""
     flags = {"client_port": str(client_port), "peer_port": str(peer_port), "max_store_bytes": str(STORE_BYTES)}
     sys.setswitchinterval(GIL_SWITCH_SECONDS)  # `gossipcar.py` sets the same GIL switch interval.
-    node = Node(settings.load_settings(flags, {}))
+    node = Node(settings.load_settings(flags, {"PEER_SECRET_FILE": os.environ["PEER_SECRET_FILE"]}))
     now = node.store.clock.wall()
     node.store.merge((b"key-%07d" % number, Entry(now + number, 2, b"v" * 100)) for number in range(count))
     node.store.put(b"key", b"v" * 100)
@@ -62,14 +64,17 @@ def full_and_new_node(count: int) -> Iterator[tuple[int, int, RunningNode]]:
     """Starts a node with `count` entries and an empty node. Yields (full node's PID, its client port, empty node)."""
     peer_port, client_port = free_ports(2)
     command = child_command("bootstrap", "--run-full-node", peer_port, client_port, "--entries", count)
-    full = subprocess.Popen(command, cwd=ROOT)
-    try:
-        wait_until(lambda: responds(client_port), seconds=120, what="start of the full node")
-        with RunningNode(f"--peers=127.0.0.1:{peer_port}", f"--max-store-bytes={STORE_BYTES}") as new:
-            yield full.pid, client_port, new
-    finally:
-        full.kill()
-        full.wait()
+    with secret_file() as secret:
+        environ = {"PEER_SECRET_FILE": str(secret)}
+        full = subprocess.Popen(command, cwd=ROOT, env=os.environ | environ)
+        try:
+            wait_until(lambda: responds(client_port), seconds=120, what="start of the full node")
+            flags = f"--peers=localhost:{peer_port}", f"--max-store-bytes={STORE_BYTES}"
+            with RunningNode(*flags, environ=environ) as new:
+                yield full.pid, client_port, new
+        finally:
+            full.kill()
+            full.wait()
 
 
 def is_ready(node: RunningNode) -> bool:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from bench.common import argument_parser, child_command, percentile_99, print_table_head
 from bench.measurement import cpu_seconds
-from tests.support.cluster import cluster
+from bench.servers import cluster
 from tests.support.nodes import RunningNode
 
 MESSAGE_BYTES = 200
@@ -146,8 +146,8 @@ def main(arguments: list[str]) -> None:
     if options.subscribe:
         subscribe(options.subscribe, options.publishers)
         return
-    with cluster([["--gossip-interval=1"]] * options.nodes) as nodes:
+    with cluster(options.nodes) as running:
         counts, latencies = ["lost", "duplicated", "out of order"], ["median latency", "p99"]
         print_table_head(["messages"], [*counts, *latencies, "publisher's CPU", "other node's CPU"])
         for rate in options.rates:
-            measure(nodes, options.publishers, rate, options.seconds)
+            measure(running.nodes, options.publishers, rate, options.seconds)

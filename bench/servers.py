@@ -104,6 +104,15 @@ class Cluster(Service):
 
 
 @contextmanager
+def secret_file() -> Iterator[Path]:
+    """Yields a file with a new peer secret, in a temporary folder of its own."""
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder) / "secret"
+        path.write_text(secrets.token_hex(32))
+        yield path
+
+
+@contextmanager
 def cluster(
     size: int,
     *flags: str,
@@ -122,14 +131,13 @@ def cluster(
     if size > 1:
         flags = ("--peers=" + ",".join(f"localhost:{port}" for port in ports), *flags)
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        secret = stack.enter_context(secret_file())
         if has_secret:
-            (folder / "secret").write_text(secrets.token_hex(32))
-            flags = (f"--peer-secret-file={folder / 'secret'}", *flags)
+            flags = (f"--peer-secret-file={secret}", *flags)
         if has_tls:
             from tests.support.authority import Authority  # needs trustme, which the other benchmarks don't
 
-            flags = (*Authority(folder).flags(), *flags)
+            flags = (*Authority(secret.parent).flags(), *flags)
         nodes = []
         for port in ports:
             python_flags = () if nodes else first_python_flags

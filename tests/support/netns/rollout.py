@@ -71,15 +71,15 @@ class Visits:
         self.missing |= {*recent} - {line.partition("=")[0] for line in lines}
 
 
-def roll_out(network: Network, seconds: float) -> Visits:
+def roll_out(network: Network, seconds: float, **settings: str) -> Visits:
     """Replaces the pods one by one under traffic, waiting `seconds` before and after each start. Returns the visits.
 
     The network needs six hosts. As in Kubernetes, DNS answers are cached for 30 s, so old pods don't see the new pods
-    in DNS yet, and new pods still see the removed ones.
+    in DNS yet, and new pods still see the removed ones. `settings` are further environment variables of the nodes.
     """
 
     def start(host: int) -> HostNode:
-        return network.node(host, {"GOSSIP_INTERVAL": "1", "MY_POD_IP": network.address(host)})
+        return network.node(host, {"GOSSIP_INTERVAL": "1", "MY_POD_IP": network.address(host), **settings})
 
     network.dns.run(hosts=network.records(*range(PODS)), ttl=30)
     nodes = [start(host) for host in range(PODS)]
