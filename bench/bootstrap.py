@@ -111,7 +111,7 @@ def measure_undisturbed(count: int) -> None:
 def measure_reads(count: int) -> None:
     """Prints the full node's read throughput and latency, while a new node copies `count` entries and afterwards."""
     request = b"GET /map/key HTTP/1.1\r\nHost: localhost\r\n\r\n"
-    workload = Workload("http", itertools.repeat(request), http_reply((b"200",), body_bytes=100))
+    workload = Workload("http", itertools.repeat(request), http_reply((b"200",), min_body_bytes=100))
     with full_and_new_node(count) as (_, port, node):
         start = time.monotonic()
         during: list[Run] = []

@@ -137,7 +137,9 @@ def cluster(
         if has_tls:
             from tests.support.authority import Authority  # needs trustme, which the other benchmarks don't
 
-            flags = (*Authority(secret.parent).flags(), *flags)
+            authority = Authority(secret.parent)
+            authority.issue()
+            flags = (*authority.flags(), "--health-port=0", *flags)
         nodes = []
         for port in ports:
             python_flags = () if nodes else first_python_flags
