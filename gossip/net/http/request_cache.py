@@ -2,7 +2,7 @@
 
 A client's requests differ mostly in their keys and tracing headers. A head without these is its *shape*.
 
-- Routed by shape: the parser and the router get only the shape, so their result holds for each request that has it. A
+- Routed by shape: a cached result was computed from the shape alone, so it holds for each request with that shape. A
   request that differs in anything else, such as its token or its origin, gets a decision of its own.
 - Bounded memory: the cache takes a few MiB, and 40 MiB in the worst case. A full cache is cleared.
 - Fresh routes: the cache is cleared when the state that routing depends on has changed, such as the valid tokens.
@@ -20,12 +20,16 @@ from gossip.net.limits import Limits
 _MAX_CACHED_HEADS = 1024
 _MAX_CACHED_HEAD_BYTES = 1024
 
+_START = rb'[A-Z]+ (?=[!"$-~]* )((%b/[!"$->@-~]*)[!"$->@-~]*)\??([!"$-~]*)'
+"""Matches a method and a target of printable ASCII without `#`. The groups are the path, the path without its key, and
+the query. The lookahead checks the whole target first: a failure within the groups would backtrack in cubic time."""
+
 _blank_tracing = re.compile(
     rb"\r\n(?i:x-|trace|baggage|b3|sentry-|uber-|request-|newrelic|elastic-)[0-9A-Za-z-]*:[ -~]*"
 ).subn
 """Replaces each line with a tracing header, or an `X-` header, as proxies add. No endpoint reads these."""
 _BLANK_LINE = b"\r\nx-:"
-"""Takes the place of such a line, which still counts for the limit on headers."""
+"""The placeholder for such a line, so that the header still counts toward the limit on headers."""
 _blank_keys = re.compile(rb"(?<![^&])k=[^&]*").sub
 
 
@@ -53,6 +57,7 @@ class Routing:
 
 
 RoutedHead = tuple[RequestHead, Routing]
+_Heads = dict[bytes, RoutedHead]
 
 
 class RequestCache:
@@ -61,52 +66,49 @@ class RequestCache:
     def __init__(
         self, route: Router, limits: Limits, get_version: Callable[[], object], key_prefixes: Iterable[bytes]
     ) -> None:
-        """`get_version` returns the state that `route` depends on besides the head, such as the valid tokens. A path
-        that begins with one of the `key_prefixes` goes on with a key."""
+        """`get_version` returns the state that `route` depends on besides the head, such as the valid tokens. In a path
+        that starts with one of the `key_prefixes`, the rest is a key."""
         self._route = route
         self._limits = limits
         self._get_version = get_version
         self._version: object = None
-        self._by_shape: BoundedDict[bytes, RoutedHead] = BoundedDict(_MAX_CACHED_HEADS)
-        self._by_bytes: BoundedDict[bytes, RoutedHead] = BoundedDict(_MAX_CACHED_HEADS)
-        self.get = self._by_bytes.get
-        """Returns the result of `find` if a recent request had the very same head, as for a hot key; otherwise None."""
         prefixes = b"".join(re.escape(prefix) + b"|" for prefix in key_prefixes)
-        self._match_start = re.compile(rb'[A-Z]+ ((%b/[!"$->@-~]*)[!"$->@-~]*)\??([!"$-~]*)(?= )' % prefixes).match
-        """Matches a method and a valid target. The groups are the path, the path without its key, and the query."""
+        self._match_start = re.compile(_START % prefixes).match
+        self._clear()
+
+    def _clear(self) -> None:
+        # New dicts, so that a thread which is still routing by the former version stores its result in the old ones.
+        self._by_shape_and_bytes: tuple[_Heads, _Heads] = BoundedDict(_MAX_CACHED_HEADS), BoundedDict(_MAX_CACHED_HEADS)
+        self.get = self._by_shape_and_bytes[1].get
+        """Returns the result of `find` if a recent request had the very same head, as for a hot key; otherwise None."""
 
     def find(self, raw: bytes) -> RoutedHead:
         """Returns a request's parsed head and its routing. Raises HttpError if the head is invalid."""
-        start, version = self._match_start(raw), self._version
+        start = self._match_start(raw)
         if start is None or (end := start.end()) > self._limits.target_bytes:
             return self._parse_and_route(raw)
+        by_shape, by_bytes = self._by_shape_and_bytes
         path, query = start.group(1, 3)
         rest, tracing_headers = _blank_tracing(_BLANK_LINE, raw[end:])
         shape = b"%b?%b%b" % (raw[: start.end(2)], _blank_keys(b"k=", query), rest)
-        found = self._by_shape.get(shape)
+        found = by_shape.get(shape)
         if found is None:
-            self._add(self._by_shape, shape, found := self._parse_and_route(shape), version)
+            found = self._parse_and_route(shape)
+            if len(shape) <= _MAX_CACHED_HEAD_BYTES:
+                by_shape[shape] = found
         (method, _, _, minor, headers, framing), routing = found
         found = RequestHead(method, path, query, minor, headers, framing), routing
-        if not tracing_headers:
-            self._add(self._by_bytes, raw, found, version)
+        if not tracing_headers and len(raw) <= _MAX_CACHED_HEAD_BYTES:
+            by_bytes[raw] = found
         return found
 
     def refresh(self) -> None:
         """Clears the cache if the state that routing depends on has changed. Only the event loop calls this method."""
         version = self._get_version()
         if version != self._version:
-            self._version = version  # first, so that a concurrent `_add` takes its outdated head out again
-            self._by_shape.clear()
-            self._by_bytes.clear()
+            self._version = version
+            self._clear()
 
     def _parse_and_route(self, raw: bytes) -> RoutedHead:
         head = parse_head(raw, self._limits)
         return head, Routing(head, self._route(head))
-
-    def _add(self, cache: dict[bytes, RoutedHead], raw: bytes, found: RoutedHead, version: object) -> None:
-        """Caches a head, unless it is long, or `version` has changed since it was routed."""
-        if len(raw) <= _MAX_CACHED_HEAD_BYTES:
-            cache[raw] = found
-            if version is not self._version:
-                cache.pop(raw, None)

@@ -37,8 +37,8 @@ class HttpServer(Server, ThreadingHTTPServer):
         """Binds the socket and listens. Raises OSError.
 
         `route_version` returns the state that `route` depends on besides the request head; the request cache is cleared
-        when that state changes. A path that begins with one of the `key_prefixes` goes on with a key, which `route`
-        doesn't get (`request_cache.py`). `Server` explains the other arguments.
+        when that state changes. In a path that starts with one of the `key_prefixes`, the rest is a key, which `route`
+        must not depend on. `Server` explains the other arguments.
         """
         self.request_cache = RequestCache(route, limits, route_version, key_prefixes)
         super().__init__(host, port, limits, connection_class, requests, tls, memory_budgets, before_serving)

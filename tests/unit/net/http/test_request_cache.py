@@ -57,6 +57,29 @@ def test_no_route_has_a_path_that_the_cache_would_take_for_a_key():
     assert {path.partition(b"{")[0] for path in paths if path.startswith(tuple(prefixes))} == {*prefixes}
 
 
+@pytest.mark.parametrize("start", ["/", "/map/", "/map?k="])
+def test_long_target_with_an_unescaped_character_is_parsed_at_once(start):
+    """A regular expression that backtracks would take an hour."""
+    head, _ = look_up(cache_of(), head_of(start + "a" * 8000 + "\xe4"))
+    assert (head.path + head.query).endswith(b"aaa\xe4")
+
+
+def test_decision_that_a_new_version_overtakes_is_not_cached():
+    version, routed = ["old tokens"], []
+
+    def route(head):
+        routed.append(version[0])
+        version[0] = "new tokens"
+        cache.refresh()
+        return echo
+
+    cache = RequestCache(route, Limits(), lambda: version[0], [])
+    cache.refresh()
+    for _ in range(3):
+        look_up(cache, head_of("/map?k=a"))
+    assert routed == ["old tokens", "new tokens"]
+
+
 PIECES = [*"/?&=k #%\t\r\n\x7f\xe4", "map", "/map/", "k=", "%6b", "wait", "x-a:", "\r\nx-a: 1", "\r\nTraceparent"]
 TEXT = st.lists(st.sampled_from(PIECES), max_size=6).map("".join)
 
