@@ -80,6 +80,8 @@ class GroupCommit:
         """Ordered set of the unfinished batches of client writes: a client still waits for peers' acks, or a push with
         the batch's entries is still unanswered."""
         self._gathering = Gathering()
+        self._is_scheduled = False
+        """Whether the replicator thread will come back for the submitted writes by itself."""
         self._now = now
         self._retry_at = 0.0
         self._has_warned = False
@@ -88,7 +90,7 @@ class GroupCommit:
         """Queues a write to be sent to peers in the next batch. Returns whether to wake the replicator thread.
         Thread-safe."""
         self._submitted.append(write)
-        return len(self._submitted) == 1 or not self._gathering.wants_more(len(self._submitted))
+        return not (self._is_scheduled and self._gathering.wants_more(len(self._submitted)))
 
     @property
     def is_sending(self) -> bool:
@@ -106,10 +108,13 @@ class GroupCommit:
             self._retry_at = now + RETRY_SECONDS
             for group in [*self._groups]:
                 self._retry(group, now)
+        # Cleared before `_submitted` is read: a concurrent write is then either seen there, or wakes this thread.
+        self._is_scheduled = False
         if self._submitted and now >= self._gathering.due_at(len(self._submitted)):
             for writes in self._take_submitted():
                 self._start(writes, now)
         if self._submitted:
+            self._is_scheduled = True
             return min(self._retry_at, max(now, self._gathering.due_at(len(self._submitted))))
         return self._retry_at if self._groups else math.inf
 

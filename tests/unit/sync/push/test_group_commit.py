@@ -8,7 +8,7 @@ from gossip.address import Address
 from gossip.store.table import StoreLimits
 from gossip.sync.push.acks import PendingWrite
 from tests.support.fakes import items_of, make_anti_entropy, make_store
-from tests.support.replication import Cluster
+from tests.support.replication import Cluster, Write
 
 
 def result_of(cluster, wanted, seconds=0.0):
@@ -77,6 +77,21 @@ def test_busy_clients_stay_in_one_group_and_two_clients_never_wait(clients, size
         write = cluster.write(b"second %d" % number)
         cluster.run()
     assert ([len(message.entries) for _, message in cluster.received], write.result) == (sizes, (1, True))
+
+
+def test_writes_wake_the_replicator_until_it_has_seen_one_of_them():
+    """Two threads may append their writes before either decides, so being the first is no usable condition."""
+    cluster = Cluster(1)
+    for number in range(4):
+        cluster.write(b"%d" % number)
+    cluster.run()
+
+    def wakes():
+        return cluster.group_commit.submit(Write([], "all", cluster.clock.now + 1))
+
+    assert [wakes(), wakes()] == [True, True]
+    cluster.run()
+    assert [wakes(), wakes()] == [False, True]  # the fourth write completes the group
 
 
 def test_write_waits_a_millisecond_for_clients_that_do_not_come_back():
