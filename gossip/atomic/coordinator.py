@@ -104,7 +104,7 @@ class Execute(NamedTuple):
 
 @dataclass(slots=True)
 class Claim:
-    """Asks for further keys that no other command of this node has, and doesn't wait for them."""
+    """Asks for further keys without waiting. It is refused if another command of this node has one of them."""
 
     keys: Set[bytes]
     is_granted: bool = False

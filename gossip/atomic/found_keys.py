@@ -3,7 +3,7 @@
 The command's run is dropped, and it runs again with these *found* keys reserved. Its group first tries to *extend* its
 reservation to them, so that no other command changes the values from which they were found, such as a counter of IDs.
 
-That never ends if a command finds more keys than fit into a reservation, or new ones each time, as when it clears a
+The runs never end if a command finds more keys than fit into a reservation, or new ones each time, as when it clears a
 cache that others fill. So a found key that the command only deletes is *optional*: it is reserved if possible, and
 otherwise becomes a *late delete* (`late_deletes.py`). All other keys are *required*.
 

@@ -3,7 +3,7 @@
 Invariants:
 
 - Entries before release: the writes in a request are merged before its keys are released, so the next holder sees them.
-- At once: this node's clients see all entries of a commit or none, unless it has more than `MAX_ISOLATED_ENTRIES`.
+- Isolation: this node's clients see all entries of a commit or none, unless it has more than `MAX_ISOLATED_ENTRIES`.
 - Seen or later: after a reserve, this node's timestamps are above the ballot. So a plain write here is either reported
   to the command, or wins over the command's write.
 - Seen or delayed: increments and TTL changes would not win over the command's write. So a client may check under the

@@ -1,4 +1,4 @@
-"""What a front end says about a command: its effect and its traits. `executor.py` decides what follows from them."""
+"""How a command uses the map (its effect), and its other traits. From these, `executor.py` decides how it runs."""
 
 from enum import IntEnum, auto
 from typing import NamedTuple
@@ -15,7 +15,7 @@ class Effect(IntEnum):
     OVERWRITE = auto()
     """The command writes without regard to the stored values, as SET."""
     DELETE = auto()
-    """The command deletes keys, and may assume that each has a value if the node can't know yet, as HTTP's DELETE."""
+    """The command deletes keys, as HTTP's DELETE. Before the bootstrap has ended, it assumes that they exist."""
     READ = auto()
     """The command only reads, as GET."""
     READ_WRITE = auto()
@@ -45,7 +45,7 @@ class Traits(NamedTuple):
     is_script: bool = False
     """Whether the command runs a client's code."""
     is_transaction: bool = False
-    """Whether the command consists of several. On the local replica, it checks the capacity only by upper bounds."""
+    """Whether the command is a transaction. On the local replica, its capacity check uses upper bounds of sizes."""
     shows_version: bool = False
     """Whether the reply may have the version of a value: an ETag or a CAS ID."""
     is_quiet: bool = False

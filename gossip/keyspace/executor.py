@@ -95,7 +95,7 @@ class Client(NamedTuple):
     before_bootstrap_wait: Callable[[], object] = lambda: None
     """Lets the connection send the replies to earlier commands first. May block."""
     ack_seconds: float | None = None
-    """The timeout for acks, if the client has a single command. Its plain write is then a `Pending`, too."""
+    """The timeout for acks, for a client with only one command (HTTP). If set, a plain write returns a `Pending`."""
 
 
 class Executor:
@@ -369,7 +369,7 @@ class Executor:
         return self._wait == "majority"
 
     def report_acks(self, acks: Acks, writes: int = 1) -> None:
-        """Takes the outcome of a wait for the acks of so many of the client's writes, and reports missing acks."""
+        """Reports this number of the client's `writes` as unacked, if `acks` are too few."""
         if writes and self._client and not acks.is_enough:
             self._client.on_missing_acks(writes, acks.peers)
 

@@ -189,7 +189,7 @@ class Keyspace:
         return stored_bytes(self._store, key, entry) if entry else None
 
     def has_room_for(self, key: bytes, value: bytes, attributes: Attributes) -> bool:
-        """Whether the store would take this write now. On a draft, `put` doesn't tell: the command fails at its end."""
+        """Whether the store has room for this write. On a draft, `put` raises no StoreFull; the command fails later."""
         try:
             with self._store.lock:
                 self._store.capacity.check({key: (value, attributes)})

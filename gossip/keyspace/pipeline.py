@@ -59,7 +59,7 @@ class Pipeline:
         """Returns the job behind which a further short command on these keys runs. Raises MustWait.
 
         A plain command follows only if the jobs have its keys already, or if the pipeline alternates between plain and
-        atomic commands. Otherwise a key that all nodes read would be reserved, and they would take turns on it.
+        atomic commands. Otherwise a plain read would reserve a hot key, and all nodes would queue for it.
         """
         may_be_plain = self._plain_in_a_row < MAX_PLAIN_JOBS and (self._is_mixed or self._keys.issuperset(keys))
         if not (is_atomic or may_be_plain):

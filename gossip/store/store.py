@@ -489,8 +489,8 @@ class Store:
     def write_at(self, stamp: UnixMicros, origin: int, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
         """Writes items, given as key -> (value, attributes), with this timestamp and origin. The value None deletes.
 
-        Skips each key that was written or flushed later than `stamp`. The caller has checked the capacity,
-        keeps clients and the start of draining out (`KeyLocks`), and replicates the entries. Raises StoreDraining.
+        Skips each key that was written or flushed later than `stamp`. The caller checks the capacity, holds the
+        keys' `KeyLocks`, and replicates the entries. Raises StoreDraining.
         """
         table = self._table
 

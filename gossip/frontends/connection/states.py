@@ -14,7 +14,7 @@ from enum import IntEnum, auto
 
 
 class State(IntEnum):
-    """What a connection does with its client's next command."""
+    """The state of a connection, which decides whether its client's next command is run, refused or ignored."""
 
     IDLE = auto()
     SERVING = auto()

@@ -3,8 +3,8 @@
 Each write of a cluster arrives at every other node as a push, and usually wakes an idle process whose CPU caches are
 cold. Each step of a general HTTP request is then several times as dear as under load.
 
-Invariant: the fast path decides nothing. `answer_small` gets each small message, also one whose head a proxy has
-rewritten.
+Invariant: the fast path makes no checks of its own. It calls `answer_small`, and so does the general path for a small
+message whose head a proxy has rewritten.
 """
 
 import socket

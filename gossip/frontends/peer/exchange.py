@@ -1,7 +1,7 @@
 """HTTP between nodes: `POST /exchange` (`docs/protocol.md`). `gossip.sync.receiver` answers the messages.
 
-With a PEER_SECRET_FILE each message must be signed. The headers are verified before the body is read, and the body
-before it is decompressed, so that unauthenticated clients use little memory. With PEER_ADMISSION=discovered,
+With a PEER_SECRET_FILE each message must be signed. The headers are verified before a large body is read, and any
+body before it is decoded, so that unauthenticated clients use little memory. With PEER_ADMISSION=discovered,
 an unsigned message must pass `gossip.sync.peers.admission`. No refusal reveals the cluster's name.
 
 The event loop answers small pushes at once, and gossip from peers that are in sync, because a switch to a worker

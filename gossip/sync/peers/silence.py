@@ -1,7 +1,7 @@
 """The one place that decides whether a failed request shows that a peer is silent.
 
 Atomic commands go on without a peer as soon as a failure is recorded for it. The rule in `docs/guarantees.md` promises
-one server while all pods answer within a second, so no shorter timeout may count, whichever request it belongs to.
+one server while all pods answer within a second. So no shorter timeout counts against a healthy peer, for any request.
 """
 
 from gossip.clock import MonotonicSeconds
@@ -14,7 +14,7 @@ answer. A peer notices its own pauses of nearly this length (`gossip.sync.pauses
 
 
 def is_evidence(fault: PeerFault, peer: Member, began: MonotonicSeconds, now: MonotonicSeconds) -> bool:
-    """Whether a request that `began` then, and has failed `now`, counts against the peer.
+    """Whether a failed request counts against the peer. `began` and `now` are the request's start and end.
 
     It doesn't if the peer has joined meanwhile: the failure then concerns its predecessor, or a pause that is over.
     Otherwise a refusal counts at once, and a timeout after `SILENCE_SECONDS`, or if the peer is failing already.

@@ -1,9 +1,9 @@
 """The rule by which waiting writes, and atomic commands, gather into the groups of a group commit.
 
 - While one group waits for the peers, the next commands queue up, for at most `GATHER_SECONDS`.
-- After a busy group, the next one waits for as many commands, for at most `COMMIT_DELAY_SECONDS`. Otherwise the clients
-  that were just answered would miss it, and busy clients would split into two groups that alternate, at twice the cost
-  in messages.
+- After a busy group of N commands, the next group waits up to `COMMIT_DELAY_SECONDS` for N commands. Otherwise the
+  clients that were just answered would miss it. Busy clients would then split into two groups that alternate, at twice
+  the cost in messages.
 """
 
 import math
@@ -14,7 +14,7 @@ GATHER_SECONDS = 0.01
 """The longest that commands queue behind a group whose acks are slow, as from a distant peer."""
 
 COMMIT_DELAY_SECONDS, COMMIT_SIBLINGS = 0.001, 3
-"""A group is busy if it ends with at least `COMMIT_SIBLINGS` commands in it or queued. Fewer clients never wait."""
+"""A group is busy if it ends with at least `COMMIT_SIBLINGS` commands in it or queued."""
 
 MAX_EXPECTED = 128
 """A group waits for no more commands than this."""
@@ -30,11 +30,11 @@ class Gathering:
         self._until: MonotonicSeconds = -math.inf
 
     def wants_more(self, waiting: int) -> bool:
-        """Whether a group of so many commands should wait for further ones, if time allows."""
+        """Whether a group of `waiting` commands should wait for further ones, if time allows."""
         return self._latest is not None or waiting < self._expected
 
     def due_at(self, waiting: int) -> MonotonicSeconds:
-        """Returns when a group of so many commands starts, unless a command arrives or a group ends before."""
+        """Returns when a group of `waiting` commands starts, unless a command arrives or a group ends before."""
         return self._until if self.wants_more(waiting) else -math.inf
 
     def on_start(self, group: object, now: MonotonicSeconds) -> None:

@@ -8,8 +8,8 @@ Invariants:
   Requests of atomic commands are never dropped, because their coordinator would go on without the peer. Each comes from
   clients that wait for it, which limits their number.
 - Idempotent retries: if a peer closes a link that has worked, the unacked pushes are sent again on a new socket.
-- No unrecorded failure: a push to a peer fails only with a failure that counts against the peer
-  (`gossip.sync.peers.silence`). After any other, it is sent again, because an atomic command would skip the peer.
+- No hasty failure: a network error fails a push only if it counts against the peer (`gossip.sync.peers.silence`).
+  After any other, the push is sent again, because an atomic command would otherwise skip the peer.
 - Deferred acks: while no ack is urgent, arriving acks don't wake the thread. It reads them together within
   `ACK_DELAY_SECONDS`, because a wake-up costs more CPU than an ack. No push times out while its ack is unread.
 """

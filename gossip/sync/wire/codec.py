@@ -280,7 +280,7 @@ class Parts(NamedTuple):
     """An encoded message, split so that a push needn't be decoded as a whole."""
 
     metadata: bytes
-    """The message without the two sections below. Consecutive pushes of a peer have the same."""
+    """The message without its atomic and entries sections. It is usually identical in a peer's consecutive pushes."""
     atomic_request: bytes
     """The content of the atomic section, if the message begins with one."""
     entries_start: int

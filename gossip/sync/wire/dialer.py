@@ -22,13 +22,13 @@ from gossip.sync.wire.messages import (
 )
 
 RETRY_ROUND_TRIPS, MIN_RETRY_SECONDS = 3, 0.05
-"""If the first attempt to connect gets no response within so many RTTs, and at least so many seconds, a second one gets
-the rest of the timeout. The kernel would repeat a lost packet only after a second."""
+"""The timeout of the first attempt to connect: in RTTs, and its minimum in seconds. A second attempt gets the remaining
+time. The kernel would repeat a lost packet only after a second."""
 
 _RECENT_CONNECTS = 4
 
 REQUEST_ROUND_TRIPS = 10
-"""RTTs that a request may take: one to connect, up to two for TLS, and seven to send 1 MiB in TCP slow start."""
+"""RTTs that are added to the timeout of a request or a TLS handshake. Sending 1 MiB in TCP slow start takes seven."""
 
 MAX_NETWORK_SECONDS = 3.0
 """Maximum seconds that a long RTT adds to a request's timeout. A faulty peer can accept connections as slowly as it

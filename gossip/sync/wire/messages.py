@@ -356,8 +356,8 @@ Answering a message of this size takes about 0.1 s, so slow nodes answer in time
 
 
 SMALL_MESSAGE_BYTES, SMALL_MESSAGE_ENTRIES = 32 * 1024, 200
-"""A peer answers an uncompressed push of up to so many bytes on its event loop. Senders leave such a push uncompressed
-unless it has more entries, which would hold that loop for over about 3 ms, and which compress well."""
+"""The limits of a small push, which is sent uncompressed, and answered on the peer's event loop. More entries would
+hold that loop for over 3 ms, and they compress well."""
 
 
 def is_small(push: Message) -> bool:

@@ -81,8 +81,8 @@ class Transport(BaseHandler):
     def post(self, address: Address, message: bytes, timeout: float) -> bytes:
         """Sends a message, and returns the peer's response. Blocks. Raises PeerFault with a message for the log.
 
-        The peer has `timeout` seconds for each step of a new connection, and for its response. The latter grows with
-        the peer's RTT.
+        Connecting, the TLS handshake and the response each get `timeout` seconds. The last two get extra time for the
+        peer's RTT.
         """
         response: bytes | None = self._opener.open(PeerRequest(address, message), timeout=timeout)
         return response or b""  # `urllib` turns an empty response into None
