@@ -73,7 +73,7 @@ FastCommand = tuple[str, Callable[..., Reply], Sequence[object], bytes]
 """A command for the fast path: its label for metrics, its handler, the handler's arguments, and its key."""
 
 _NoCommand = NeedsMemory | ProtocolError | ForeignProtocol
-"""What the parser may find in place of a command."""
+"""The parser's other results: the next command needs a share of memory before it is read, or the input is invalid."""
 
 
 class CommandConnection(ClientConnection, Generic[Request, Reply]):

@@ -36,8 +36,8 @@ from gossip.sync.wire.codec import entries_bytes
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NO_RELAY, Message
 
 FIRST_WRITE_SECONDS = 0.001
-"""Seconds by which the first push after a quiet time is delayed. The writing thread meanwhile replies to its client or,
-if the client waits for acks, takes the written key out of the push queue to have it sent with an ack count."""
+"""Seconds by which the first push after a quiet time is delayed. A worker thread wakes the replicator as soon as it has
+written. If its client waits for acks, it claims the key within this time, so that the value isn't sent twice."""
 
 WRITE_PAUSE, BATCH_PAUSE = 0.02, 0.04
 """Seconds for which writes are collected after a push of one key, and of several. Larger batches cost less CPU."""
