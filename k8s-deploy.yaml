@@ -142,7 +142,8 @@ spec:
             # The memcached port, for this pod only: localhost:11211.
             # - name: MEMCACHED_PORT
             #   value: "11211"
-            # The last pod that stops waits up to 25 s for a new one. With a single replica, turn this on.
+            # The last pod that stops waits up to 25 s for a new one. With a single replica, turn this on. Then
+            # also give the budget `unhealthyPodEvictionPolicy: AlwaysAllow`, so that crashing pods don't block drains.
             # - name: WAIT_FOR_SUCCESSOR
             #   value: "on"
             # 64 MiB of keys and values. If you change it, change the memory limit below, too.

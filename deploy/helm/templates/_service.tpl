@@ -33,6 +33,11 @@ metadata:
   name: {{ include "gossipcar.serviceName" . }}
 spec:
   maxUnavailable: 1
+  {{- /* A crashing application must not block drains. Its pods are then evicted together, so the last one must wait. */}}
+  {{- $waits := (.Values.gossipcar.env | default dict).WAIT_FOR_SUCCESSOR | toString | lower }}
+  {{- if has $waits (list "on" "true" "yes" "enabled" "1") }}
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  {{- end }}
   selector:
     matchLabels:
       {{- include "gossipcar.podLabels" . | nindent 6 }}

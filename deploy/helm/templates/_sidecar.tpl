@@ -3,9 +3,9 @@
 {{ include "gossipcar.container" (dict "root" . "env" dict) }}
 {{- end }}
 
-{{/* The sidecar of a Job or CronJob. No pod replaces a finished one, so it waits for no successor. */}}
+{{/* Another name for `gossipcar.sidecar`, which charts use in a Job or CronJob. */}}
 {{- define "gossipcar.jobSidecar" -}}
-{{ include "gossipcar.container" (dict "root" . "env" (dict "WAIT_FOR_SUCCESSOR" "off")) }}
+{{ include "gossipcar.sidecar" . }}
 {{- end }}
 
 {{/* The sidecar of a hook. Helm runs hooks before it creates the Service, so the node must start without it. */}}
@@ -14,7 +14,7 @@
 {{ include "gossipcar.container" (dict "root" . "env" $env) }}
 {{- end }}
 
-{{/* The container of all three. `root` is the chart's context, and `env` has settings that override its values. */}}
+{{/* The container of these templates. `root` is the chart's context, and `env` has settings that override its values. */}}
 {{- define "gossipcar.container" -}}
 {{- $values := .root.Values.gossipcar -}}
 {{- $env := dict

@@ -34,14 +34,14 @@ README_SETUP, README_PROOF = (commands(README.read_text(), word) for word in ("d
 def paste_block(workload: Document, name: str = "shop") -> list[Document]:
     """Returns a workload with the README's block merged into its pod template, and the README's two objects.
 
-    Follows the block's comment for Jobs. `name` is the application's name.
+    Follows the comment on the budget's selector. `name` is the application's name.
     """
-    lines = BLOCK.replace("shop", name).splitlines(keepends=True)
-    is_job = workload["kind"] in ("Job", "CronJob")
-    (block,) = parse("".join(line for line in lines if not (is_job and "remove this line in a Job" in line)))
+    (block,) = parse(BLOCK.replace("shop", name))
+    service, budget = parse(BLOCK_OBJECTS.replace("shop", name))
     workload = copy.deepcopy(workload)
     _merge(block, workload["spec"].get("jobTemplate", workload)["spec"])
-    return [workload, *parse(BLOCK_OBJECTS.replace("shop", name))]
+    budget["spec"]["selector"] = copy.deepcopy(workload["spec"].get("selector", budget["spec"]["selector"]))
+    return [workload, service, budget]
 
 
 def _merge(pasted: Document, own: Document) -> None:

@@ -49,6 +49,12 @@ def selectors_match_labels(manifest: Manifest) -> Iterator[str]:
             yield f"the selector of the {name} does not select the pods: {selector}"
 
 
+def budget_lets_unhealthy_pods_go_only_if_the_last_one_waits(manifest: Manifest) -> Iterator[str]:
+    lets_go = manifest.budget["spec"].get("unhealthyPodEvictionPolicy") == "AlwaysAllow"
+    if lets_go != _settings(manifest).wait_for_successor:
+        yield "the budget needs `unhealthyPodEvictionPolicy: AlwaysAllow` with WAIT_FOR_SUCCESSOR, and only then"
+
+
 def ports_match_settings(manifest: Manifest) -> Iterator[str]:
     settings, ports = _settings(manifest), manifest.ports
     health_port = settings.health_port if settings.peer_tls_cert else settings.peer_port
@@ -222,6 +228,7 @@ def images_have_tags(manifest: Manifest) -> Iterator[str]:
 
 RULES: tuple[Rule, ...] = (
     selectors_match_labels,
+    budget_lets_unhealthy_pods_go_only_if_the_last_one_waits,
     ports_match_settings,
     resources_are_set,
     memory_limit_fits_a_full_map,

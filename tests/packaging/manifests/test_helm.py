@@ -8,12 +8,10 @@ from tests.packaging.manifests.documented import (
     HELM,
     HELM_TEMPLATE,
     HELM_VALUES,
-    paste_block,
     render_example,
     write_chart,
 )
-from tests.packaging.manifests.manifest import Manifest, helm, only, parse
-from tests.packaging.manifests.workloads import workload
+from tests.packaging.manifests.manifest import Manifest, helm, parse
 
 
 @pytest.fixture(scope="module")
@@ -39,7 +37,6 @@ def test_sidecar_and_service_equal_those_of_kustomize(chart, tmp_path):
         "PodDisruptionBudget",
         "Service",
     ]
-    assert release.budget == only("PodDisruptionBudget", paste_block(workload()))
     assert release.service == kustomized.service
     assert release.template["metadata"] == kustomized.template["metadata"]
     assert release.environ == kustomized.environ
@@ -112,14 +109,25 @@ def test_chart_that_was_written_for_release_0_6_keeps_its_service_and_gets_no_bu
 
 
 @pytest.mark.parametrize(
-    ("sidecar", "options", "policy"),
+    ("sidecar", "options", "waits", "policy"),
     [
-        ("hookSidecar", [], "best-effort"),
-        ("hookSidecar", ["--is-upgrade"], "best-effort"),
-        ("jobSidecar", [], "strict"),
+        ("hookSidecar", [], "off", "best-effort"),
+        ("hookSidecar", ["--is-upgrade"], "off", "best-effort"),
+        ("jobSidecar", [], "on", "strict"),
     ],
 )
-def test_jobs_wait_for_no_successor_and_hooks_for_no_service(tmp_path, sidecar, options, policy):
+def test_only_hooks_wait_for_no_successor_and_for_no_service(tmp_path, sidecar, options, waits, policy):
     chart = write_chart(tmp_path, HELM_TEMPLATE.replace("gossipcar.sidecar", f"gossipcar.{sidecar}"))
     environ = render_release(chart, "shop", *options).environ
-    assert (environ["WAIT_FOR_SUCCESSOR"], environ["BOOTSTRAP_POLICY"]) == ("off", policy)
+    assert (environ["WAIT_FOR_SUCCESSOR"], environ["BOOTSTRAP_POLICY"]) == (waits, policy)
+
+
+@pytest.mark.parametrize(
+    ("value", "waits"), [("on", True), ("true", True), ("1", True), ("off", False), ("null", False)]
+)
+def test_budget_keeps_its_selector_and_lets_unhealthy_pods_go_only_if_the_last_one_waits(chart, value, waits):
+    budget = render_release(chart, "shop", f"--set=gossipcar.env.WAIT_FOR_SUCCESSOR={value}").budget["spec"]
+    assert budget.pop("unhealthyPodEvictionPolicy", None) == ("AlwaysAllow" if waits else None)
+    no_jobs = {"key": "batch.kubernetes.io/job-name", "operator": "DoesNotExist"}
+    selector = {"matchLabels": {"gossipcar": "shop-shop-peers"}, "matchExpressions": [no_jobs]}
+    assert budget == {"maxUnavailable": 1, "selector": selector}

@@ -41,6 +41,10 @@ NAME = "app.kubernetes.io/name"
 SECRET = {"name": "key", "secret": {"secretName": "key", "defaultMode": 0o440}}
 VIOLATIONS: list[tuple[str, Change]] = [
     ("selectors_match_labels", lambda m: m.service["spec"]["selector"].update({NAME: "other"})),
+    (
+        "budget_lets_unhealthy_pods_go_only_if_the_last_one_waits",
+        lambda m: m.budget["spec"].update(unhealthyPodEvictionPolicy="AlwaysAllow"),
+    ),
     ("ports_match_settings", lambda m: m.service["spec"]["ports"][0].update(port=80)),
     ("ports_match_settings", lambda m: m.node["env"].append({"name": "PEER_PORT", "value": "4000"})),
     ("resources_are_set", lambda m: m.app["resources"]["limits"].update(memory="64MB")),

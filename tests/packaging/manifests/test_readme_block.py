@@ -35,6 +35,7 @@ def test_block_follows_the_rules_for_the_sidecar(pasted):
     pasted.pod["initContainers"], pasted.pod["containers"], pasted.pod["volumes"] = [pasted.node], [], []
     applicable = [
         rules.selectors_match_labels,
+        rules.budget_lets_unhealthy_pods_go_only_if_the_last_one_waits,
         rules.ports_match_settings,
         rules.resources_are_set,
         rules.memory_limit_fits_a_full_map,

@@ -37,6 +37,8 @@ print(number)
 """
 """Writes sessions of 300 bytes until the node evicts some, and prints their number."""
 
+CRASH_IF_TOLD = "from gossip.client import Client\nassert not Client().get('crash')\n"
+
 METRICS = "import urllib.request; print(urllib.request.urlopen('http://localhost:46747/metrics').read().decode())"
 
 
@@ -124,6 +126,40 @@ def test_drain_of_the_machine_with_all_pods(machines):
         for _ in ROUNDS:
             drain(application, machines)
             assert_map_was_kept(application)
+
+
+@pytest.mark.release
+def test_drain_ends_and_keeps_the_map_while_a_worker_or_the_whole_application_crashes(machines):
+    def crash_loops(selector):
+        pods = json.loads(application.run("get", "pods", "-l", selector, "-o", "json"))["items"]
+        states = [pod["status"].get("containerStatuses", [{}])[0] for pod in pods]
+        return pods and all(state.get("restartCount", 0) >= 2 and not state["ready"] for state in states)
+
+    def in_sidecar(pod, *command):
+        return application.run("exec", pod, "-c", "gossipcar", "--", "python", "gossipcar.py", *command)
+
+    web, worker = deployment(replicas=2), deployment(replicas=1)
+    web["spec"]["template"]["spec"]["containers"][0]["command"][-1] = CRASH_IF_TOLD + PROGRAM
+    worker["metadata"]["name"] = "worker"
+    worker["spec"]["selector"]["matchLabels"] = {"app": "worker"}
+    worker["spec"]["template"]["metadata"]["labels"] = {"app": "worker"}
+    worker["spec"]["template"]["spec"]["containers"][0]["command"][-1] = "raise SystemExit(1)"
+    kubectl("cordon", *machines[1:])
+    with installed("crash", web) as application:
+        application.run("apply", "-f", "-", text=json.dumps(paste_block(worker, NAME)[0]))
+        wait_until(lambda: crash_loops("app=worker"), 120, "the worker's crashes")
+        drain(application, machines)
+        assert_map_was_kept(application)
+
+        application.run("delete", "deployment/worker", "--cascade=foreground")
+        in_sidecar(application.pod_names()[0], "put", "crash", "1", "--wait=all")
+        for pod in application.pod_names():
+            application.in_pod(pod, "import os; os.kill(1, 15)")
+        wait_until(lambda: crash_loops(SELECTOR), 120, "the application's crashes")
+        drain(application, machines)
+        wait_until(lambda: crash_loops(SELECTOR), 120, "the crashes of the new pods")
+        for pod in application.pod_names():
+            assert len(in_sidecar(pod, "keys", "--prefix=old-").split()) == 100
 
 
 def test_all_pods_are_deleted_at_once():
