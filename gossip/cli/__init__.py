@@ -31,6 +31,11 @@ def write_line(text: str, end: str = "\n") -> None:
     sys.stdout.flush()
 
 
+def warn(message: str) -> None:
+    """Prints a warning as one line on standard error."""
+    fail(f"warning: {message}", DONE)
+
+
 def fail(message: str, status: int) -> int:
     """Prints an error as one line on standard error. Returns `status`, the exit status, unchanged."""
     print(f"gossipcar: {' '.join(message.split())}", file=sys.stderr)

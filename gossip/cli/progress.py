@@ -33,6 +33,11 @@ def _redraw(text: str) -> None:
     sys.stderr.flush()
 
 
+def count(number: int, noun: str) -> str:
+    """Returns a number with its noun for a message, such as `1 key` or `1,500 keys`."""
+    return f"1 {noun}" if number == 1 else f"{number:,} {noun}s"
+
+
 def count_keys(keys: int) -> str:
-    """Returns a number of keys for a message, such as `1 key` or `1,500 keys`."""
-    return "1 key" if keys == 1 else f"{keys:,} keys"
+    """Returns a number of keys for a message."""
+    return count(keys, "key")

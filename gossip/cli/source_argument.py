@@ -5,10 +5,10 @@ import re
 from collections.abc import Iterable
 
 _LIKE_URL = re.compile(
-    r"://|@|password=|^\W*(?:redis|valkey)s?(?::|//)|^[\w.-]+:[0-9]+(?:/[0-9]*)?$",
+    r"://|@|password=|[?&,;]\w+=|^\W*(?:redis|valkey)s?(?::|//)|^[\w.-]+:[0-9]+(?:/[0-9]*)?$",
     re.IGNORECASE,
 )
-_HARMLESS = re.compile(r"(?:\w+://)?[\w.-]+:[0-9]+[/\w.-]*|https?://[^@?]*")
+_HARMLESS = re.compile(r"(?:\w+://)?[\w.-]+:[0-9]+[/\w.-]*|https?://[^@?]*|(?!redis|valkey)[a-z]+://[/\w.-]*")
 """Matches an address that has no password."""
 
 

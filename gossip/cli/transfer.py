@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import BinaryIO
 
-from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, write, write_line
+from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, warn, write, write_line
 from gossip.cli.export_file import HEADER, Batch, DamagedFile, end_line, read_batches
 from gossip.cli.progress import count_keys, progress
 from gossip.cli.source_argument import without_passwords
@@ -116,7 +116,9 @@ class Import:
         self._imported = self._expired = self._existing = 0
         self._is_acked = True
         """Whether enough peers have acked each batch of imported keys so far."""
-        self._evictions_before = self._evictions()
+        stats = client.stats()
+        self._evictions_before = int(stats.get("nEvictions", 0))
+        self._keys_before = int(stats.get("entries", 0))
 
     def send(self, batch: Batch) -> None:
         """Writes a batch of keys to the node, and waits for the node's peers to ack it.
@@ -163,19 +165,22 @@ class Import:
         return f"imported {count_keys(self._imported)}{existing}{expired}"
 
     def check_outcome(self) -> int:
-        """Returns the exit status of a complete import. Prints an error if keys lack acks, or were evicted."""
+        """Returns the exit status of a complete import. Prints an error if keys lack acks, or were evicted, and a
+        warning if the map may have keys that the source lacks."""
         status = DONE
+        if self._keys_before and self._imported and not self._skips_existing:
+            warn(
+                f"the map had {count_keys(self._keys_before)} before, and those that the source lacks have stayed. "
+                "After an earlier import, these are the sessions that have ended since: see "
+                "docs/moving-from-redis.md#copy-the-keys-and-switch"
+            )
         if not self._is_acked:
             advice = "keep this node running until `peers` shows them as in sync (inSync)"
             status = fail(f"too few peers acked the keys in time; {advice}", NEGATIVE)
-        if evicted := self._evictions() - self._evictions_before:
+        if evicted := int(self._client.stats().get("nEvictions", 0)) - self._evictions_before:
             advice = "if they are sessions, raise MAX_STORE_BYTES on all nodes and import again"
             status = fail(f"the map is full, and has evicted {count_keys(evicted)}; {advice}", NEGATIVE)
         return status
-
-    def _evictions(self) -> int:
-        """Returns how many values the node has evicted since it started."""
-        return int(self._client.stats().get("nEvictions", 0))
 
 
 @contextmanager

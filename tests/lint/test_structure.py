@@ -13,11 +13,11 @@ from tests.support.nodes import ROOT
 SOURCES = [*sorted((ROOT / "gossip").rglob("*.py")), ROOT / "gossipcar.py"]
 
 LAYERS = [
-    ["allocator", "bounded", "clock", "json_fields", "output", "units"],
+    ["allocator", "bounded", "clock", "json_fields", "output", "spelling", "units"],
     ["address", "logs", "metrics", "near_limit", "client"],
     ["pod"],
     ["settings", "store"],
-    ["memory_limit", "pubsub"],
+    ["memory_limit", "pubsub", "setting_warnings"],
     ["net", "security"],
     ["sync"],
     ["atomic"],

@@ -168,7 +168,8 @@ class Connection:
                     f"{address} refused the TLS connection ({error.reason}); if it needs a client certificate, add "
                     "?ssl_certfile=FILE&ssl_keyfile=FILE to the URL"
                 ) from None
-            raise SourceNotReachable(f"{address} has closed the connection{advice}") from None
+            proxy = "" if self._has_replied else "; if it is a proxy such as twemproxy, name the server behind it"
+            raise SourceNotReachable(f"{address} has closed the connection{advice}{proxy}") from None
         except OSError as error:
             raise SourceNotReachable(
                 f"no Redis server answers at {address}: {error.strerror}; check the host and the port"

@@ -15,9 +15,6 @@ TYPES = {value_type.name: value_type for value_type in VALUE_TYPES}
 MEMORY_SAMPLES = 500
 """Number of fields that MEMORY USAGE examines. Its result is exact for a collection that has no more."""
 
-_REDIS_BYTES_PER_FIELD, _REDIS_SLACK = 256, 2
-"""Upper bounds for Redis' memory: the overhead of a key or field in bytes, and the factor for unused space."""
-
 EMPTY_COLLECTION_BYTES = encoded_bytes([])
 _SHOWN_NAME_BYTES = 40
 """Messages cut a name off, because it may end with a session ID."""
@@ -45,11 +42,7 @@ class Key(NamedTuple):
     @property
     def min_value_bytes(self) -> int:
         """The size of a string. For a hash or set, a lower bound for its size in the map; `values.py` has the size."""
-        if self.type == STRING.name:
-            return self.length
-        memory = self.memory_bytes if self.memory_bytes and self.length <= MEMORY_SAMPLES else 0
-        data = max(0, memory // _REDIS_SLACK - _REDIS_BYTES_PER_FIELD * (self.length + 1) - len(self.name))
-        return EMPTY_COLLECTION_BYTES + 2 * self.length + data
+        return self.length if self.type == STRING.name else EMPTY_COLLECTION_BYTES + 2 * self.length
 
     def __str__(self) -> str:
         """Returns the start of the name in quotes, safe for a terminal, and the database unless it is 0."""

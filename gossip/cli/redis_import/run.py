@@ -3,7 +3,7 @@
 from argparse import Namespace
 from functools import partial
 
-from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, client_commands, fail, write_line
+from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, client_commands, fail, warn, write_line
 from gossip.cli.progress import count_keys, progress
 from gossip.cli.redis_import import SourceError, SourceNotReachable
 from gossip.cli.redis_import.check.run import run_check
@@ -35,6 +35,8 @@ def _copy(server: Server, client: Client, args: Namespace) -> int:
     max_value_bytes = client.stats().get("maxValueBytes")
     if max_value_bytes is None:
         return fail(_TOO_OLD, FAILED)
+    for text in server.warnings():
+        warn(text)
     job, skipped = Import(client, args), Skipped()
     try:
         with progress("read") as report:

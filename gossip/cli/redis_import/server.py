@@ -67,6 +67,13 @@ class Server:
         if "cluster" in modes:
             raise SourceError(f"{self.url.address}: {NO_CLUSTER}")
 
+    def warnings(self) -> Iterator[str]:
+        """Yields the reasons for which the keys may not be those that the user expects."""
+        if self.url.ignored:
+            yield f"these options of the URL are ignored: {', '.join(self.url.ignored)}"
+        if (self.info("replication") or {}).get("master_link_status") == "down":
+            yield f"{self.url.address} is a replica that has lost its primary, so its data may be old: name the primary"
+
     def _hello(self) -> dict[str, str]:
         """Returns the text fields of the reply to HELLO, which no ACL can forbid; none before Redis 6."""
         reply = self.call("HELLO", 2)

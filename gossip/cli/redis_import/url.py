@@ -2,13 +2,14 @@
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from urllib.parse import unquote, unquote_to_bytes
 
 from gossip.address import Address, parse_address
 from gossip.cli import WrongUsage
+from gossip.spelling import fold
 
 AUTH_VARIABLE = "REDISCLI_AUTH"
 """The environment variable with the password for a URL that has none, as for `redis-cli`."""
@@ -34,8 +35,22 @@ _LOCATION = re.compile(
     r"(?:\?(?P<query>.*))?",
     re.DOTALL,
 )
-_TEXT_OPTION = re.compile("password|username|client_name|ssl_[a-z_]+")
+_TEXT_OPTION = re.compile("password|username|clientname|ssl[a-z]+")
 """The options whose values may have an `@`."""
+_SEPARATOR = re.compile("&|[;,?](?=(?:ssl|tls)=)", re.IGNORECASE)
+"""A wrong separator counts before an option for TLS, because the password would otherwise travel in plain text."""
+
+_OTHER_NAMES = {
+    "database": "db",
+    "user": "username",
+    **dict.fromkeys(("auth", "pass"), "password"),
+    **dict.fromkeys(("tls", "secure", "usessl", "usetls", "enablessl", "enabletls", "starttls"), "ssl"),
+    "verifypeer": "sslcertreqs",
+}
+"""For the options of other clients, the names of redis-py. All names are folded."""
+_OPTIONS = frozenset(["db", "username", "password", "ssl", "scheme"])
+_TLS_FILES = ("sslcacerts", "sslcapath", "sslcertfile", "sslkeyfile")
+_TLS_OPTIONS = frozenset(("sslcertreqs", "sslcheckhostname", "skipverify", *_TLS_FILES))
 
 
 @dataclass(frozen=True)
@@ -61,12 +76,14 @@ class RedisUrl:
     user: bytes = field(default=b"", repr=False)
     passwords: tuple[bytes, ...] = field(default=(), repr=False)
     """The passwords to try. There are two if the URL's has a `%41`, which may or may not be percent-encoding."""
+    ignored: tuple[str, ...] = ()
+    """The names of the options that have no effect; `...` for one that may be a part of the password."""
 
 
 def parse_url(text: str, environment: Mapping[str, str] = os.environ) -> RedisUrl:
     """Parses a source's URL. Raises WrongUsage, with a message that quotes nothing of the URL.
 
-    The query's options are those of redis-py. Options that only tune a client, such as `socket_timeout`, are ignored.
+    The query's options are those of redis-py, also under the names that other clients have for them.
     """
     scheme, _, rest = _unquoted(text).partition("://")
     scheme = scheme.lower()
@@ -76,7 +93,8 @@ def parse_url(text: str, environment: Mapping[str, str] = os.environ) -> RedisUr
         raise WrongUsage(NO_CLUSTER)
     if scheme not in _IS_TLS:
         raise WrongUsage(f"there is no such file, and it is no URL of a Redis server, which has the form {_FORM}")
-    login, address, database, options = _split(rest)
+    login, address, database, typed_options = _split(rest)
+    options = {_option_name(name): value for name, value in typed_options.items()}
     database = unquote(options.get("db", database))
     if not re.fullmatch("[0-9]{0,9}", database):
         raise WrongUsage("the URL's db must be the number of a database, such as db=1")
@@ -87,14 +105,29 @@ def parse_url(text: str, environment: Mapping[str, str] = os.environ) -> RedisUr
         user, password = "", user  # as `redis-cli` reads redis://PASSWORD@HOST
     typed = os.fsencode(password)
     passwords = (unquote_to_bytes(typed), typed) if typed else (os.fsencode(from_environment),)
-    is_tls = _IS_TLS[scheme] or not _is_no(options.get("ssl", "no"))
+    says_tls = not _is_no(options.get("ssl", "no")) or options.get("scheme", "tcp").lower() not in ("tcp", "redis")
+    is_tls = _IS_TLS[scheme] or says_tls
     return RedisUrl(
         address,
         int(database) if database else None,
         _tls(options) if is_tls else None,
         unquote_to_bytes(os.fsencode(user or options.get("username", ""))),
         tuple(dict.fromkeys(filter(None, passwords))),
+        _ignored(typed_options, _OPTIONS | _TLS_OPTIONS if is_tls else _OPTIONS),
     )
+
+
+def _option_name(typed: str) -> str:
+    return _OTHER_NAMES.get(fold(typed), fold(typed))
+
+
+def _ignored(typed_options: Iterable[str], followed: Collection[str]) -> tuple[str, ...]:
+    names, is_after_password = [], False
+    for typed in filter(None, typed_options):
+        if _option_name(typed) not in followed:
+            names.append(typed if re.fullmatch(r"[\w.-]{1,40}", typed, re.ASCII) and not is_after_password else "...")
+        is_after_password |= _option_name(typed) == "password"  # which may go on behind an `&`
+    return tuple(dict.fromkeys(names))
 
 
 def _unquoted(text: str) -> str:
@@ -113,9 +146,9 @@ def _split(text: str) -> tuple[str, Address, str, dict[str, str]]:
     for start in (0, *(at.end() for at in re.finditer("@", text))):
         if not (match := _LOCATION.fullmatch(text, start)):
             continue
-        pairs = (option.partition("=") for option in (match["query"] or "").split("&"))
-        options = {name.lower(): value for name, _, value in pairs}
-        if any("@" in name + value and not _TEXT_OPTION.fullmatch(name) for name, value in options.items()):
+        pairs = (option.partition("=") for option in _SEPARATOR.split(match["query"] or ""))
+        options = {name: value for name, _, value in pairs}
+        if any("@" in name + text and not _TEXT_OPTION.fullmatch(_option_name(name)) for name, text in options.items()):
             continue
         with suppress(ValueError):
             address = parse_address(unquote(match["address"]), _DEFAULT_PORT)
@@ -124,9 +157,9 @@ def _split(text: str) -> tuple[str, Address, str, dict[str, str]]:
 
 
 def _tls(options: Mapping[str, str]) -> Tls:
-    verifies = not _is_no(options.get("ssl_cert_reqs", "required"))
-    checks_hostname = verifies and not _is_no(options.get("ssl_check_hostname", "yes"))
-    paths = (unquote(options.get(name, "")) for name in ("ssl_ca_certs", "ssl_ca_path", "ssl_certfile", "ssl_keyfile"))
+    verifies = not _is_no(options.get("sslcertreqs", "required")) and _is_no(options.get("skipverify", "no"))
+    checks_hostname = verifies and not _is_no(options.get("sslcheckhostname", "yes"))
+    paths = (unquote(options.get(name, "")) for name in _TLS_FILES)
     return Tls(verifies, checks_hostname, *(path or None for path in paths))
 
 

@@ -54,7 +54,7 @@ class ValueReader:
         for key in keys:
             if obstacle := find_obstacle(key, self._max_bytes):
                 yield key, obstacle
-            elif key.type != STRING.name and key.length > PAGE_FIELDS:
+            elif key.type != STRING.name and (key.length > PAGE_FIELDS or (key.memory_bytes or 0) > self._max_bytes):
                 yield from self._read_in_pages(key)
             else:
                 key_bytes = key.length if key.type == STRING.name else key.memory_bytes or _UNKNOWN_BYTES
@@ -83,7 +83,7 @@ class ValueReader:
                 yield from self._with_ttl(key, data, ttl, asked_at)
 
     def _read_in_pages(self, key: Key) -> Iterator[tuple[Key, Value | Obstacle]]:
-        """Reads a hash or set with many fields, but only until it is over the limit."""
+        """Reads a hash or set with many fields or much memory, but only until it is over the limit."""
         command, cursor = _PAGE_COMMANDS[key.type], b"0"
         pages: list[Fields] = []
         size = EMPTY_COLLECTION_BYTES
@@ -93,6 +93,8 @@ class ValueReader:
             if obstacle := _obstacle_in(reply):
                 break
             cursor, strings = self._server.expect_page(reply, command)
+            if not strings:  # a table that once had far more fields is mostly empty
+                count = min(PAGE_FIELDS, 2 * count)
             pages.append(Fields.of(_as_fields(key, strings)))
             size += len(pages[-1].encoded) - EMPTY_COLLECTION_BYTES
             if self._with_field_ttls([(key, strings)]):

@@ -22,7 +22,7 @@ from gossip.frontends.redis.commands.arguments import parse_integer
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.oversized import discard_outdated
 from gossip.frontends.redis.commands.spec import Args, CommandSpec, InTransaction
-from gossip.frontends.redis.commands.unsupported import ENDING_THE_CONNECTION, PROBES, UNSUPPORTED
+from gossip.frontends.redis.commands.unsupported import ENDING_THE_CONNECTION, NEWER_THAN_REDIS_7, PROBES, UNSUPPORTED
 from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.multi import TransactionRunner
 from gossip.frontends.redis.resp.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
@@ -162,10 +162,12 @@ class RedisConnection(CommandConnection[Request, Reply]):
 
     def _unknown(self, name: bytes) -> CommandError:
         """Returns the error for a command that is not in the command table, given its name in upper case."""
+        shown = name[:50].decode("ascii", "backslashreplace")
         if name not in UNSUPPORTED:
-            shown = name[:50].decode("ascii", "backslashreplace")
             return CommandError(f"ERR unknown command '{shown}'", is_reported=name not in PROBES)
         self._call.label = name.decode().lower()
+        if name in NEWER_THAN_REDIS_7:
+            return CommandError(f"ERR unknown command '{shown}', because {UNSUPPORTED[name]}", is_reported=True)
         if name in ENDING_THE_CONNECTION:
             self._on(Event.END)
         return Unsupported(UNSUPPORTED[name])

@@ -20,7 +20,7 @@ from gossip.frontends.redis.commands.arguments import parse_integer
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.oversized import outdated_keys
 from gossip.frontends.redis.commands.spec import Args, CommandSpec
-from gossip.frontends.redis.commands.unsupported import UNSUPPORTED
+from gossip.frontends.redis.commands.unsupported import NEWER_THAN_REDIS_7, UNSUPPORTED
 from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.resp.parser import ARG_OVERHEAD_BYTES, too_long_reason
 from gossip.frontends.redis.resp.replies import (
@@ -143,7 +143,7 @@ class ScriptCall:
 
     def _run_command(self, name: bytes, args: Args) -> Reply:
         command = COMMANDS.get(name)
-        if command is None and name in UNSUPPORTED:
+        if command is None and name in UNSUPPORTED and name not in NEWER_THAN_REDIS_7:
             raise Unsupported(UNSUPPORTED[name])
         if command is None:
             shown = name[:50].decode("ascii", "backslashreplace")

@@ -110,6 +110,16 @@ def test_sessions_reach_all_nodes_and_a_second_run_undoes_no_logout(source, url,
     wait_until(lambda: all(at(node).mget("session/1", "session/2", "session/late") == expected for node in nodes))
 
 
+def test_small_set_that_once_was_large_is_imported(tmp_path):
+    with special_server(tmp_path) as port, RunningNode("--max-value-bytes=10000") as node:
+        source = redis.Redis("127.0.0.1", port)
+        source.sadd("online", *(f"user{number}" for number in range(30_000)))
+        source.srem("online", *(f"user{number}" for number in range(10, 30_000)))
+        assert source.memory_usage("online") > 30_000, "Redis keeps a large table"
+        assert run_import(node, f"redis://127.0.0.1:{port}") == (0, "imported 1 key\n", "")
+        assert node.get("online").count(b"user") == 10
+
+
 def test_keys_that_the_map_cannot_take_are_reported_and_not_read(tmp_path):
     with special_server(tmp_path, "--databases", "17") as port, RunningNode("--max-value-bytes=1000") as node:
         source = redis.Redis("127.0.0.1", port)

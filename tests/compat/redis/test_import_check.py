@@ -9,6 +9,7 @@ import redis
 from tests.support.cluster import cluster
 from tests.support.commands import run
 from tests.support.nodes import RunningNode
+from tests.support.ports import free_ports
 from tests.support.programs import redis_server
 
 FITS = (0, "fits with these settings")
@@ -78,7 +79,10 @@ def test_session_store_fits_also_at_a_second_check_and_beside_monitoring(source)
     source[0].slowlog_get(), source[0].client_list(), source[0].memory_stats(), source[0].config_set("hz", 10)
     changes = source[0].info("persistence")["rdb_changes_since_last_save"]
     assert source.check() == FITS
-    assert {line.split()[0] for line in source.report.splitlines()} == {"ok"}
+    assert re.search(r"writes: [\d,]+ per second, .* each pod would need about \d+m of CPU", source.report)
+    assert [line[:13] for line in source.report.splitlines() if not re.match("ok|warning writes", line)] == [
+        "warning TTLs:"
+    ]
     assert source[0].info("persistence")["rdb_changes_since_last_save"] == changes
     assert source[0].info("commandstats")["cmdstat_get"]["calls"] == 300, "the check fetches no string"
 
@@ -91,21 +95,43 @@ def test_queue_does_not_fit_even_while_it_is_empty(source, waiting, reasons):
     assert ("the key 'celery': keep this queue on Redis" in source.report) == bool(waiting)
 
 
-@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
-def test_cache_without_ttls_needs_the_eviction_policy(source, policy):
+@pytest.mark.parametrize(
+    ("policy", "outcome"),
+    [
+        ("noeviction", (4, "unknown whether it fits, because of: TTLs")),
+        ("allkeys-lru", (1, "does not fit with these settings; it fits with EVICTION_POLICY=allkeys-lru")),
+    ],
+)
+def test_cache_without_ttls_needs_the_eviction_policy(source, policy, outcome):
     source[0].config_set("maxmemory-policy", policy)
     cache_pages(source[0])
-    assert source.check() == (1, "does not fit with these settings; it fits with EVICTION_POLICY=allkeys-lru")
+    assert source.check() == outcome
     assert f"none on 300 keys (100% of the keys, 100% of the bytes), and Redis has {policy}" in source.report
     assert source.check(EVICTION_POLICY="allkeys-lru") == FITS
 
 
+def test_lasting_data_a_large_set_a_lost_primary_and_an_unknown_option_are_named(source):
+    log_in_users(source[0], 1000)
+    source[0].incr("invoice"), source[0].sadd("online", *range(10_001)), source[0].expire("online", 600)
+    source[0].config_set("appendonly", "yes")
+    assert source.check() == (4, "unknown whether it fits, because of: TTLs")
+    assert "an append-only file: may they be lost?" in source.report
+    assert "warning members: over 10,000 in 1 key; the largest is 'online' with 10,001: each change" in source.report
+    source[0].replicaof("127.0.0.1", *free_ports(1))
+    warnings = [
+        "these options of the URL are ignored: pool_size",
+        f"127.0.0.1:{source.port} is a replica that has lost its primary, so its data may be old: name the primary",
+    ]
+    source.check(path="?pool_size=5")
+    assert re.findall("warning source: (.*)", source.report) == warnings
+    with RunningNode() as node:
+        status, _, errors = run(["import", f"redis://127.0.0.1:{source.port}?pool_size=5"], {"GOSSIPCAR_URL": node.url})
+    assert (status, errors) == (0, "".join(f"gossipcar: warning: {text}\n" for text in warnings))
+
+
 def test_three_workloads_in_one_server(source):
     log_in_users(source[0]), queue_tasks(source[1], waiting=2), cache_pages(source[2])
-    assert source.check() == (
-        1,
-        "does not fit, because of: commands, types; the rest needs EVICTION_POLICY=allkeys-lru",
-    )
+    assert source.check() == (1, "does not fit, because of: commands, types")
     assert "the key 'celery' (db 1): keep this queue on Redis" in source.report
     assert "evicts idle sessions too" in source.report
     assert source.check(path="/0") == (4, "unknown whether it fits, because of: commands")

@@ -147,7 +147,10 @@ def test_failed_export_keeps_the_previous_file(node, tmp_path):
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
 def test_import_accepts_a_bom_crlf_and_blank_lines(node, encoding):
     text = "\ufeff" + export_of(f'{{"key": "{encoding}", "value": "é\u2028"}}').replace("\n", "\r\n \r\n")
-    assert run_command(node.url, "import", stdin=text.encode(encoding)) == (0, b"imported 1 key\n", "")
+    node.put("other", b"stays")
+    status, output, errors = run_command(node.url, "import", stdin=text.encode(encoding))
+    assert (status, output, errors.count("\n")) == (0, b"imported 1 key\n", 1)
+    assert "before, and those that the source lacks have stayed" in errors
     assert node.get(encoding) == f"{encoding}=é\u2028\n".encode()
 
 

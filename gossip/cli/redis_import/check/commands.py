@@ -3,12 +3,18 @@
 A command's name is in lower case. From Redis 7 on, it includes the subcommand: `client|tracking`.
 """
 
-from gossip.frontends.redis.command_table import COMMANDS
-from gossip.frontends.redis.commands.unsupported import CLIENT_CACHING, NO_CLIENT_CACHING, PROBES, UNSUPPORTED
+from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT
+from gossip.frontends.redis.commands.unsupported import (
+    CLIENT_CACHING,
+    NEWER_THAN_REDIS_7,
+    NO_CLIENT_CACHING,
+    PROBES,
+    UNSUPPORTED,
+)
 
 _OF_OPERATORS = {name.decode().lower() for name in PROBES} | {
     *("bgrewriteaof", "bgsave", "lastsave", "save", "shutdown"),
-    *("commandlog", "debug", "lolwut", "monitor", "object", "pfdebug", "pfselftest"),
+    *("commandlog", "debug", "hotkeys", "lolwut", "monitor", "object", "pfdebug", "pfselftest"),
     *("asking", "failover", "psync", "replconf", "replicaof", "slaveof", "sync"),
     *("dump", "migrate", "restore", "restore-asking", "function|dump", "function|list", "function|stats"),
     "hpttl",  # `import` sends it; an application that does so also sets the TTLs, with a refused command
@@ -30,6 +36,16 @@ def refusal(name: str) -> str:
     if command == b"CLIENT" and subcommand in CLIENT_CACHING:
         return NO_CLIENT_CACHING
     return _NO_SUCH_COMMAND if name == "client|reply" else ""
+
+
+def may_fall_back(name: str) -> bool:
+    """Returns whether Redis 7.0 lacks the command, too, so that a library may use older commands instead."""
+    return name.upper().encode() in NEWER_THAN_REDIS_7
+
+
+def is_replicated(name: str) -> bool:
+    """Returns whether each pod would process the command. Redis counts a script's commands besides the script."""
+    return name == "publish" or (writes(name) and name not in RUNS_SCRIPT)
 
 
 def writes(name: str) -> bool:

@@ -10,6 +10,9 @@ from gossip.store.table import StoreLimits
 LARGEST_VALUE_BYTES = StoreLimits().peer_value_bytes
 """The most that MAX_VALUE_BYTES can be set to."""
 
+MANY_MEMBERS = 10_000
+"""The practical limit of a hash's fields or a set's members. Each change sends all of them to each pod."""
+
 
 @dataclass
 class Group:
@@ -32,6 +35,8 @@ class Group:
 class Facts:
     """The result of a survey. None stands for what the server did not tell."""
 
+    warnings: list[str] = field(default_factory=list)
+    """Those of `Server.warnings`."""
     info: dict[str, str] = field(default_factory=dict)
     """The fields of INFO that the server has told."""
     calls: dict[str, int] | None = None
@@ -51,6 +56,8 @@ class Facts:
     """The keys that a node takes, by (type, whether they have a TTL). Sizes are those of key and value in the map."""
     near_limit: Group = field(default_factory=Group)
     """Importable keys whose value is near or over MAX_VALUE_BYTES. The sizes count only the values, not the keys."""
+    crowded: Group = field(default_factory=Group)
+    """The hashes and sets with more than `MANY_MEMBERS`. The sizes count members."""
     over_limit: int = 0
     """The number of stored keys whose value is over MAX_VALUE_BYTES."""
     refused_types: defaultdict[str, Group] = field(default_factory=lambda: defaultdict(Group))

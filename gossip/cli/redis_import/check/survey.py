@@ -4,19 +4,19 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from gossip.cli.redis_import import SourceError, SourceNotReachable
-from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, Facts
+from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts
 from gossip.cli.redis_import.keys import TYPES, Key, Obstacle, find_obstacle
 from gossip.cli.redis_import.server import Server
 from gossip.cli.redis_import.values import ValueReader
 from gossip.near_limit import WARN_FROM
 from gossip.store.entries.value_types import STRING
 
-_INFO_SECTIONS = "server", "clients", "memory", "stats", "replication"
+_INFO_SECTIONS = "server", "clients", "memory", "persistence", "stats", "replication"
 
 
 def survey(server: Server, max_value_bytes: int, report_progress: Callable[[int], None]) -> Facts:
     """Returns the facts about the source. Calls `report_progress` with the number of keys seen. Raises SourceError."""
-    facts = Facts(database=server.url.database)
+    facts = Facts([*server.warnings()], database=server.url.database)
     for section in _INFO_SECTIONS:
         facts.info |= server.info(section) or {}
     facts.calls = parse_calls(server.info("commandstats") or {})
@@ -73,6 +73,8 @@ def _count(facts: Facts, key: Key, size: int | Obstacle, max_value_bytes: int) -
         facts.obstacles[size].add(key)
     else:
         facts.stored[TYPES[key.type], key.ttl_millis is not None].add(key, len(key.in_map) + size)
+        if key.type != STRING.name and key.length > MANY_MEMBERS:
+            facts.crowded.add(key, key.length)
         if size >= WARN_FROM * max_value_bytes:
             facts.near_limit.add(key, size)
             facts.over_limit += size > max_value_bytes

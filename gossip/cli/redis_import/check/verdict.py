@@ -10,12 +10,14 @@ import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from functools import partial
+from itertools import pairwise
 from typing import NamedTuple
 
 from gossip.cli import DONE, FAILED, NEGATIVE
 from gossip.cli.doctor import OK, WRONG, Finding, ok, warning, wrong
+from gossip.cli.progress import count
 from gossip.cli.redis_import.check import commands
-from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, Facts, Group
+from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts, Group
 from gossip.cli.redis_import.keys import Obstacle
 from gossip.frontends.redis.command_table import RUNS_SCRIPT
 from gossip.keyspace.policy import ALLKEYS_LRU, POLICIES, EvictionPolicy
@@ -33,6 +35,12 @@ _ADVISED_FILL = 2 / 3
 """Fraction of an advised limit that today's data takes at most, which leaves room to grow before the first warning."""
 _FEW_KEYS, _FEW_BYTES, _SMALL_SHARE = 100, _MIB, 0.1
 """Up to these amounts, keys without a TTL look like flags, counters and version numbers rather than like a cache."""
+_MILLICORES_BY_RATE = ((0, 0), (100, 55), (500, 190), (4_000, 1_000))
+"""(writes per second of all pods, CPU of each pod), from docs/sizing.md and docs/performance.md. A node uses at most
+one core."""
+_REQUESTED_MILLICORES = 50
+_BURST_SECONDS = 60
+"""Writes that the nodes can do within this time may have been a bulk load, whatever their rate."""
 _SHOWN = 4
 """The most commands or databases that one finding names."""
 _TYPE_NAMES = {"list": "lists", "zset": "sorted sets", "stream": "streams"}
@@ -69,7 +77,8 @@ def judge(facts: Facts, settings: Settings) -> Verdict:
         # A part of the keys can show a problem, but not that there is none.
         totals = [each for each in totals if each.finding.level != OK]
     advice = [
-        *map(_Advice, [_describe_settings(settings), *_check_commands(facts), *_check_notifications(facts)]),
+        *map(_Advice, [_describe_settings(settings), *(warning("source", text) for text in facts.warnings)]),
+        *map(_Advice, [*_check_commands(facts), *_check_write_rate(facts), *_check_notifications(facts)]),
         *_check_scripts(facts, settings),
         *map(_Advice, _check_keys(facts)),
         *_check_values(facts, settings),
@@ -118,14 +127,21 @@ def _check_commands(facts: Facts) -> Iterator[Finding]:
         yield unknown("commands", f"the server doesn't tell INFO commandstats: {remedy}")
         return
     period = "since Redis started" + _ago(facts.info.get("uptime_in_seconds", "")) + " or CONFIG RESETSTAT"
-    refused: defaultdict[str, list[str]] = defaultdict(list)
+    refused: defaultdict[tuple[str, bool], list[str]] = defaultdict(list)
     for name in sorted(facts.calls, key=facts.calls.__getitem__, reverse=True):
         if reason := commands.refusal(name):
-            refused[reason].append(f"{name.upper().replace('|', ' ')} ({_count(facts.calls[name], 'call')})")
+            refused[reason, commands.may_fall_back(name)].append(
+                f"{name.upper().replace('|', ' ')} ({count(facts.calls[name], 'call')})"
+            )
     # The statistics are those of the whole server, so a refused command may belong to a database that stays on Redis.
-    may_be_of_others = facts.other_databases != [] and not facts.refused_types
-    for reason, names in refused.items():
-        yield (unknown if may_be_of_others else wrong)("commands", f"{_some(names)}: {reason}")
+    # A queue's database is empty most of the time, so SELECT counts as a sign of it, too.
+    has_others = facts.other_databases != [] or (facts.database is not None and "select" in facts.calls)
+    may_be_of_others = has_others and not facts.refused_types
+    for (reason, may_fall_back), names in refused.items():
+        fallback = "; a library may fall back on older commands, so try it on a node" if may_fall_back else ""
+        yield (unknown if may_be_of_others or may_fall_back else wrong)(
+            "commands", f"{_some(names)}: {reason}{fallback}"
+        )
     if refused and may_be_of_others:
         remedy = f"if they are those of a queue in another database than {facts.database}, ignore them"
         yield unknown("commands", f"Redis counts the commands of all its databases together: {remedy}")
@@ -144,6 +160,33 @@ def _check_commands(facts: Facts) -> Iterator[Finding]:
         yield unknown("commands", f"no client has written {period}: check again when the application has run")
     else:
         yield ok("commands", f"none that Gossipcar lacks {period}; options are not counted")
+
+
+def _check_write_rate(facts: Facts) -> Iterator[Finding]:
+    writes = sum(calls for name, calls in (facts.calls or {}).items() if commands.is_replicated(name))
+    uptime = facts.info.get("uptime_in_seconds", "")
+    if not writes:
+        return
+    if not uptime.isdecimal():
+        yield unknown("writes", "the server doesn't tell its uptime: compare their rate with docs/sizing.md#cpu")
+        return
+    rate, most = writes / max(1, int(uptime)), _MILLICORES_BY_RATE[-1][0]
+    average = f"{f'{rate:,.0f}' if rate >= 1 else 'under 1'} per second, on average since Redis started{_ago(uptime)}"
+    if rate > most:
+        problem = f"each pod would need {rate / most:,.1f} cores, but a node uses one, for up to {most:,} per second"
+        level = wrong if writes > most * _BURST_SECONDS else warning
+        yield level("writes", f"{average}: {problem}. Keep them on Redis, unless they were a bulk load")
+        return
+    millicores = next(
+        math.ceil(low_cpu + (high_cpu - low_cpu) * (rate - low) / (high - low))
+        for (low, low_cpu), (high, high_cpu) in pairwise(_MILLICORES_BY_RATE)
+        if rate <= high
+    )
+    need = f"{average}: each pod would need about {millicores}m of CPU"
+    if millicores <= _REQUESTED_MILLICORES:
+        yield ok("writes", f"{need}, and more at peaks")
+    else:
+        yield warning("writes", f"{need}; raise the sidecar's CPU request to that, and more for peaks")
 
 
 def _is_only_for_messages(facts: Facts) -> bool:
@@ -198,6 +241,10 @@ def _check_keys(facts: Facts) -> Iterator[Finding]:
             yield wrong("values", f"over {limit}: {_examples(group)}; split such values, or keep them on Redis")
         elif obstacle is not Obstacle.CHANGED:
             yield wrong("keys", f"{_examples(group)}: {obstacle.value}; {_REMEDIES.get(obstacle, 'use other names')}")
+    if (crowded := facts.crowded).keys:
+        largest = f"the largest is {crowded.example} with {crowded.example_bytes:,}"
+        remedy = "each change sends all of them to each pod, so split those that change often"
+        yield warning("members", f"over {MANY_MEMBERS:,} in {count(crowded.keys, 'key')}; {largest}: {remedy}")
     if facts.unread:
         yield unknown("keys", facts.unread)
     elif not facts.keys and not _is_only_for_messages(facts):
@@ -245,7 +292,7 @@ def _check_size(facts: Facts, settings: Settings, policy: EvictionPolicy, value_
 
     now = fill(settings.max_store_bytes)
     by_number = ", by their number" if now > size / settings.max_store_bytes and now >= WARN_FROM else ""
-    usage = f"{_size(size)} in {_count(keys, 'key')}, {now:.0%} of the map{by_number}"
+    usage = f"{_size(size)} in {count(keys, 'key')}, {now:.0%} of the map{by_number}"
     # A node doesn't start if MAX_VALUE_BYTES is set to more than MAX_STORE_BYTES.
     is_too_small = now >= 1 or (facts.over_limit and value_bytes > settings.max_store_bytes)
     if now < WARN_FROM and not is_too_small:
@@ -294,40 +341,35 @@ def _check_eviction(facts: Facts, settings: Settings) -> Iterator[_Advice]:
         yield _Advice(ok("TTLs", "all keys have one"))
         return
     all_keys, all_bytes = sum(group.keys for group in groups), sum(group.total_bytes for group in groups)
-    theirs = facts.info.get("maxmemory_policy", "")
+    theirs, has_log = facts.info.get("maxmemory_policy", ""), facts.info.get("aof_enabled") == "1"
     shares = f"{keys / all_keys:.0%} of the keys, {size / all_bytes:.0%} of the bytes"
-    found = f"none on {_count(keys, 'key')} ({shares})" + (f", and Redis has {theirs}" if theirs else "")
-    # A cache shows by two of three signs. Redis' policy alone is not enough, as it may be a provider's default.
+    redis_has = " and ".join(filter(None, (theirs, "an append-only file" if has_log else "")))
+    found = f"none on {count(keys, 'key')} ({shares})" + (f", and Redis has {redis_has}" if redis_has else "")
     is_many = keys > _FEW_KEYS or size > _FEW_BYTES
     is_large_share = max(keys / all_keys, size / all_bytes) > _SMALL_SHARE
-    signs = is_many + is_large_share + theirs.startswith("allkeys-")
-    is_mixed = is_many and keys < all_keys
-    crowding = "; a growing cache then evicts idle sessions too, so leave room" if is_mixed else ""
+    # Only an `allkeys-` policy shows that the keys may be lost, and not with a log, as it may be a provider's default.
+    is_disposable = theirs.startswith("allkeys-") and not has_log
+    crowding = "; a growing cache then evicts idle sessions too, so leave room" if is_many and keys < all_keys else ""
     setting = f"EVICTION_POLICY={ALLKEYS_LRU.name}"
-    remedy = f"if they are a cache, set {setting}{crowding}. If they must last, keep them on Redis"
+    question = "may they be lost? They are gone when all pods stop. If they must last, keep them on Redis"
     if POLICIES[settings.eviction_policy].evicts_all:
-        level = warning if crowding or not theirs.startswith("allkeys-") else ok
-        yield _Advice(level("TTLs", f"{found}; Gossipcar's full map evicts them{crowding}"))
-    elif signs >= 2:
-        yield _Advice(wrong("TTLs", f"{found}; they can fill the map: {remedy}"), setting)
-    elif signs and not theirs:
-        yield _Advice(unknown("TTLs", f"{found}, and the server doesn't tell if it evicts them: {remedy}"))
-    elif signs:
-        yield _Advice(warning("TTLs", f"{found}; they are never evicted: {remedy}"))
+        level = ok if is_disposable and not crowding else warning
+        yield _Advice(level("TTLs", f"{found}; they are lost when all pods stop, or the map is full{crowding}"))
+    elif is_disposable and (is_many or is_large_share):
+        yield _Advice(wrong("TTLs", f"{found}; they can fill the map: set {setting}{crowding}"), setting)
+    elif (is_many and is_large_share) or ((is_many or is_large_share) and not theirs):
+        yield _Advice(unknown("TTLs", f"{found}: {question}. If they are a cache, set {setting}{crowding}"))
     else:
-        yield _Advice(ok("TTLs", f"{found}; they last until all pods stop"))
+        level = unknown if has_log else warning
+        yield _Advice(level("TTLs", f"{found}: {question}. Otherwise go on; a full map doesn't evict them"))
 
 
 # Wording
 
 
-def _count(number: int, noun: str) -> str:
-    return f"1 {noun}" if number == 1 else f"{number:,} {noun}s"
-
-
 def _size(size: int) -> str:
     if size < _MIB:
-        return _count(size, "byte")
+        return count(size, "byte")
     return f"{size / _MIB:,.1f}".removesuffix(".0") + " MiB"
 
 
@@ -345,4 +387,4 @@ def _ago(seconds: str) -> str:
         return ""
     units = ("day", 86400), ("hour", 3600), ("minute", 60), ("second", 1)
     name, length = next((unit for unit in units if int(seconds) >= unit[1]), units[-1])
-    return f" ({_count(int(seconds) // length, name)} ago)"
+    return f" ({count(int(seconds) // length, name)} ago)"

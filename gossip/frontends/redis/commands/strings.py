@@ -29,6 +29,8 @@ from gossip.store.entries.entry import Entry
 from gossip.store.entries.value_types import STRING
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreDraining
 
+_NEWER_SET_OPTIONS = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")
+"""The conditions of later Redis releases. They get the error of Redis 7.0, by which libraries fall back on a script."""
 _SET_OPTIONS = {b"NX": "condition", b"XX": "condition", b"GET": "result", b"KEEPTTL": "expiry"}
 _SET_OPTIONS |= dict.fromkeys(UNITS, "expiry")
 """For each option of Redis' SET, its group: condition, result or expiry. Different options of one group, such as NX and
@@ -128,7 +130,7 @@ def _parse_set(database: Database, args: Sequence[bytes]) -> tuple[dict[str, byt
     for arg in map(bytes.upper, rest):
         group = _SET_OPTIONS.get(arg)
         if group is None or options.setdefault(group, arg) != arg:
-            raise CommandError(SYNTAX_ERROR)
+            raise CommandError(SYNTAX_ERROR, is_reported=arg in _NEWER_SET_OPTIONS)
         if arg in UNITS and not (number := next(rest, b"")):
             raise CommandError(SYNTAX_ERROR)
     return options, parse_expiry(database, number, options["expiry"], "set") if number else 0

@@ -9,10 +9,6 @@ _KINDS = {
         "LPUSH RPUSH LPUSHX RPUSHX LPOP RPOP BLPOP BRPOP LLEN LRANGE LREM LTRIM LINDEX LSET LINSERT LPOS LMOVE BLMOVE "
         "RPOPLPUSH BRPOPLPUSH LMPOP BLMPOP SORT SORT_RO"
     ),
-    "TTLs of single hash fields; use EXPIRE on the whole hash, or one key for each field": (
-        "HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HTTL HPTTL HEXPIRETIME HPEXPIRETIME HPERSIST HSETEX HGETEX"
-    ),
-    "HGETDEL; use HMGET and HDEL in a transaction": "HGETDEL",
     f"sorted sets; {_QUEUES}": (
         "ZADD ZREM ZRANGE ZRANGEBYSCORE ZREVRANGE ZREVRANGEBYSCORE ZCARD ZCOUNT ZSCORE ZINCRBY ZRANK ZREVRANK "
         "ZREMRANGEBYSCORE ZREMRANGEBYRANK ZPOPMIN ZPOPMAX BZPOPMIN BZPOPMAX ZSCAN ZUNIONSTORE ZINTERSTORE ZMSCORE "
@@ -34,7 +30,23 @@ _KINDS = {
     "sharded channels, which are for a Redis Cluster; use PUBLISH and SUBSCRIBE": "SPUBLISH SSUBSCRIBE SUNSUBSCRIBE",
 }
 
-UNSUPPORTED = {name.encode(): f"Gossipcar has no {kind}" for kind, names in _KINDS.items() for name in names.split()}
+_NEWER_KINDS = {
+    "TTLs of single hash fields; use EXPIRE on the whole hash, or one key for each field": (
+        "HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HTTL HPTTL HEXPIRETIME HPEXPIRETIME HPERSIST HSETEX HGETEX"
+    ),
+    "HGETDEL; use HMGET and HDEL in a transaction": "HGETDEL",
+    "conditions on a value; compare it in a script": "DELEX DELIFEQ DIGEST",
+    "MSETEX; use SET with EX in a transaction": "MSETEX",
+}
+
+NEWER_THAN_REDIS_7 = frozenset(name.encode() for names in _NEWER_KINDS.values() for name in names.split())
+"""The unsupported commands that Redis 7.0 lacks, too. They get its error, by which libraries fall back."""
+
+UNSUPPORTED = {
+    name.encode(): f"Gossipcar has no {kind}"
+    for kind, names in (_KINDS | _NEWER_KINDS).items()
+    for name in names.split()
+}
 """The error message for each unsupported command, by the command's name in upper case."""
 
 CLIENT_CACHING = (b"TRACKING", b"CACHING")

@@ -30,6 +30,8 @@ def test_session_store_fits_and_the_report_names_the_settings():
         "ok       settings: MAX_STORE_BYTES=1Mi, MAX_VALUE_BYTES=1Mi (default), EVICTION_POLICY=volatile-lru (default)",
         "ok       commands: none that Gossipcar lacks since Redis started (3 days ago) or CONFIG RESETSTAT; options "
         "are not counted",
+        "ok       writes: under 1 per second, on average since Redis started (3 days ago): each pod would need about "
+        "1m of CPU, and more at peaks",
         "ok       size: 318,000 bytes in 1,000 keys, 30% of the map",
         "ok       TTLs: all keys have one",
         "fits with these settings",
@@ -47,7 +49,7 @@ def test_commands_are_judged_by_the_tables_of_the_redis_port():
     [
         *("config|get", "config|set", "client|list", "client|setinfo", "client", "command|docs", "acl|setuser"),
         *("slowlog|get", "latency|histogram", "memory|stats", "object|encoding", "cluster|info", "function|stats"),
-        *("replconf", "psync", "bgsave", "monitor", "dump", "host_"),
+        *("replconf", "psync", "bgsave", "monitor", "dump", "host_", "hotkeys|get"),
     ],
 )
 def test_commands_of_operators_do_not_spoil_the_verdict(name):
@@ -138,30 +140,71 @@ def test_scripts_need_their_setting():
 @pytest.mark.parametrize(
     ("sessions", "lasting", "policy", "level"),
     [
-        (1000, 3, "noeviction", "ok"),
-        (1000, 3, "", "ok"),
+        (1000, 3, "noeviction", "warning"),
+        (1000, 3, "", "warning"),
         (1000, 3, "allkeys-lru", "warning"),
         (0, 40, "noeviction", "warning"),
         (0, 40, "", "unknown"),
         (0, 40, "allkeys-lfu", "wrong"),
-        (0, 500, "noeviction", "wrong"),
-        (0, 500, "", "wrong"),
+        (0, 500, "noeviction", "unknown"),
+        (0, 500, "", "unknown"),
         (50_000, 500, "volatile-lru", "warning"),
         (50_000, 500, "allkeys-lru", "wrong"),
     ],
 )
-def test_keys_without_a_ttl_need_eviction_if_they_look_like_a_cache(sessions, lasting, policy, level):
+def test_keys_without_a_ttl_are_taken_for_a_cache_only_if_redis_evicts_them(sessions, lasting, policy, level):
     facts = server(sessions=sessions, lasting=lasting, policy=policy)
     (line,) = about("TTLs", facts)
     assert line.split()[0] == level
-    assert ("set EVICTION_POLICY=allkeys-lru" in line) == (level != "ok")
+    assert ("may they be lost?" in line) == (level != "wrong")
+    assert ("allkeys-lru" in outcome(facts)[1]) == (level == "wrong")
     assert outcome(facts, EVICTION_POLICY="allkeys-lru") == FITS
+
+
+@pytest.mark.parametrize(("sessions", "lasting", "policy"), [(0, 500, "noeviction"), (1000, 31, "allkeys-lru")])
+def test_redis_with_an_append_only_file_gets_the_question_whether_its_keys_may_be_lost(sessions, lasting, policy):
+    facts = server(sessions=sessions, lasting=lasting, policy=policy)
+    facts.info["aof_enabled"] = "1"
+    assert outcome(facts) == (4, "unknown whether it fits, because of: TTLs")
+    assert "an append-only file: may they be lost? They are gone when all pods stop." in about("TTLs", facts)[0]
+    (line,) = about("TTLs", facts, EVICTION_POLICY="allkeys-lru")
+    assert line.startswith("warning")
+    assert "they are lost when all pods stop" in line
+
+
+@pytest.mark.parametrize(
+    ("writes", "seconds", "level", "rate", "need"),
+    [
+        (50 * 3600, 3600, "ok", "50", "about 28m of CPU"),
+        (300 * 3600, 3600, "warning", "300", "about 123m of CPU; raise the sidecar's CPU request"),
+        (400_000, 2, "wrong", "200,000", "50.0 cores, but a node uses one, for up to 4,000 per second"),
+        (10_000, 0, "warning", "10,000", "2.5 cores"),
+    ],
+)
+def test_rate_of_writes_is_stated_with_the_cpu_of_each_pod(writes, seconds, level, rate, need):
+    facts = server(calls={"set": writes - 5, "publish": 5, "get": 10**9, "evalsha": 10**6})
+    facts.info["uptime_in_seconds"] = str(seconds)
+    (line,) = about("writes", facts)
+    assert line.startswith(f"{level} {rate} per second, on average since Redis started")
+    assert f"each pod would need {need}" in line
+    assert outcome(facts) == ((1, "does not fit, because of: writes") if level == "wrong" else FITS)
+
+
+def test_command_that_redis_7_lacks_too_may_have_a_fallback():
+    facts = server(calls={"delex": 3})
+    assert outcome(facts) == (4, "unknown whether it fits, because of: commands")
+    assert about("commands", facts)[0].endswith("a library may fall back on older commands, so try it on a node")
+
+
+def test_refused_command_may_belong_to_a_database_that_is_empty_now():
+    facts = server(calls={"brpop": 5, "select": 2}, database=0)
+    assert outcome(facts) == (4, "unknown whether it fits, because of: commands")
 
 
 def test_sessions_beside_a_cache_get_a_warning_under_allkeys_lru():
     assert about("TTLs", server(lasting=3000, policy="allkeys-lru"), EVICTION_POLICY="allkeys-lru") == [
-        "warning none on 3,000 keys (75% of the keys, 75% of the bytes), and Redis has allkeys-lru; Gossipcar's "
-        "full map evicts them; a growing cache then evicts idle sessions too, so leave room"
+        "warning none on 3,000 keys (75% of the keys, 75% of the bytes), and Redis has allkeys-lru; they are "
+        "lost when all pods stop, or the map is full; a growing cache then evicts idle sessions too, so leave room"
     ]
 
 
@@ -222,5 +265,7 @@ def test_workload_fits_with_the_advised_settings(seed):
         return outcome(facts, **environ)
 
     environ = rng.choice([{}, {"MAX_STORE_BYTES": "3Mi"}, {"MAX_STORE_BYTES": "64Ki", "MAX_VALUE_BYTES": "4Ki"}])
+    if workload["policy"] == "noeviction":
+        environ["EVICTION_POLICY"] = "allkeys-lru"  # the user's answer to the question whether keys may be lost
     _, summary = check(environ)
     assert check(environ | dict(re.findall(r"(\w+)=(\S+)", summary))) == FITS

@@ -23,7 +23,20 @@ HOST = Address("host", 6379)
         (" 'valkey://host:6379'\r\n", RedisUrl(HOST)),
         ('"redis://host/0"', RedisUrl(HOST, 0)),
         ("redis://host/3/", RedisUrl(HOST, 3)),
-        ("redis://host/1?db=2&socket_timeout=5&decode_responses=True", RedisUrl(HOST, 2)),
+        (
+            "redis://host/1?db=2&socket_timeout=5&decode_responses=True",
+            RedisUrl(HOST, 2, ignored=("socket_timeout", "decode_responses")),
+        ),
+        ("redis://host?database=2", RedisUrl(HOST, 2)),
+        ("redis://host?auth=pw", RedisUrl(HOST, passwords=(b"pw",))),
+        ("redis://host?password=p&w=d", RedisUrl(HOST, passwords=(b"p",), ignored=("...",))),
+        *(
+            (f"redis://:pw@host?{option}", RedisUrl(HOST, tls=Tls(), passwords=(b"pw",)))
+            for option in ("tls=true", "TLS=1", "tls", "scheme=tls", "useSsl=true", "db=;tls=true")
+        ),
+        ("redis://host?tls=false", RedisUrl(HOST)),
+        ("redis://host?ssl_ca_certs=ca.crt", RedisUrl(HOST, ignored=("ssl_ca_certs",))),
+        ("rediss://host?skip_verify=true", RedisUrl(HOST, tls=Tls(verifies=False, checks_hostname=False))),
         ("redis://[::1]:7000/1", RedisUrl(Address("::1", 7000), 1)),
         ("redis://my_redis.default.svc.:1", RedisUrl(Address("my_redis.default.svc.", 1))),
         ("redis://:pw@host", RedisUrl(HOST, passwords=(b"pw",))),
@@ -119,3 +132,10 @@ def test_file_that_exists_is_no_url(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "map@12:00").touch()
     assert not any(map(names_server, ["map@12:00", "redis.jsonl", "backups/redis", "-"]))
+
+
+@pytest.mark.parametrize("argument", ["host:6379?auth=hunter2", "host?pass=hunter2", "host:6379,password=hunter2"])
+def test_address_without_a_scheme_keeps_its_password_out_of_the_error(argument):
+    _, _, errors = run(["import", argument], {})
+    assert "it is no URL of a Redis server" in errors
+    assert "hunter2" not in errors
