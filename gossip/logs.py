@@ -1,12 +1,13 @@
 """Structured logging: one line per event, as logfmt or JSON.
 
 Invariants:
-- Constant messages: the message of an event is a constant string. Details go into fields, through `extra`.
+- Constant messages: the message of an event is a constant string. Details go into fields, through `extra`. Only
+  the warnings about settings, which are logged once, are whole sentences.
 - No log injection: text from peers, clients and exceptions cannot add lines. In logfmt, a value that is not a plain
   word is written as a JSON string: ASCII, without line breaks.
 - Repeats are suppressed: a repeated warning or error is written only the first time, so a permanent failure cannot fill
   a disk. The repeats are counted, and `summarize_repeats` writes one line for them. Rejections of different commands,
-  or for different reasons, are not repeats of each other, nor are warnings about different limits.
+  or for different reasons, are not repeats of each other, nor are warnings about different limits or problems.
 - Recovery comes last: a recovery event (`log_recovery`) is written after the last line about its problem. Repeated
   recovery events are suppressed like warnings.
 
@@ -34,8 +35,8 @@ MAX_CHARACTERS = 4096
 split lines of more than 16 KiB."""
 
 _MAX_KINDS = 100
-"""Limit on the distinct log messages that are tracked to suppress repeats. Beyond it, warnings about a rejected Redis
-or memcached command count as repeats even if their error texts differ."""
+"""Limit on the distinct log messages that are tracked to suppress repeats. Beyond it, warnings count as repeats even
+if the texts that quote a client's input differ."""
 _STANDARD_FIELDS = {*vars(logging.makeLogRecord({})), "message", "asctime", "taskName"}
 """Attributes that every `LogRecord` has. Any other attribute came from `extra`, and is logged as a field."""
 _PLAIN_WORD = re.compile(r"[!#-<>-\[\]-~]+")
@@ -156,13 +157,12 @@ class LogHandler(logging.Handler):
         return self.format(logging.makeLogRecord(event)) + "\n"
 
     def _is_repeat(self, record: logging.LogRecord) -> bool:
-        """Returns whether `record` repeats an earlier one's logger, level, message, exception type, limit and command.
+        """Returns whether `record` repeats an earlier one's logger, level, message, exception type and cause.
 
         If so, counts `record` as suppressed.
         """
         error = _exception_of(record)
-        limit = vars(record).get("limit")
-        kind = (record.name, record.levelno, str(record.msg), type(error), limit, self._rejection_key(record))
+        kind = (record.name, record.levelno, str(record.msg), type(error), self._cause_of(record))
         if kind not in self._repeats:
             self._repeats[kind] = None
             return False
@@ -173,18 +173,13 @@ class LogHandler(logging.Handler):
         self._repeats[kind] = record
         return True
 
-    def _rejection_key(self, record: logging.LogRecord) -> tuple[object, ...]:
-        """Returns (protocol, command, reason) for an event about a rejected command, and () for any other event.
-
-        Log events for which this tuple differs are not suppressed as repeats of each other.
-        """
+    def _cause_of(self, record: logging.LogRecord) -> tuple[object, ...]:
+        """Returns the fields that tell events with the same message apart, so that they are not taken for repeats."""
         fields = vars(record)
-        if "command" not in fields:
-            return ()
-        # The error text may quote a client's input. To bound the table of log messages whose repeats are suppressed,
-        # ignore the digits in the text, and ignore the whole text once the table has _MAX_KINDS messages.
-        reason = re.sub("[0-9]+", "", str(fields.get("error"))) if len(self._repeats) < _MAX_KINDS else ""
-        return fields.get("protocol"), fields["command"], reason
+        text = fields.get("error") if "command" in fields else fields.get("problem")
+        # The text may quote a client's input. To bound the table, ignore its digits, and all of it in a full table.
+        text = re.sub("[0-9]+", "", str(text)) if len(self._repeats) < _MAX_KINDS else ""
+        return *map(fields.get, ("limit", "reason", "protocol", "command")), text
 
 
 def configure(level: str, log_format: str, output: LineWriter) -> LogHandler:

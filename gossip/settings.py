@@ -10,8 +10,7 @@ import argparse
 import ipaddress
 import re
 import socket
-from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
 from importlib.util import find_spec
 from itertools import combinations
@@ -262,7 +261,7 @@ def _setting(default: str, type: ValueType, description: str) -> Any:
 FLAGS, ENVIRONMENT, DEFAULTS = SOURCES = ("flags", "environment", "defaults")
 """The places that a setting's value can come from, in order of precedence."""
 
-_SERVICE_LINK = re.compile(r"(tcp|udp|sctp)://\S+:[0-9]+")
+SERVICE_LINK = re.compile(r"(tcp|udp|sctp)://\S+:[0-9]+")
 """Matches the value of a Kubernetes service link variable, which must not be taken for a setting: a Service named
 `health` causes HEALTH_PORT=tcp://10.0.0.1:80 in all pods of its namespace."""
 
@@ -461,51 +460,6 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         group.add_argument(setting.flag, metavar=unit, help=text.replace("%", "%%"))
 
 
-def find_misspelled(environ: Mapping[str, str]) -> dict[str, str]:
-    """Returns {variable name: setting name} for each environment variable that looks like a misspelled setting.
-
-    Only settings that are not set in the environment are suggested. The names must differ in just a letter or two,
-    because the environment also holds the variables of other programs.
-    """
-    absent = [setting.name for setting in SETTINGS if not environ.get(setting.name)]
-    settings = {setting.name for setting in SETTINGS}
-    others = sorted(name for name, value in environ.items() if name not in settings and not _SERVICE_LINK.match(value))
-    return {name: found for name in others if (found := most_similar(name.upper(), absent, cutoff=0.88))}
-
-
-def most_similar(word: str, candidates: Iterable[str], cutoff: float) -> str | None:
-    """Returns the candidate that is most similar to `word`; None if none has the similarity `cutoff` (0 to 1)."""
-    # Shared letters bound the similarity from above. So most starts don't need `difflib`, which takes 0.2 MiB.
-    letters = Counter(word)
-    close = [each for each in candidates if 2 * (letters & Counter(each)).total() >= cutoff * (len(word) + len(each))]
-    if not close:
-        return None
-    import difflib
-
-    return next(iter(difflib.get_close_matches(word, close, n=1, cutoff=cutoff)), None)
-
-
-USE_TOKEN_FILE = "put the password into a file, and set CLIENT_TOKEN_FILE to its path"  # noqa: S105
-
-_PASSWORD_VARIABLES = {
-    "REDIS_PORT": re.compile(r"(REDIS|VALKEY)_((PASSWORD|PASS|AUTH|REQUIREPASS)(_FILE)?=.|\w+=.*requirepass)", re.S),
-    "MEMCACHED_PORT": re.compile(r"MEMCACHED_(PASSWORD|PASSWORD_FILE|SASL_PWDB)=."),
-}
-"""For REDIS_PORT and MEMCACHED_PORT, a pattern for the environment variables (`NAME=value`) through which the container
-images of Redis and memcached take a password. A node ignores these passwords, and warns about them."""
-
-
-def find_ignored_passwords(settings: Settings, environ: Mapping[str, str]) -> list[str]:
-    """Returns the names of environment variables that set a Redis or memcached password, which the node ignores.
-
-    A variable is reported only if the matching port is open and requires no token.
-    """
-    if settings.client_token_file:
-        return []
-    patterns = [pattern for port, pattern in _PASSWORD_VARIABLES.items() if port in settings.ports]
-    return sorted(name for name, value in environ.items() if any(p.match(f"{name}={value}") for p in patterns))
-
-
 def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -> Settings:
     """Returns the settings from flags (by field name, None if not given), the environment and the defaults.
 
@@ -519,7 +473,7 @@ def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -
         flag = flags.get(setting.field)
         written = (environ.get(setting.name, "") if flag is None else flag).strip()
         text = written if setting.type.is_verbatim else _strip_value(written)
-        if flag is None and setting.name.endswith("_PORT") and _SERVICE_LINK.fullmatch(text):
+        if flag is None and setting.name.endswith("_PORT") and SERVICE_LINK.fullmatch(text):
             ignored[setting.name] = text
             text = ""
         if not text:

@@ -119,15 +119,18 @@ def _advise(args: Namespace, typed: str) -> str:
     return _ONE_SOURCE
 
 
+def command_summaries() -> dict[str, str]:
+    """Returns the first sentence of each command's description, by the command's name."""
+    _, commands = _parser(with_node_settings=False)
+    return {name: text.partition(". ")[0].rstrip(".") for name, text in commands.items()}
+
+
 def describe_commands() -> str:
     """Returns the "commands" section of `gossipcar --help`: each command's name and a one-line summary."""
-    _, commands = _parser(with_node_settings=False)
     width = shutil.get_terminal_size().columns - 2  # as argparse does
     lines = [
-        textwrap.fill(
-            text.partition(". ")[0].rstrip("."), width, initial_indent=f"  {name:<11}", subsequent_indent=" " * 13
-        )
-        for name, text in commands.items()
+        textwrap.fill(summary, width, initial_indent=f"  {name:<11}", subsequent_indent=" " * 13)
+        for name, summary in command_summaries().items()
     ]
     return "\n".join(["commands (each has its own --help):", *lines])
 

@@ -24,21 +24,18 @@ from gossip.net.listen import PortUnavailable
 from gossip.net.server import Server
 from gossip.node import Node
 from gossip.output import LineWriter
-from gossip.security.credentials import warn_about_open_ports
+from gossip.setting_warnings import USE_TOKEN_FILE
 from gossip.settings import (
     DEFAULTS,
     ENVIRONMENT,
     SETTINGS,
-    USE_TOKEN_FILE,
     WITHOUT_KEYS,
     SettingError,
     Settings,
     add_flags,
-    find_ignored_passwords,
-    find_misspelled,
     load_settings,
-    most_similar,
 )
+from gossip.spelling import most_similar
 from gossip.sync.peers.discovery import DnsUnavailable
 
 STOPPED, CANNOT_START, BAD_SETTING = 0, 1, 2
@@ -86,7 +83,7 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
         sys.setswitchinterval(GIL_SWITCH_SECONDS)
         # Ask for twice the needed file descriptors, because rejected connections stay open for a moment.
         raise_open_files_limit(2 * files_needed(settings))
-        node = Node(settings)
+        node = Node(settings, environ)
     except SettingError as error:
         return _fail(errors, str(error), BAD_SETTING)
     except DnsUnavailable as error:
@@ -94,11 +91,6 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
     except PortUnavailable as error:
         return _fail(errors, _explain_port_error(error, settings), CANNOT_START)
     _announce(node, settings)
-    if misspelled := find_misspelled(environ):
-        log.warning("environment variables ignored; did you mean these settings?", extra=misspelled)
-    if passwords := find_ignored_passwords(settings, environ):
-        message = f"password ignored, so clients need none; {USE_TOKEN_FILE}"
-        log.warning(message, extra={"variables": ",".join(passwords)})
     try:
         node.start()
     except RuntimeError as error:
@@ -135,6 +127,8 @@ class _Parser(argparse.ArgumentParser):
             # Report a password flag without its value: the error for unknown arguments would log the password.
             if match := _PASSWORD_FLAG.match(argument):
                 raise SettingError(f"{match[0]} is not a setting; {USE_TOKEN_FILE}")
+        if unknown and (command := _first_command(argv)):
+            raise SettingError(f"the command comes first: {self.prog} {command} ...; see {self.prog} {command} --help")
         if unknown:
             meant = ["import --check"] if unknown[0] == "--check" else _flags_meant_by(unknown[0])
             hint = f"did you mean {' or '.join(meant)}?" if meant else "see --help"
@@ -147,6 +141,14 @@ class _Parser(argparse.ArgumentParser):
 
         usage, _, settings = super().format_help().partition("\n\n")
         return f"{usage}\n\n{describe_commands()}\n\n{settings}"
+
+
+def _first_command(argv: Sequence[str]) -> str | None:
+    """Returns the first argument that is the name of a command, such as `get`; None if there is none."""
+    from gossip.cli.main import command_summaries
+
+    commands = command_summaries()
+    return next((argument for argument in argv if argument in commands), None)
 
 
 def _flags_meant_by(argument: str) -> list[str]:
@@ -218,7 +220,7 @@ def _wait_for_signal(signals: socket.socket, handler: logs.LogHandler) -> None:
 
 
 def _announce(node: Node, settings: Settings) -> None:
-    """Prints or logs the node's listening addresses, logs its settings, and warns of ports without authentication."""
+    """Prints or logs the node's listening addresses, and logs its settings and the warnings about them."""
     client_server = node.servers["clients"][0]
     fallback = settings.client_port not in (0, client_server.port)
     remark = f" (this process may not open port {settings.client_port})" if fallback else ""
@@ -240,7 +242,8 @@ def _announce(node: Node, settings: Settings) -> None:
         write("settings", extra={"from": source, **values})
     if settings.ignored:
         log.info("environment variables ignored, because Kubernetes made them from Services", extra=settings.ignored)
-    warn_about_open_ports(settings)
+    for warning in node.setting_warnings:
+        log.warning(warning.text)
 
 
 def _print(lines: str) -> bool:

@@ -11,6 +11,7 @@ from gossip.memory_limit import MemoryLimit
 from gossip.metrics import Metrics
 from gossip.pubsub.broker import Broker
 from gossip.security.signing import Signer
+from gossip.setting_warnings import NodeWarning
 from gossip.store.store import Store
 from gossip.sync.bootstrap import Bootstrap
 from gossip.sync.gossiper import Gossiper
@@ -46,6 +47,8 @@ class Services:
     peer_port_warning: str = ""
     """A warning that says who can use the peer port without a secret or certificate; empty if the port requires one, or
     listens only on loopback."""
+    warnings: Callable[[], list[NodeWarning]] = list
+    """Returns all that the node warns about now: its settings, its memory limit, its peers and its clients' input."""
     memory_limit: MemoryLimit
     metrics: Metrics
     faults: FaultReporter

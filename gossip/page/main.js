@@ -40,8 +40,12 @@ function showNode(stats, peers) {
   showNotice('incomplete', 'The map may be incomplete', stats.get('incompleteBecause'));
   showNotice('older-peers', 'Mixed releases', olderPeersWarning(peers));
   showNotice('near-limits', 'Near a limit within the last hour', formatNearLimits(stats.get('nearLimits')));
-  showNotice('memory-limit', 'Warning', stats.get('memoryLimitWarning'));
-  showNotice('open-port', 'Warning', stats.get('peerPortWarning'));
+  showWarnings(JSON.parse(stats.get('warnings') || '[]'));
+}
+
+function showWarnings(warnings) {
+  byId('warnings').hidden = !warnings.length;
+  syncChildren(byId('warnings'), warnings, ({ text }) => text, ({ text }) => html('p', {}, `Warning: ${text}`));
 }
 
 function showVerdict(kind, message) {

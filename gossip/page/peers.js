@@ -41,8 +41,7 @@ const podNameOf = (origin) => podNames.get(origin) || `node ${origin}`;
 function olderPeersWarning(peers) {
   const older = peers.filter((peer) => peer.older && !peer.leaving).length;
   if (!older) return '';
-  return `${pluralize(older, 'peer runs', 'peers run')} an older release. Nodes before 0.6 take no part in reserving keys, ` +
-    'so a conditional write such as SET NX may have two winners';
+  return `${pluralize(older, 'peer runs', 'peers run')} an older release. Update all pods; until then, see docs/upgrading.md`;
 }
 
 const stateOf = (peer) => STATE_KEYS[peer.syncState] || peer.syncState;

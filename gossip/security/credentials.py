@@ -19,7 +19,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Generic, NamedTuple, NoReturn, TypeVar
 
-from gossip.address import is_reachable
 from gossip.security.secret_files import UnusableFile, read_secrets, read_tokens
 from gossip.security.signing import Signer
 from gossip.settings import SettingError, Settings
@@ -39,7 +38,6 @@ _REASONS = {
 
 _Value = TypeVar("_Value")
 
-log = logging.getLogger("gossipcar.node")
 files_log = logging.getLogger("gossipcar.files")
 certificates_log = logging.getLogger("gossipcar.certificates")
 
@@ -241,27 +239,6 @@ def load_credentials(settings: Settings) -> Credentials:
 
 def _no_tokens() -> tuple[bytes, ...]:
     return ()
-
-
-def open_peer_port_warning(settings: Settings) -> str:
-    """Returns a warning that says who can use the peer port without a secret or certificate; empty if the port requires
-    one, or listens only on loopback."""
-    if settings.authenticates_peers or not is_reachable(settings.peer_host):
-        return ""
-    advice = "set PEER_SECRET_FILE on all nodes"
-    if settings.peer_secret_file:
-        advice = "set PEER_SECRET_MODE=required once all nodes have the secret"
-    if settings.checks_admission:
-        return f"the peer port is open, limited only to the addresses that discovery lists (PEER_ADMISSION); {advice}"
-    return f"anyone who can connect to the peer port can read and write the map (PEER_ADMISSION=any); {advice}"
-
-
-def warn_about_open_ports(settings: Settings) -> None:
-    """Logs a warning for each port that other machines can reach and that requires no credentials."""
-    if warning := open_peer_port_warning(settings):
-        log.warning(warning)
-    if is_reachable(settings.client_host) and not settings.client_token_file:
-        log.warning("anyone who can connect to the client port can read and write the map; set CLIENT_TOKEN_FILE")
 
 
 def _load_lines(

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from gossip.address import Address
-from gossip.settings import SETTINGS, SettingError, find_misspelled, load_settings
+from gossip.settings import SETTINGS, SettingError, load_settings
 
 MIB, GIB = 2**20, 2**30
 
@@ -291,21 +291,6 @@ def test_tombstones_must_outlast_ten_gossip_rounds() -> None:
     load_settings({}, {"GOSSIP_INTERVAL": "10", "TOMBSTONE_TTL": "100"})
     error = error_of({}, {"GOSSIP_INTERVAL": "10", "TOMBSTONE_TTL": "99"})
     assert error == "TOMBSTONE_TTL=99 is not allowed: give at least 100 seconds, ten times GOSSIP_INTERVAL"
-
-
-@pytest.mark.parametrize(
-    ("environ", "found"),
-    [
-        ({"PEER": "a", "MEMCACHE_PORT": "11211"}, {"PEER": "PEERS", "MEMCACHE_PORT": "MEMCACHED_PORT"}),
-        ({"MAX_STORE_BYTE": "5"}, {"MAX_STORE_BYTE": "MAX_STORE_BYTES"}),
-        ({"MY_POD_IP": "10.0.0.1", "MY_POD_IPS": "10.0.0.1,fd00::1"}, {}),
-        ({"MY_POD_NAMESPACE": "shop", "POD_NAME": "web-1", "HOST": "a", "REDIS_URL": "b", "PORT": "80"}, {}),
-        ({"REDIS_SERVICE_PORT": "6379", "REDIS_PORT_6379_TCP": "tcp://10.0.0.1:6379"}, {}),
-        ({"PEERS_PORT": "tcp://10.0.0.1:80", "CLIENTS_PORT": "tcp://10.0.0.1:80"}, {}),
-    ],
-)
-def test_misspelled_variables_are_found(environ: dict[str, str], found: dict[str, str]) -> None:
-    assert find_misspelled(environ) == found
 
 
 def test_value_limit_must_not_exceed_the_store() -> None:

@@ -225,7 +225,8 @@ class PeerCheck:
             )
         if isinstance(fault, (PeerRefused, MalformedMessage)):
             return (
-                f"the program that listens there is not a node, has an incompatible version, or is too busy ({fault})"
+                "the program that listens there is no node's PEER_PORT, which PEERS must name, or the node is too busy "
+                f"({fault})"
             )
         if not self._settings.peer_tls_cert and _speaks_tls(address):
             return (

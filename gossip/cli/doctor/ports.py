@@ -66,8 +66,15 @@ class PortCheck:
         """The statistics of the node that listens on the client port; empty if the doctor got none."""
         self._serves_clients = False
         """Whether a node listens on the client port."""
+        self._serves_peers = False
+        """Whether a node listens on the peer port."""
         self.has_other_settings = False
         """Whether the node on the client port was started with other settings than the doctor's."""
+
+    @property
+    def node_runs(self) -> bool:
+        """Whether `check` has found a node, with whichever settings."""
+        return self._serves_clients or self._serves_peers
 
     def check(self) -> Iterator[Finding]:
         """Yields the doctor's diagnoses of the client ports, the peer port and, if no node runs, HEALTH_PORT."""
@@ -75,20 +82,19 @@ class PortCheck:
         yield self._check_peer_port()
         if self.has_other_settings:
             return
-        node_runs = self.node_id is not None or self._serves_clients
-        if "HEALTH_PORT" in self._settings.ports and not node_runs:
+        if "HEALTH_PORT" in self._settings.ports and not self.node_runs:
             yield self._try_port("HEALTH_PORT")
         for name in _COMMAND_PORTS:
-            yield self._check_command_port(name, node_runs)
+            yield self._check_command_port(name)
 
-    def _check_command_port(self, name: str, node_runs: bool) -> Finding:
+    def _check_command_port(self, name: str) -> Finding:
         """Checks REDIS_PORT or MEMCACHED_PORT: that the running node answers there, or else that the port is free."""
         protocol, usual_port, request, replies = _COMMAND_PORTS[name]
         if name not in self._settings.ports:
             advice = f"set {name}={usual_port}, or add the component `{protocol.lower()}`"
             return ok(name, f"off, so {protocol} clients cannot connect; if you have any, {advice}")
         hosts, port = self._settings.ports[name]
-        if not (node_runs and port):
+        if not (self.node_runs and port):
             return self._try_port(name)
         subject, address = f"{name} {port}", Address(_REACHABLE_AT.get(hosts[0], hosts[0]), port)
         try:
@@ -134,24 +140,9 @@ class PortCheck:
         port = self._settings.peer_port
         subject = f"PEER_PORT {port}"
         for host in self._settings.peer_host if port else ():
-            address = Address(_REACHABLE_AT.get(host, host), port)
-            if self._would_be_stranger() and not connection_problem(address):
-                self.node_id = int(self.stats["origin"], 16)
-                return ok(subject, "a node of this cluster runs here")
-            try:
-                self.node_id = self._peers.contact(address).message.sender.node_id
-                return ok(subject, "a node of this cluster runs here")
-            except NotAdmitted:
-                return ok(subject, "a node runs here, and admits only the addresses that discovery lists")
-            except OtherCluster as fault:
-                return wrong(
-                    subject,
-                    f"a node of another cluster uses this port; run the doctor with that node's settings ({fault})",
-                )
-            except PeerFault as fault:
-                if self._may_be_node(address, fault):
-                    problem = "the program on this port, possibly a node with other settings, gave no valid answer"
-                    return wrong(subject, f"{problem}: {self._peers.explain(address, fault)}")
+            if found := self._find_node(subject, Address(_REACHABLE_AT.get(host, host), port)):
+                self._serves_peers = True
+                return found
         finding = self._try_port("PEER_PORT")
         if self._serves_clients and finding.level == OK:
             # With PEER_PORT=0, the doctor can't know the node's port even if the settings are the same.
@@ -160,6 +151,26 @@ class PortCheck:
                 subject, "no node uses this port, but a node runs here: run the doctor with that node's settings"
             )
         return finding
+
+    def _find_node(self, subject: str, address: Address) -> Finding | None:
+        """Returns the diagnosis of the node whose peer port is at `address`; None if there is none."""
+        if self._would_be_stranger() and not connection_problem(address):
+            self.node_id = int(self.stats["origin"], 16)
+            return ok(subject, "a node of this cluster runs here")
+        try:
+            self.node_id = self._peers.contact(address).message.sender.node_id
+            return ok(subject, "a node of this cluster runs here")
+        except NotAdmitted:
+            return ok(subject, "a node runs here, and admits only the addresses that discovery lists")
+        except OtherCluster as fault:
+            return wrong(
+                subject, f"a node of another cluster uses this port; run the doctor with that node's settings ({fault})"
+            )
+        except PeerFault as fault:
+            if not self._may_be_node(address, fault):
+                return None
+            problem = "the program on this port, possibly a node with other settings, gave no valid answer"
+            return wrong(subject, f"{problem}: {self._peers.explain(address, fault)}")
 
     def _would_be_stranger(self) -> bool:
         """Returns whether a local node of this cluster accepts only the peers that its discovery lists, and so would
@@ -195,7 +206,7 @@ class PortCheck:
             return ok(subject, "the node will use any free port")
         if servers[0].port != port:
             return ok(subject, f"this process may not open it; the node will use {servers[0].port}, which is free")
-        return ok(subject, f"free at {' and '.join(hosts)}; no node runs here")
+        return ok(subject, f"free at {' and '.join(hosts)}")
 
 
 def _port_advice(error: BaseException | None, name: str) -> str:

@@ -20,7 +20,7 @@ _ATOMIC_FAILURES = {
     "no_majority": "the node could not reach a majority of the pods: check the peers and the network",
     "unconfirmed": "too few peers acked the write in time: check the peers, their CPU limits and the network",
     "entry_refused": "the node could not store a peer's newer value: compare the pods' clocks and MAX_STORE_BYTES",
-    "too_many_keys": "they had more keys than a reservation holds: name fewer keys in one command or transaction",
+    "too_many_keys": "their keys were too many or too long for one reservation: name fewer keys in each command",
 }
 """The cause and the advice for each label in the statistics `failedAtomicCommands` and `atomicFallbacks`."""
 
@@ -111,8 +111,8 @@ def check_releases(report: dict[str, Any]) -> Iterator[Finding]:
         names = ", ".join(f"{_peer_name(peer)} has {peer['version']}" for peer in older[:_NAMED_PEERS])
         yield warning(
             "releases",
-            f"older releases run at {len(older)} of {len(report['peers'])} peers ({names}). Nodes before 0.6 take "
-            "no part in reserving keys, so a conditional write such as SET NX may have two winners: update all pods",
+            f"older releases run at {len(older)} of {len(report['peers'])} peers ({names}): update all pods; until "
+            "then, see docs/upgrading.md#while-older-nodes-run",
         )
 
 

@@ -5,6 +5,7 @@ Each finding is printed immediately, because some checks take seconds.
 
 import importlib.util
 import ipaddress
+import json
 import logging
 import os
 import platform
@@ -18,37 +19,42 @@ from gossip.cli import DONE, NEGATIVE, write_line
 from gossip.cli.doctor import WARNING, WRONG, Finding, ok, warning, wrong
 from gossip.cli.doctor.peers import NameLookup, PeerCheck
 from gossip.cli.doctor.ports import PortCheck
+from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.seeds import read_seeds
 from gossip.frontends.limits import files_needed, max_client_connections
 from gossip.memory_limit import MemoryLimit
 from gossip.net.limits import raise_open_files_limit
-from gossip.security.credentials import open_peer_port_warning
-from gossip.settings import (
-    SETTINGS,
-    USE_TOKEN_FILE,
-    SettingError,
-    Settings,
-    find_ignored_passwords,
-    find_misspelled,
-    load_settings,
-)
+from gossip.setting_warnings import find_setting_warnings
+from gossip.settings import SETTINGS, SettingError, Settings, load_settings
 from gossip.sync.push.links import MAX_LINKS
+
+_NO_NODE = ok("node", "no node runs here")
 
 
 def run_doctor(flags: Mapping[str, str | None]) -> int:
     """Runs `gossipcar doctor`: prints each check's result and a summary. Returns exit status 1 on errors, else 0."""
     # Silence the log output of the node's modules, because the doctor's report shows the same problems.
     logging.basicConfig(handlers=[logging.NullHandler()])
-    counts: Counter[str] = Counter()
+    findings = []
     for finding in _findings(flags):
         write_line(str(finding))
-        counts[finding.level] += 1
-    problems, warnings = counts[WRONG], counts[WARNING]
-    if problems:
+        findings.append(finding)
+    is_wrong = any(finding.level == WRONG for finding in findings)
+    if is_wrong:
         write_line("See docs/runbook.md#what-the-doctor-finds for details")
-    summary = {0: "nothing is wrong", 1: "1 thing is wrong"}.get(problems, f"{problems} things are wrong")
-    write_line(f"{summary}; {warnings} warning{'' if warnings == 1 else 's'}" if warnings else summary)
-    return NEGATIVE if problems else DONE
+    write_line(_summarize(findings))
+    return NEGATIVE if is_wrong else DONE
+
+
+def _summarize(findings: Sequence[Finding]) -> str:
+    """Returns the report's last line. It says that nothing is wrong only of a running node without warnings."""
+    counts = Counter(finding.level for finding in findings)
+    parts = [
+        {0: "", 1: "1 thing is wrong"}.get(counts[WRONG], f"{counts[WRONG]} things are wrong"),
+        {0: "", 1: "1 warning"}.get(counts[WARNING], f"{counts[WARNING]} warnings"),
+        _NO_NODE.text if _NO_NODE in findings else "",
+    ]
+    return "; ".join(filter(None, parts)) or "nothing is wrong"
 
 
 def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
@@ -58,30 +64,30 @@ def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
         yield wrong("settings", str(error))
         return
     yield check_settings(settings)
-    for variable, setting in find_misspelled(os.environ).items():
-        yield warning("settings", f"the environment variable {variable} is ignored; did you mean {setting}?")
-    if passwords := ", ".join(find_ignored_passwords(settings, os.environ)):
-        yield warning("settings", f"the password in {passwords} is ignored, so clients need none: {USE_TOKEN_FILE}")
     yield check_python(settings)
     yield check_open_files(settings)
     yield check_threads(settings)
     yield check_own_address(settings)
+    ignored_input = IgnoredInput()
     try:
-        read_seeds(settings)
+        read_seeds(settings, ignored_input)
         peers = PeerCheck(settings)
     except SettingError as error:
+        yield from _own_warnings(settings, ignored_input)  # a guessed name may be the cause
         yield wrong("settings", str(error))
         return
     ports = PortCheck(settings, peers)
     yield from ports.check()
+    if not ports.node_runs:
+        yield _NO_NODE
     # A running node knows better: it may have other settings than the doctor, or another container.
-    if too_low := ports.stats.get("memoryLimitWarning", MemoryLimit(settings).warning):
-        yield warning("memory", too_low)
+    if "warnings" in ports.stats:
+        yield from (warning(each["subject"], each["text"]) for each in json.loads(ports.stats["warnings"]))
+    else:
+        yield from _own_warnings(settings, ignored_input)
     if ports.has_other_settings:
         return  # further findings about the doctor's own settings would contradict the running node
     yield from check_scripts(settings)
-    if open_port := open_peer_port_warning(settings):
-        yield warning("security", f"{open_port}: see docs/security.md#lock-it-down")
     names = NameLookup(settings)
     yield from names.check()
     yield from check_waits(settings, names.addresses)
@@ -89,6 +95,14 @@ def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
     yield from peers.check_all(others, ports.node_id)
     if names.addresses and not others:
         yield ok("peers", "no other nodes found yet")
+
+
+def _own_warnings(settings: Settings, ignored_input: IgnoredInput) -> Iterator[Finding]:
+    """Yields the warnings that a node would have if it started in the doctor's place."""
+    yield from (warning(*each) for each in find_setting_warnings(settings, os.environ))
+    if too_low := MemoryLimit(settings).warning:
+        yield warning("memory", too_low)
+    yield from (warning("input", text) for text in ignored_input.recent())
 
 
 def _is_own(address: Address, settings: Settings) -> bool:

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from gossip.cli.doctor import Finding, ok, warning
+from gossip.cli.progress import count
 from gossip.client import Client, GossipcarError
 from gossip.near_limit import WARN_FROM, Limit
 
@@ -71,14 +72,13 @@ def describe_usage(usage: Mapping[str, Any], fill: float) -> Iterator[Finding]:
     for group in usage["prefixes"][:_SHOWN]:
         name = f"prefix {_quote(group['prefix'])}" if group["prefix"] else "no prefix"
         yield ok("usage", f"{name}: {_describe_group(group)}")
-    largest = (f"{_quote(large['key'])} ({large['valueBytes']:,} bytes)" for large in usage["largest"][:_SHOWN])
+    largest = (f"{_quote(large['key'])} ({count(large['valueBytes'], 'byte')})" for large in usage["largest"][:_SHOWN])
     yield ok("usage", f"the largest values: {', '.join(largest)}")
 
 
 def _describe_group(group: Mapping[str, int]) -> str:
-    keys = "1 key" if group["keys"] == 1 else f"{group['keys']:,} keys"
     share = group["unevictableBytes"] / max(1, group["bytes"])
-    return f"{group['bytes']:,} bytes in {keys}, of which {share:.0%} can't be evicted"
+    return f"{group['bytes']:,} bytes in {count(group['keys'], 'key')}, of which {share:.0%} can't be evicted"
 
 
 def _quote(key: str) -> str:

@@ -50,7 +50,7 @@ class Port(NamedTuple):
         `writes` is the number of these writes, and `acks` is the number of peers that did ack.
         """
         self.services.metrics.unacked_writes.add(self.protocol, writes)
-        detail = f"{self.protocol.upper()}_WAIT={self.wait}, but only {acks} peers have it"
+        detail = f"{self.protocol.upper()}_WAIT={self.wait}, but only {acks} peers acked before the deadline"
         self.services.faults.report("write not confirmed in time", detail)
 
 

@@ -43,7 +43,7 @@ _PREFLIGHT_HEADERS = (
     (
         "Access-Control-Allow-Headers",
         "Accept, Authorization, Content-Type, If-Match, If-Modified-Since, If-None-Match, If-Unmodified-Since, "
-        "Last-Event-ID",
+        "Last-Event-ID, Traceparent, Tracestate, Baggage, Sentry-Trace, X-Request-ID",
     ),
     ("Access-Control-Max-Age", "600"),
 )

@@ -3,6 +3,7 @@
 """
 
 from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 
 from gossip import near_limit
 from gossip.frontends.http.formats.collections_json import max_collection_bytes, refuse_marker, shown_value
@@ -21,6 +22,7 @@ from gossip.frontends.http.formats.encoding import (
 from gossip.frontends.http.formats.json_input import MAX_ITEMS, parse_items, parse_lock
 from gossip.frontends.http.formats.negotiation import asks_for_json
 from gossip.frontends.http.formats.parameters import parse_path_key, parse_query, parse_seconds
+from gossip.frontends.http.ignored_input import with_warnings
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.updates import add, renew
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
@@ -186,8 +188,9 @@ def write_many(services: ApiServices, request: Request) -> Response:
     expiry = expiry_after(store, parse_seconds(parameters["ttl"])) if "ttl" in parameters else 0
     body = request.body
     with parse_lock:
-        items = parse_items(body, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), expiry)
+        items, problems = parse_items(body, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), expiry)
     del body
+    near_limit.note(Limit.COMMAND_SIZE, len(items), MAX_ITEMS)
     if not 1 <= len(items) <= MAX_ITEMS:
         raise HttpError(413 if items else 422, f"write 1 to {MAX_ITEMS} keys in one request, not {len(items)}")
 
@@ -196,7 +199,9 @@ def write_many(services: ApiServices, request: Request) -> Response:
         request.acquire_memory(0)
         return json_response({"created": created, "overwritten": len(items) - created})
 
-    return write.run(lambda keyspace: keyspace.put_all(items, condition), items, respond)
+    services.ignored_input.note("POST /map", problems)
+    response = write.run(lambda keyspace: keyspace.put_all(items, condition), items, respond)
+    return response.map_final(partial(with_warnings, problems)) if problems else response
 
 
 def read_value(services: ApiServices, request: Request) -> Response:
@@ -250,6 +255,8 @@ def _write(
     write = Write(services, parameters, OVERWRITE, condition)
     if store.draining:
         raise StoreDraining
+    if not (request.has_body and request.body):
+        _refuse_update(parameters)
     value = request.body
     attributes = parse_attributes(store, parameters, content_type)
 
@@ -261,6 +268,13 @@ def _write(
         return Response(201 if created else 204, headers=(("ETag", etag(entry)),))
 
     return write.run(lambda keyspace: keyspace.put(key, value, attributes, condition), (key,), respond, SHOWS_VERSION)
+
+
+def _refuse_update(parameters: Mapping[str, str]) -> None:
+    """Raises HttpError 422 for the parameters of `POST /map`, with which a PUT without a body would empty the value."""
+    for name in map(str.lower, parameters):
+        if name in ("add", "renew"):
+            raise HttpError(422, f"PUT would replace the value by an empty one; use POST /map?k=<key>&{name}=<number>")
 
 
 def _delete(

@@ -1,41 +1,33 @@
 """The OpenAPI 3.1 document for the client port, which is the machine-readable form of `docs/api.md`.
 
-`_paths` has an entry for each endpoint in `routes.CLIENT_ROUTES`; a test compares the two. `_plain_get` is enough for
-an endpoint without parameters. Users generate clients from the document, so it keeps to features that code generators
-understand:
+The routes give the paths and the query parameters, and `_OPERATIONS` has the rest for each. Users generate clients from
+the document, so it keeps to features that code generators understand:
 
-- Stable names: generated code is named after operations, parameters and schemas, so these names never change.
+- Stable names: generated code is named after operations, parameters and schemas, so these never change their
+  names or their order.
 - No alternatives: an object has optional fields instead of `oneOf`, and a response has one content type.
 - JSON errors: generated clients ask for JSON with the `FORMAT` parameter. The document omits HEAD, and errors that only
   broken clients get.
 """
 
-from collections.abc import Collection, Mapping
-from typing import Any
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import partial
 
 from gossip import __version__
 from gossip.frontends.http.flags import EVENTS_PATH, FLAGS_PATH
 from gossip.frontends.http.formats.encoding import JSON
 from gossip.frontends.http.formats.json_input import MAX_EXPIRY, MIN_EXPIRY
-from gossip.frontends.http.keys import DEFAULT_LIMIT, MAX_LIMIT
+from gossip.frontends.http.parameters import COUNT, FORMAT, KEY, SECONDS_TO_LIVE, STRING, Parameter, Spec, array
 from gossip.frontends.http.reports.status import HTML
 from gossip.net.http.response import OCTET_STREAM, TEXT
-from gossip.pubsub.batches import MAX_CHANNEL_BYTES
 from gossip.settings import FALLBACK_CLIENT_PORT
-from gossip.store.counters.rate_limits import MAX_WINDOW_SECONDS
 
-Spec = dict[str, Any]
-"""A JSON object within the OpenAPI document, such as a schema, a parameter or an operation."""
+Query = list[Spec]
+"""The OpenAPI form of a route's query parameters."""
 
 EVENTS = "text/event-stream"
 
-STRING: Spec = {"type": "string"}
 BYTES: Spec = {"type": "string", "format": "binary"}
-SWITCH = {"type": "string", "pattern": "^(1|0|true|false)?$"}
-COUNT: Spec = {"type": "integer", "minimum": 0}
-KEY: Spec = {"type": "string", "minLength": 1, "maxLength": 65_535, "pattern": "^[^\\u0000]"}
-CHANNEL: Spec = {"type": "string", "minLength": 1, "maxLength": MAX_CHANNEL_BYTES // 4}
-"""The schema of a channel name. `maxLength` counts characters, and a character takes up to four bytes in UTF-8."""
 MICROS: Spec = {"type": "integer", "minimum": 0, "description": "microseconds since 1970"}
 ORIGIN: Spec = {
     "type": "string",
@@ -44,14 +36,6 @@ ORIGIN: Spec = {
 }
 FINGERPRINT: Spec = {"type": "string", "pattern": "^[0-9a-f]{16}$"}
 VALUE_TYPE: Spec = {"type": "string", "description": "`hash` or `set` if the value is the JSON of a Redis hash or set"}
-TTL: Spec = {
-    "type": "number",
-    "exclusiveMinimum": 0,
-    "maximum": 10**9,
-    "description": "time in seconds after which the value expires",
-}
-AMOUNT: Spec = {"type": "integer", "minimum": 1 - 10**18, "maximum": 10**18 - 1}
-PAGE_LIMIT: Spec = {"type": "integer", "minimum": 1, "maximum": MAX_LIMIT}
 BASE64: Spec = {
     "type": "string",
     "pattern": "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$",
@@ -60,33 +44,20 @@ BASE64: Spec = {
 }
 
 
-def _parameter(name: str, schema: Spec, description: str, required: bool = False, place: str = "query") -> Spec:
+def _parameter(name: str, schema: Spec, description: str, place: str, required: bool = False) -> Spec:
     return {"name": name, "in": place, "required": required, "schema": schema, "description": description}
+
+
+def _in_query(parameter: Parameter) -> Spec:
+    spec = _parameter(parameter.name, parameter.schema, parameter.description, "query", parameter.required)
+    return {**spec, "deprecated": True} if parameter.deprecated else spec
 
 
 def _header(schema: Spec, required: bool = True) -> Spec:
     return {"schema": schema, "required": required}
 
 
-FORMAT = _parameter(
-    "format",
-    {"type": "string", "enum": ["json"], "default": "json"},
-    "Asks for JSON, also for errors. Without it, send `Accept: application/json`.",
-)
-SINGLE_KEY = _parameter("k", KEY, "the key", required=True)
 PATH_KEY = _parameter("key", KEY, "the key; it can contain slashes", required=True, place="path")
-TTL_PARAMETER = _parameter("ttl", TTL, "time in seconds after which the value expires")
-WAIT = [
-    _parameter(
-        "wait",
-        {"type": "string", "pattern": "^([0-9]{1,5}|majority|all)$"},
-        "return when this many peers have the write; with `majority` or `all`, a condition has one winner among nodes, "
-        "and additions and deletes of keys are atomic",
-    ),
-    _parameter(
-        "timeout", {"type": "number", "minimum": 0, "maximum": 30, "default": 1}, "time limit for the acks, in seconds"
-    ),
-]
 IF_MATCH, IF_NONE_MATCH = (
     _parameter(header, STRING, "`*` or ETags; see `wait` for which nodes decide", place="header")
     for header in ("If-Match", "If-None-Match")
@@ -130,15 +101,19 @@ _COMMON_ERRORS = (401, 403, 421, 503)
 _BODY_ERRORS = (411, 413, 415, 507)
 
 
-def document() -> Spec:
-    """Builds the OpenAPI document of the client port."""
+def document(routes: Iterable[tuple[str, str, Iterable[Parameter]]]) -> Spec:
+    """Builds the OpenAPI document of the client port from each route's (method, path, query parameters)."""
+    paths: dict[str, Spec] = {}
+    for method, path, parameters in routes:
+        template = f"{path}{{key}}" if path.endswith("/") and path != "/" else path
+        paths.setdefault(template, {})[method.lower()] = _OPERATIONS[method, path]([*map(_in_query, parameters)])
     return {
         "openapi": "3.1.0",
         "info": {
             "title": "Gossipcar",
             "version": __version__,
             "summary": "An in-memory key-value map that the pods of a Deployment share.",
-            "description": "`docs/api.md` explains this API. Unknown parameters are ignored.",
+            "description": "`docs/api.md` explains this API. A `Warning` header names each parameter that is ignored.",
             "license": {"name": "MIT", "identifier": "MIT"},
         },
         "servers": [
@@ -146,7 +121,7 @@ def document() -> Spec:
             {"url": f"http://localhost:{FALLBACK_CLIENT_PORT}", "description": "without permission to open port 80"},
         ],
         "security": [{}, {"token": []}],
-        "paths": _paths(),
+        "paths": paths,
         "components": {
             "schemas": _schemas(),
             "responses": {str(status): _error(status) for status in ERRORS},
@@ -155,154 +130,93 @@ def document() -> Spec:
     }
 
 
-def _paths() -> dict[str, Spec]:
-    return {
-        "/": {"get": _plain_get("page", "Status page for people", HTML, STRING)},
-        "/map": {
-            "get": _read_values(),
-            "put": _write_value(in_path=False),
-            "delete": _delete(in_path=False),
-            "post": _write_many(),
-        },
-        "/map/{key}": {"get": _read_value(), "put": _write_value(in_path=True), "delete": _delete(in_path=True)},
-        "/add": {"post": _add_to_counter()},
-        "/renew": {"post": _renew_value()},
-        "/take": {"post": _take_value()},
-        "/limit": {"post": _limit_rate()},
-        "/keys": {"get": _list_keys(), "delete": _delete_prefix()},
-        "/export": {"post": _export_records()},
-        "/import": {"post": _import_records()},
-        "/watch": {"get": _watch()},
-        "/publish": {"post": _publish()},
-        "/subscribe": {"get": _subscribe()},
-        FLAGS_PATH: {"post": _evaluate_flags()},
-        f"{FLAGS_PATH}/{{key}}": {"post": _evaluate_flag()},
-        EVENTS_PATH: {
-            "get": _plain_get("watchFlags", "Watch feature flags (OFREP), as server-sent events", EVENTS, STRING)
-        },
-        "/stats": {"get": _plain_get("stats", "Statistics of this node, as `name=value` lines", TEXT, STRING)},
-        "/peers": {"get": _plain_get("peers", "State of the peers, as this node sees them", JSON, _ref("Peers"))},
-        "/usage": {"get": _plain_get("usage", "What fills the map, by key prefix and by key", JSON, _ref("Usage"))},
-        "/openapi.json": {"get": _plain_get("openapi", "This document", JSON, {"type": "object"})},
-    }
+def _plain_get(id: str, summary: str, content_type: str, schema: Spec) -> Callable[[Query], Spec]:
+    """Returns the builder of the OpenAPI operation for a GET endpoint whose only status of its own is 200."""
+    return lambda query: _operation(id, summary, query, {200: _response(summary, {content_type: schema})})
 
 
-def _plain_get(id: str, summary: str, content_type: str, schema: Spec) -> Spec:
-    """Returns the OpenAPI operation for a GET endpoint that has no parameters, and whose only success status is 200."""
-    return _operation(id, summary, [], {200: _response(summary, {content_type: schema})})
-
-
-def _read_values() -> Spec:
+def _read_values(query: Query) -> Spec:
     response = _response("the keys that have values", {JSON: _by_key(_ref("Entry"))})
-    return _operation("readValues", "Read values with their metadata", [_keys()], {200: response}, 404, 422)
+    return _operation("readValues", "Read values with their metadata", query, {200: response}, 404, 422)
 
 
-def _read_value() -> Spec:
+def _read_value(query: Query) -> Spec:
     responses = {
         200: _response("the value, with the content type that it was written with", VALUE, VALUE_HEADERS),
         304: _response("the client has this value already", {}, VALUE_HEADERS),
     }
-    parameters = [PATH_KEY, *CONDITIONS, IF_MODIFIED_SINCE]
+    parameters = [PATH_KEY, *query, *CONDITIONS, IF_MODIFIED_SINCE]
     return _operation("readValue", "Read one value", parameters, responses, 404, 412, 422)
 
 
-def _write_value(in_path: bool) -> Spec:
-    id, key, typed = ("writeValue", PATH_KEY, " and its content type") if in_path else ("writeKey", SINGLE_KEY, "")
+def _write_value(query: Query, in_path: bool) -> Spec:
+    id, key, typed = ("writeValue", [PATH_KEY], " and its content type") if in_path else ("writeKey", [], "")
     done = {201: "the key had no value", 204: "the key had a value"}
     headers = {"ETag": _header(STRING, required=in_path)}
-    spec = _write(id, "Write the body as the value" + typed, [key, TTL_PARAMETER], done, *_BODY_ERRORS, headers=headers)
+    spec = _write(id, "Write the body as the value" + typed, key + query, done, *_BODY_ERRORS, headers=headers)
     return {**spec, "requestBody": BODY}
 
 
-def _delete(in_path: bool) -> Spec:
-    id, key = ("deleteValue", PATH_KEY) if in_path else ("deleteKeys", _keys())
-    return _write(id, "Delete keys", [key], {204: "at least one of the keys had a value"}, 404)
+def _delete(query: Query, in_path: bool) -> Spec:
+    id, key = ("deleteValue", [PATH_KEY]) if in_path else ("deleteKeys", [])
+    return _write(id, "Delete keys", key + query, {204: "at least one of the keys had a value"}, 404)
 
 
-def _write_many() -> Spec:
-    old = [
-        _keys(max_items=1, required=False),
-        _parameter("add", AMOUNT, "use `/add`"),
-        _parameter("renew", TTL, "use `/renew`"),
-    ]
-    parameters = [*({**parameter, "deprecated": True} for parameter in old), TTL_PARAMETER]
+def _write_many(query: Query) -> Spec:
     done, errors = {200: "the number of keys written"}, (404, 409, *_BODY_ERRORS)
     content = {JSON: _ref("Written")}
-    spec = _write("writeMany", "Write many values, all or none", parameters, done, *errors, content=content)
+    spec = _write("writeMany", "Write many values, all or none", query, done, *errors, content=content)
     return {**spec, "requestBody": {"content": {JSON: {"schema": {**_by_key(_ref("Item")), "minProperties": 1}}}}}
 
 
-def _add_to_counter() -> Spec:
-    amount = _parameter("n", {**AMOUNT, "default": 1}, "whole number to add, possibly negative")
-    parameters, content = [SINGLE_KEY, amount, TTL_PARAMETER], {JSON: {"type": "integer"}}
-    return _write("addToCounter", "Add to a counter", parameters, {200: "the new total"}, 409, 507, content=content)
+def _add_to_counter(query: Query) -> Spec:
+    content = {JSON: {"type": "integer"}}
+    return _write("addToCounter", "Add to a counter", query, {200: "the new total"}, 409, 507, content=content)
 
 
-def _renew_value() -> Spec:
-    parameters, headers = [SINGLE_KEY, {**TTL_PARAMETER, "required": True}], {"ETag": _header(STRING)}
+def _renew_value(query: Query) -> Spec:
+    headers = {"ETag": _header(STRING)}
     done = {204: "the value was renewed"}
-    return _write("renewValue", "Change when a value expires", parameters, done, 404, 409, 507, headers=headers)
+    return _write("renewValue", "Change when a value expires", query, done, 404, 409, 507, headers=headers)
 
 
-def _take_value() -> Spec:
+def _take_value(query: Query) -> Spec:
     done, summary = {200: "the value, which is deleted"}, "Read and delete a value in one step"
-    return _write("takeValue", summary, [SINGLE_KEY], done, 404, content=VALUE, headers=VALUE_HEADERS)
+    return _write("takeValue", summary, query, done, 404, content=VALUE, headers=VALUE_HEADERS)
 
 
-def _limit_rate() -> Spec:
+def _limit_rate(query: Query) -> Spec:
     headers = {
         "RateLimit-Policy": _header({"type": "string", "pattern": '^"default";q=[0-9]+;w=[0-9]+$'}),
         "RateLimit": _header({"type": "string", "pattern": '^"default";a=[0-9]+;w=[0-9]+$'}),
     }
-    quota = {"type": "integer", "minimum": 1, "maximum": 10**15 - 1}
-    window = {"type": "integer", "minimum": 1, "maximum": MAX_WINDOW_SECONDS}
-    parameters = [
-        _parameter("k", KEY, "what is limited, such as a user or an address", required=True),
-        _parameter("max", quota, "requests allowed in each window", required=True),
-        _parameter("per", window, "length of the window in seconds", required=True),
-        _parameter("cost", {**COUNT, "default": 1}, "how many requests this one counts for; 0 only looks"),
-    ]
     responses = {200: _response("the request is within the limit", {}, headers)}
     summary = "Counts a request if it is within a rate limit of all nodes"
-    return _operation("limitRate", summary, parameters, responses, 422, 429, 507)
+    return _operation("limitRate", summary, query, responses, 422, 429, 507)
 
 
-def _list_keys() -> Spec:
-    parameters = [
-        _parameter("prefix", STRING, "only keys that begin with this text"),
-        _parameter("after", STRING, "only keys after this one"),
-        _parameter("limit", {**PAGE_LIMIT, "default": DEFAULT_LIMIT}, "maximum number of keys on a page"),
-        _parameter("values", SWITCH, "`1` to include the values"),
-    ]
+def _list_keys(query: Query) -> Spec:
     responses = {200: _response("a page of keys", {JSON: _ref("Page")})}
-    return _operation("listKeys", "The keys that have values, sorted by their UTF-8 bytes", parameters, responses, 422)
+    return _operation("listKeys", "The keys that have values, sorted by their UTF-8 bytes", query, responses, 422)
 
 
-def _delete_prefix() -> Spec:
-    parameters = [
-        _parameter("prefix", KEY, "how the keys begin", required=True),
-        _parameter("after", STRING, "only keys after this one"),
-        _parameter("limit", PAGE_LIMIT, "how many keys to look at in this request; all by default"),
-    ]
+def _delete_prefix(query: Query) -> Spec:
     content, acks = {JSON: _ref("Deleted")}, {"Gossip-Confirmed": _header(COUNT, False)}
     responses = {
         200: _response("how many keys had a value, and where to go on", content, acks),
         202: _response("the keys are deleted at this node, but too few peers have acked it", content, acks),
     }
-    return _operation("deletePrefix", "Delete the keys that begin with a text", [*parameters, *WAIT], responses, 422)
+    return _operation("deletePrefix", "Delete the keys that begin with a text", query, responses, 422)
 
 
-def _export_records() -> Spec:
+def _export_records(query: Query) -> Spec:
     responses = {200: _response("a page of records, as JSON Lines; empty after the last key", {OCTET_STREAM: BYTES})}
     body = {**BODY, "required": False, "description": "the last key of the previous page; empty for the first page"}
     summary = "Read values with all their attributes, to copy the map"
-    prefix = _parameter("prefix", STRING, "only keys that begin with this text")
-    return _operation("exportRecords", summary, [prefix], responses, 411, 413, 415, 422, body=body)
+    return _operation("exportRecords", summary, query, responses, 411, 413, 415, 422, body=body)
 
 
-def _import_records() -> Spec:
-    line = _parameter("line", {**COUNT, "maximum": 10**15 - 1, "default": 1}, "number of the first line, for errors")
-    skip = _parameter("skip_existing", SWITCH, "`1` to leave keys that have a value or a tombstone as they are")
+def _import_records(query: Query) -> Spec:
     content, acks = {JSON: _ref("Imported")}, {"Gossip-Confirmed": _header(COUNT, False)}
     responses = {
         200: _response("how many records were written, had expired, and were skipped", content, acks),
@@ -310,59 +224,46 @@ def _import_records() -> Spec:
     }
     body = {**BODY, "required": False, "description": "up to 1,000 records of `/export`, as JSON Lines"}
     summary = "Write exported records, all or none"
-    return _operation("importRecords", summary, [line, skip, *WAIT], responses, 422, 504, *_BODY_ERRORS, body=body)
+    return _operation("importRecords", summary, query, responses, 422, 504, *_BODY_ERRORS, body=body)
 
 
-def _watch() -> Spec:
-    parameters = [
-        _keys(required=False),
-        _parameter("prefix", {"type": "array", "items": STRING}, "watch keys that begin with this text"),
-        _parameter("since", STRING, "continue after the event with this ID"),
-        _parameter("Last-Event-ID", STRING, "same as `since`", place="header"),
-        _parameter(
-            "timeout",
-            {"type": "number", "minimum": 0, "maximum": 300},
-            "long poll: return after the first events, or after this time in seconds",
-        ),
-    ]
+def _watch(query: Query) -> Spec:
+    parameters = [*query[:3], _parameter("Last-Event-ID", STRING, "same as `since`", place="header"), *query[3:]]
     responses = {200: _response("a stream of the events `put`, `delete` and `reset`", {EVENTS: STRING})}
     return _operation("watch", "Watch changes, as server-sent events", parameters, responses, 422)
 
 
-def _publish() -> Spec:
-    parameters = [_parameter("channel", CHANNEL, "the channel", required=True)]
+def _publish(query: Query) -> Spec:
     responses = {204: _response("the message is on its way", {})}
     summary = "Send the body to the subscribers in all pods"
-    return _operation("publish", summary, parameters, responses, 411, 413, 415, 422, body=BODY)
+    return _operation("publish", summary, query, responses, 411, 413, 415, 422, body=BODY)
 
 
-def _subscribe() -> Spec:
-    parameters = [
-        _parameter("channel", _array(CHANNEL), "get the messages in these channels"),
-        _parameter("pattern", _array(CHANNEL), "get the messages in channels that match, such as `orders.*`"),
-    ]
+def _subscribe(query: Query) -> Spec:
     responses = {200: _response("a stream of messages", {EVENTS: STRING})}
-    return _operation("subscribe", "Get messages, as server-sent events", parameters, responses, 422)
+    return _operation("subscribe", "Get messages, as server-sent events", query, responses, 422)
 
 
-def _evaluate_flag() -> Spec:
+def _evaluate_flag(query: Query) -> Spec:
     name = _parameter("key", STRING, "the flag; its value has the key `flags/<flag>`", required=True, place="path")
     responses = {
         200: _response("the value of the flag", {JSON: _ref("Flag")}),
         400: _response("the request or the value is malformed", {JSON: _ref("Flag")}),
         404: _response("there is no such flag", {JSON: _ref("Flag")}),
     }
-    return _operation("evaluateFlag", "Read a feature flag (OFREP)", [name], responses, 413, 415, body=EVALUATION)
+    return _operation(
+        "evaluateFlag", "Read a feature flag (OFREP)", [name, *query], responses, 413, 415, body=EVALUATION
+    )
 
 
-def _evaluate_flags() -> Spec:
+def _evaluate_flags(query: Query) -> Spec:
     headers = {"ETag": _header(STRING)}
     responses = {
         200: _response("the values of all flags", {JSON: _ref("Flags")}, headers),
         304: _response("the client has these values already", {}, headers),
         400: _response("the request is malformed", {JSON: _ref("Flag")}),
     }
-    parameters = [IF_NONE_MATCH]
+    parameters = [*query, IF_NONE_MATCH]
     return _operation(
         "evaluateFlags", "Read all feature flags (OFREP)", parameters, responses, 413, 415, body=EVALUATION
     )
@@ -379,7 +280,7 @@ def _operation(
     return {
         "operationId": id,
         "summary": summary,
-        "parameters": [*parameters, FORMAT],
+        "parameters": [*parameters, _in_query(FORMAT)],
         "responses": {str(status): spec for status, spec in (responses | refs).items()},
         **({"requestBody": body} if body else {}),
     }
@@ -394,7 +295,7 @@ def _write(
     content: Spec | None = None,
     headers: Spec | None = None,
 ) -> Spec:
-    """Returns the OpenAPI operation for a write, with the parameters for conditions and for waiting for acks.
+    """Returns the OpenAPI operation for a write, with the headers for conditions, and the responses for acks.
 
     `done` maps each success status to its description, and `errors` are further error statuses. `content` and `headers`
     describe the body and the headers of a successful response.
@@ -406,7 +307,7 @@ def _write(
 
     responses = {status: response(meaning, has_waited=False) for status, meaning in done.items()}
     responses[202] = response("done, but too few peers acked it in time", has_waited=True)
-    return _operation(id, summary, [*parameters, *WAIT, *CONDITIONS], responses, 412, 422, 504, *errors)
+    return _operation(id, summary, [*parameters, *CONDITIONS], responses, 412, 422, 504, *errors)
 
 
 def _response(description: str, content: Mapping[str, Spec], headers: Spec | None = None) -> Spec:
@@ -424,15 +325,6 @@ def _error(status: int) -> Spec:
     retry_after = {"Retry-After": _header({"type": "integer"})}
     headers = {401: {"WWW-Authenticate": _header(STRING)}, 429: retry_after, 503: retry_after}
     return _response(ERRORS[status], {JSON: _ref("Problem")}, headers.get(status))
-
-
-def _keys(max_items: int | None = None, required: bool = True) -> Spec:
-    schema = {
-        **_array(KEY),
-        **({"minItems": 1} if required else {}),
-        **({"maxItems": max_items} if max_items else {}),
-    }
-    return _parameter("k", schema, "keys", required)
 
 
 def _schemas() -> Spec:
@@ -453,8 +345,8 @@ def _schemas() -> Spec:
         "maximum": MAX_EXPIRY,
         "description": "when the value expires, in microseconds since 1970; `ttl` overrides it",
     }
-    item = {**value, "ttl": TTL, "contentType": content_type, "expiry": _or_null(expiry)}
-    page = {"keys": _array(KEY), "next": _or_null(KEY), "entries": _by_key(_ref("Entry"))}
+    item = {**value, "ttl": SECONDS_TO_LIVE, "contentType": content_type, "expiry": _or_null(expiry)}
+    page = {"keys": array(KEY), "next": _or_null(KEY), "entries": _by_key(_ref("Entry"))}
     flag = {
         "key": STRING,
         "value": {"description": "a boolean, a number, text or an object"},
@@ -487,16 +379,16 @@ def _schemas() -> Spec:
         "agreeing": COUNT,
         "inSync": COUNT,
         "outOfSync": COUNT,
-        "peers": _array(_ref("Peer")),
-        "notHeard": _array(STRING),
-        "noAnswer": _array(STRING),
+        "peers": array(_ref("Peer")),
+        "notHeard": array(STRING),
+        "noAnswer": array(STRING),
     }
     totals = {"keys": COUNT, "bytes": COUNT, "unevictableBytes": COUNT}
     usage = {
         **totals,
         "maxValueBytes": COUNT,
-        "prefixes": _array(_ref("PrefixUsage")),
-        "largest": _array(_ref("LargeValue")),
+        "prefixes": array(_ref("PrefixUsage")),
+        "largest": array(_ref("LargeValue")),
     }
     return {
         "Problem": _object({"error": {**STRING, "description": "what to do"}, "status": COUNT}),
@@ -507,7 +399,7 @@ def _schemas() -> Spec:
         "Written": _object({"created": COUNT, "overwritten": COUNT}),
         "Imported": _object({"imported": COUNT, "expired": COUNT, "skipped": COUNT}, optional=["skipped"]),
         "Flag": _object(flag, optional=flag),
-        "Flags": _object({"flags": _array(_ref("Flag"))}),
+        "Flags": _object({"flags": array(_ref("Flag"))}),
         "Peers": _object(peers),
         "Peer": _object(peer, optional=("name", "version", "older")),
         "Usage": _object(usage),
@@ -534,9 +426,38 @@ def _by_key(schema: Spec) -> Spec:
     return {"type": "object", "propertyNames": KEY, "additionalProperties": schema}
 
 
-def _array(items: Spec) -> Spec:
-    return {"type": "array", "items": items}
-
-
 def _or_null(schema: Spec) -> Spec:
     return {**schema, "type": [schema["type"], "null"]}
+
+
+_OPERATIONS: dict[tuple[str, str], Callable[[Query], Spec]] = {
+    ("GET", "/"): _plain_get("page", "Status page for people", HTML, STRING),
+    ("GET", "/map"): _read_values,
+    ("PUT", "/map"): partial(_write_value, in_path=False),
+    ("DELETE", "/map"): partial(_delete, in_path=False),
+    ("POST", "/map"): _write_many,
+    ("GET", "/map/"): _read_value,
+    ("PUT", "/map/"): partial(_write_value, in_path=True),
+    ("DELETE", "/map/"): partial(_delete, in_path=True),
+    ("POST", "/add"): _add_to_counter,
+    ("POST", "/renew"): _renew_value,
+    ("POST", "/take"): _take_value,
+    ("POST", "/limit"): _limit_rate,
+    ("GET", "/keys"): _list_keys,
+    ("DELETE", "/keys"): _delete_prefix,
+    ("POST", "/export"): _export_records,
+    ("POST", "/import"): _import_records,
+    ("GET", "/watch"): _watch,
+    ("POST", "/publish"): _publish,
+    ("GET", "/subscribe"): _subscribe,
+    ("POST", FLAGS_PATH): _evaluate_flags,
+    ("POST", f"{FLAGS_PATH}/"): _evaluate_flag,
+    ("GET", EVENTS_PATH): _plain_get(
+        "watchFlags", "Watch feature flags (OFREP), as server-sent events", EVENTS, STRING
+    ),
+    ("GET", "/stats"): _plain_get("stats", "Statistics of this node, as `name=value` lines", TEXT, STRING),
+    ("GET", "/peers"): _plain_get("peers", "State of the peers, as this node sees them", JSON, _ref("Peers")),
+    ("GET", "/usage"): _plain_get("usage", "What fills the map, by key prefix and by key", JSON, _ref("Usage")),
+    ("GET", "/openapi.json"): _plain_get("openapi", "This document", JSON, {"type": "object"}),
+}
+"""For each route's (method, path), the function that builds its operation."""

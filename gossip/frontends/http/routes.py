@@ -1,12 +1,14 @@
 """The endpoints for clients and health checks, and the router that finds the one for a request.
 
-To add an endpoint, write its function, add its line here, and describe it in `openapi.py` and `docs/api.md`.
+To add an endpoint, write its function, add its line here, and describe it in `openapi.py`.
 """
 
 import re
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
+from gossip.frontends.http import parameters
 from gossip.frontends.http.flags import (
     EVENTS_PATH,
     FLAGS_PATH,
@@ -17,6 +19,7 @@ from gossip.frontends.http.flags import (
 )
 from gossip.frontends.http.formats.encoding import json_response
 from gossip.frontends.http.formats.parameters import has_parameter
+from gossip.frontends.http.ignored_input import with_warnings
 from gossip.frontends.http.keys import delete_prefix, list_keys
 from gossip.frontends.http.map import (
     delete_keys,
@@ -27,7 +30,9 @@ from gossip.frontends.http.map import (
     write_many,
     write_value,
 )
+from gossip.frontends.http.parameters import ACKS, KEYS, ONE_KEY, PREFIX, TTL, Parameter
 from gossip.frontends.http.pubsub import message_limit, publish, subscribe
+from gossip.frontends.http.query_review import QueryReviewer, Review
 from gossip.frontends.http.rate_limit import limit_rate
 from gossip.frontends.http.reports.metrics import prometheus_metrics
 from gossip.frontends.http.reports.status import alive, peers, ready, stats, status_page
@@ -43,6 +48,7 @@ from gossip.net.http.request import NO_BODY, BodyLimit, Endpoint, Request
 from gossip.net.http.response import Headers, HttpError, Response
 from gossip.settings import DEFAULT_PEER_PORT
 from gossip.store.errors import WriteRefused
+from gossip.sync.wire.http_heads import EXCHANGE_PATH
 
 _NO_ETAG = "this request has no ETag that If-Match could match; leave it out, or use /map/<key>"
 
@@ -62,7 +68,7 @@ def openapi_document(services: ApiServices, request: Request) -> Response:
     """Returns the OpenAPI document of the client port. Few nodes are ever asked for it, so it is imported only now."""
     from gossip.frontends.http.openapi import document
 
-    return json_response(document())
+    return json_response(document((route.method, route.path, route.parameters) for route in CLIENT_ROUTES))
 
 
 class Route(NamedTuple):
@@ -75,6 +81,8 @@ class Route(NamedTuple):
     """
     endpoint: Callable[[ApiServices, Request], Response]
     """The handler, which returns a response, or raises HttpError or WriteRefused. It gets the map from the executor."""
+    parameters: Sequence[Parameter] = ()
+    """The query parameters that the handler reads, besides `format`. The router names any other in a warning."""
     is_slow: bool | Callable[[RequestHead], bool] = False
     """Whether the handler may take more than about a millisecond; a constant, or a function of the request head."""
     streams: bool = False
@@ -93,24 +101,24 @@ def _is_large_delete(head: RequestHead) -> bool:
 
 CLIENT_ROUTES = (
     Route("GET", "/", status_page, is_slow=True),
-    Route("GET", "/map", read_values),
-    Route("PUT", "/map", write_key, body=value_limit, has_etags=True),
-    Route("DELETE", "/map", delete_keys, is_slow=_is_large_delete, has_etags=True),
-    Route("POST", "/map", write_many, is_slow=is_bulk, body=json_limit, has_etags=True),
+    Route("GET", "/map", read_values, [KEYS]),
+    Route("PUT", "/map", write_key, [ONE_KEY, TTL, *ACKS], body=value_limit, has_etags=True),
+    Route("DELETE", "/map", delete_keys, [KEYS, *ACKS], is_slow=_is_large_delete, has_etags=True),
+    Route("POST", "/map", write_many, parameters.WRITE_MANY, is_slow=is_bulk, body=json_limit, has_etags=True),
     Route("GET", "/map/", read_value, has_etags=True),
-    Route("PUT", "/map/", write_value, body=value_limit, has_etags=True),
-    Route("DELETE", "/map/", delete_value, has_etags=True),
-    Route("POST", "/add", add_to_counter, has_etags=True),
-    Route("POST", "/renew", renew_value, has_etags=True),
-    Route("POST", "/take", take_value, has_etags=True),
-    Route("POST", "/limit", limit_rate),
-    Route("GET", "/keys", list_keys, is_slow=True),
-    Route("DELETE", "/keys", delete_prefix, is_slow=True),
-    Route("POST", "/export", export_records, is_slow=True, body=cursor_limit),
-    Route("POST", "/import", import_records, is_slow=True, body=records_limit),
-    Route("GET", "/watch", watch, streams=True),
-    Route("POST", "/publish", publish, body=message_limit),
-    Route("GET", "/subscribe", subscribe, streams=True),
+    Route("PUT", "/map/", write_value, [TTL, *ACKS], body=value_limit, has_etags=True),
+    Route("DELETE", "/map/", delete_value, ACKS, has_etags=True),
+    Route("POST", "/add", add_to_counter, parameters.ADD, has_etags=True),
+    Route("POST", "/renew", renew_value, parameters.RENEW, has_etags=True),
+    Route("POST", "/take", take_value, [ONE_KEY, *ACKS], has_etags=True),
+    Route("POST", "/limit", limit_rate, parameters.RATE_LIMIT),
+    Route("GET", "/keys", list_keys, parameters.LIST_KEYS, is_slow=True),
+    Route("DELETE", "/keys", delete_prefix, parameters.DELETE_PREFIX, is_slow=True),
+    Route("POST", "/export", export_records, [PREFIX], is_slow=True, body=cursor_limit),
+    Route("POST", "/import", import_records, parameters.IMPORT, is_slow=True, body=records_limit),
+    Route("GET", "/watch", watch, parameters.WATCH, streams=True),
+    Route("POST", "/publish", publish, parameters.PUBLISH, body=message_limit),
+    Route("GET", "/subscribe", subscribe, parameters.SUBSCRIBE, streams=True),
     Route("POST", FLAGS_PATH, evaluate_flags, is_slow=True, body=context_limit),
     Route("POST", f"{FLAGS_PATH}/", evaluate_flag, body=context_limit),
     Route("GET", EVENTS_PATH, watch_flags, streams=True),
@@ -131,20 +139,32 @@ _HEALTH_PORT = f"health checks and metrics: {DEFAULT_PEER_PORT} by default (PEER
 _PORTS = {
     **dict.fromkeys((route.path for route in CLIENT_ROUTES), "clients: CLIENT_PORT"),
     **dict.fromkeys((route.path for route in HEALTH_ROUTES), _HEALTH_PORT),
+    EXCHANGE_PATH: f"peers: name each node's PEER_PORT in PEERS, {DEFAULT_PEER_PORT} by default",
 }
 """For each path, a description of the port that serves it, for the 404 message to users who ask the wrong port."""
+
+
+class _Target(NamedTuple):
+    """A route, and what the router has prepared for it."""
+
+    route: Route
+    endpoint: Endpoint
+    reviewer: QueryReviewer | None
 
 
 class Router:
     """Finds the endpoint for a request by its path and method. HEAD is answered like GET."""
 
     def __init__(self, routes: Sequence[Route], services: ApiServices) -> None:
-        self._routes: dict[bytes, dict[str, tuple[Route, Endpoint]]] = {}
+        self._ignored_input = services.ignored_input
+        self._routes: dict[bytes, dict[str, _Target]] = {}
         for route in routes:
             limit = route.body(services) if route.body else NO_BODY
             endpoint = Endpoint(_answer_of(route, services), limit, streams=route.streams)
             methods = self._routes.setdefault(route.path.encode(), {})
-            methods[route.method] = route, endpoint
+            # Probes and scrapers add parameters of their own, so only clients' queries are reviewed.
+            reviewer = QueryReviewer(route.parameters, route.has_etags, has_body=route.body is not None)
+            methods[route.method] = _Target(route, endpoint, reviewer if route in CLIENT_ROUTES else None)
             if route.method == "GET":
                 methods["HEAD"] = methods["GET"]
         self.key_prefixes = [path for path in self._routes if path.endswith(b"/") and path != b"/"]
@@ -156,20 +176,36 @@ class Router:
         """Returns the endpoint, or one that raises HttpError: 404 for unknown paths, 405 for other methods."""
         methods = self._find_methods(head.path)
         if methods is None:
-            port = _PORTS.get(head.path.decode("latin-1"))
+            port = _PORTS.get("/map/" if head.path.startswith(b"/map/") else head.path.decode("latin-1"))
             return failing_endpoint(404, f"this path is on the port for {port}" if port else self._not_found)
         if head.method not in methods:
             allowed = ", ".join(sorted(methods))
             return failing_endpoint(405, f"this path supports {allowed} only", (("Allow", allowed),))
-        route, endpoint = methods[head.method]
+        route, endpoint, reviewer = methods[head.method]
         if b"if-match" in head.headers and not route.has_etags:
             return failing_endpoint(412, _NO_ETAG)
         if route.body and not route.decodes and (refusal := _refuse_body(head)):
             return refusal
-        return endpoint._replace(waits=True) if has_parameter(head.query, "wait") else endpoint
+        query = head.query
+        if query and reviewer and (review := reviewer.review(query)):
+            endpoint, query = self._reviewed(route, endpoint, review), review.correct(query)
+        return endpoint._replace(waits=True) if has_parameter(query, "wait") else endpoint
 
-    def _find_methods(self, path: bytes) -> dict[str, tuple[Route, Endpoint]] | None:
-        """Returns the route and the endpoint for each method that a path supports; None if the path is unknown."""
+    def _reviewed(self, route: Route, endpoint: Endpoint, review: Review) -> Endpoint:
+        """Returns an endpoint that passes on the corrected query, and names the ignored parameters."""
+        to_note = [text for text, is_recognized in review.problems if is_recognized or route.method != "GET"]
+
+        def answer(request: Request) -> Response:
+            self._ignored_input.note(f"{route.method} {route.path}", to_note)
+            if review.corrections:
+                request.head = request.head._replace(query=review.correct(request.head.query))
+            return endpoint.answer(request)
+
+        warn = partial(with_warnings, [problem.text for problem in review.problems])
+        return endpoint._replace(answer=answer).map_responses(warn)
+
+    def _find_methods(self, path: bytes) -> dict[str, _Target] | None:
+        """Returns the target of each method that a path supports; None if the path is unknown."""
         if path in self._routes:
             return self._routes[path]
         for prefix in self.key_prefixes:

@@ -3,11 +3,10 @@
 import os
 
 from gossip.clock import wall_micros
-from gossip.frontends.http.formats.json_input import parse_items
+from gossip.frontends.http.formats.json_input import FOR_SECONDS_USE_TTL, parse_items
 from gossip.frontends.http.formats.text import to_utf8
-from gossip.keyspace.attributes import (
-    Item,
-)
+from gossip.frontends.http.ignored_input import IgnoredInput
+from gossip.keyspace.attributes import Item
 from gossip.net.http.response import HttpError
 from gossip.settings import SettingError, Settings
 
@@ -18,10 +17,10 @@ The ratio allows for JSON escapes. A larger file could exhaust the memory before
 """
 
 
-def read_seeds(settings: Settings) -> dict[bytes, Item]:
+def read_seeds(settings: Settings, ignored_input: IgnoredInput) -> dict[bytes, Item]:
     """Reads the node's initial values from SEED_FILE. Returns the items by key.
 
-    Skips expired values. Raises SettingError if the file is unusable.
+    Skips expired values, and notes ignored fields. Raises SettingError if the file is unusable.
     """
     if not settings.seed_file:
         return {}
@@ -31,10 +30,12 @@ def read_seeds(settings: Settings) -> dict[bytes, Item]:
             size = os.fstat(file.fileno()).st_size
             if size > limit:
                 raise HttpError(413, f"it has {size} bytes (limit {limit}, which follows MAX_STORE_BYTES)")
-            items = parse_items(to_utf8(file.read(limit)), settings.max_value_bytes, _refuse_ttl, max_items=limit)
+            text = to_utf8(file.read(limit))
+        items, problems = parse_items(text, settings.max_value_bytes, _refuse_ttl, max_items=limit)
+        ignored_input.note("SEED_FILE", problems)
         return _without_expired(items)
     except (HttpError, OSError, UnicodeDecodeError) as error:
-        reason = getattr(error, "strerror", None) or error
+        reason = getattr(error, "strerror", None) or str(error).removesuffix(FOR_SECONDS_USE_TTL)
         raise SettingError(f"SEED_FILE={settings.seed_file} cannot be used: {reason}") from None
 
 

@@ -1,8 +1,9 @@
 """`ApiServices`, which gives HTTP endpoints access to the node's components, such as the store."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from gossip.frontends.http.formats.events import EventEncoder
+from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.services import Services
 from gossip.net.http.streaming import Streamer
 
@@ -13,3 +14,4 @@ class ApiServices(Services):
 
     events: EventEncoder
     streamer: Streamer
+    ignored_input: IgnoredInput = field(default_factory=IgnoredInput)

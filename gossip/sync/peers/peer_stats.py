@@ -7,8 +7,9 @@ GossipcarNotAgreeing does: one has *succeeded* if it left out no difference that
 Invariant: the stats are for display only. `gossip.sync.peers.membership` decides which peers get traffic.
 """
 
+import math
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from enum import Enum
 from typing import NamedTuple
 
@@ -30,6 +31,9 @@ as many such peers, so they have their own limit and evict only each other."""
 LASTING_SECONDS = 10.0
 """A difference is lasting if exchanges that were this far apart have not succeeded, nor has any between them. Time
 alone doesn't make it so, because the next exchange with a peer of a large cluster may be minutes away."""
+
+STRANDED_SECONDS = 3.0
+"""How long a node must have sent requests without being a peer, before it is reported. A joining node takes less."""
 
 
 class SyncState(Enum):
@@ -74,6 +78,8 @@ class PeerStats(NamedTuple):
     began."""
     streak: Streak | None = None
     """None before the first exchange that this node began with the peer, and after `forget_successes`."""
+    uncalled_since: MonotonicSeconds | None = None
+    """The time of the node's first request since this node has had no address for it; None while it has one."""
 
     @property
     def sync_state(self) -> SyncState:
@@ -134,7 +140,9 @@ class PeerStatsTable:
             for other in [*self._latest.values()]:
                 if other.address == address or stats.last_heard - other.last_heard > KEEP_SECONDS:
                     del self._latest[other.node_id]
-            self._latest[sender.node_id] = stats._replace(address=address, round_trip=round_trip, offset=offset)
+            self._latest[sender.node_id] = stats._replace(
+                address=address, round_trip=round_trip, offset=offset, uncalled_since=None
+            )
 
     def exchanged(self, address: Address, succeeded: bool) -> None:
         """Records whether an exchange that this node began has succeeded. Does nothing if no peer has `answered` at the
@@ -157,7 +165,10 @@ class PeerStatsTable:
     def called(self, sender: NodeMeta, in_sync: bool) -> None:
         """Records an exchange that a peer began with this node."""
         with self._lock:
-            self._latest[sender.node_id] = self._update(sender, in_sync)
+            stats = self._update(sender, in_sync)
+            if stats.uncalled_since is None and (not stats.address or self._last_failure(stats.address) == math.inf):
+                stats = stats._replace(uncalled_since=stats.last_heard)
+            self._latest[sender.node_id] = stats
             inbound_only = [stats.node_id for stats in self._latest.values() if stats.address is None]
             if len(inbound_only) > MAX_INBOUND_ONLY:
                 del self._latest[inbound_only[0]]
@@ -174,6 +185,23 @@ class PeerStatsTable:
         heard = {peer.address for peer in peers}
         not_heard = [address for address in known if address not in heard]
         return Overview(peers, not_heard, [address for address in not_heard if self._last_failure(address)])
+
+    def stranded(self, peers: Collection[int | Address]) -> list[PeerStats]:
+        """Returns the *stranded* nodes: they keep syncing with this node, but get no pushes, because they are none of
+        its `peers`. A peer is given by its node ID, or by its address if the ID is unknown."""
+        with self._lock:
+            latest: dict[int | Address, PeerStats] = {stats.node_id: stats for stats in self._latest.values()}
+        # A caller may be a peer that has restarted, so each peer must have shown its ID since the caller appeared.
+        checked = min((latest[peer].last_heard if peer in latest else -math.inf for peer in peers), default=math.inf)
+        return [
+            stats
+            for stats in latest.values()
+            if stats.uncalled_since is not None
+            and stats.uncalled_since < min(checked, stats.last_heard - STRANDED_SECONDS)
+            and self._now() - stats.last_heard <= KEEP_INBOUND_ONLY_SECONDS
+            and stats.node_id not in peers
+            and stats.sync_state not in (SyncState.STARTING, SyncState.LEAVING)
+        ]
 
     def _is_current(self, stats: PeerStats) -> bool:
         silence = self._now() - stats.last_heard

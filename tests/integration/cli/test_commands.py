@@ -296,6 +296,12 @@ def test_another_server_is_one_line_and_status_3(command: str) -> None:
     assert errors.startswith("gossipcar: another program answers at this address; ")
 
 
+def test_mistakes_in_the_order_and_in_the_url_are_named() -> None:
+    process = subprocess.run([*COMMAND, "--url", "http://localhost:1", "get", "a"], capture_output=True, timeout=20)
+    assert process.stderr.startswith(b"gossipcar: the command comes first: gossipcar.py get ...")
+    assert "ftp://x" in run_command("", "get", "a", "--url", "ftp://x")[2]
+
+
 def test_refused_request_is_one_line_and_status_4(node: RunningNode, run: Run) -> None:
     fix = "write a shorter one, or raise MAX_VALUE_BYTES"
     too_large = (4, "", f"gossipcar: the value is too long (limit 1000 bytes); {fix}\n")
@@ -306,7 +312,7 @@ def test_refused_request_is_one_line_and_status_4(node: RunningNode, run: Run) -
     assert (status, output, errors.count("\n")) == (4, "", 1)
     status, _, errors = run_command(node.peer_url, "get", "text")
     assert status == 4
-    assert errors.startswith("gossipcar: no such path on this port; use one of /")
+    assert errors == "gossipcar: this path is on the port for clients: CLIENT_PORT\n"
 
 
 def test_missing_token_is_explained() -> None:

@@ -24,10 +24,10 @@ from tests.support.ports import free_ports
 def pair() -> Iterator[list[RunningNode]]:
     """Two nodes with the same data."""
     ports = free_ports(4)
-    peers = f"--peers=127.0.0.1:{ports[2]},127.0.0.1:{ports[3]}"
+    flags = f"--peers=127.0.0.1:{ports[2]},127.0.0.1:{ports[3]}", "--gossip-interval=0.1", "--peer-host=127.0.0.1"
     with ExitStack() as stack:
         nodes = [
-            stack.enter_context(RunningNode(peers, "--gossip-interval=0.1", client_port=client, peer_port=peer))
+            stack.enter_context(RunningNode(*flags, client_port=client, peer_port=peer))
             for client, peer in zip(ports[:2], ports[2:], strict=True)
         ]
         nodes[0].put("a", b"1")
@@ -157,13 +157,32 @@ def test_doctor_sends_the_token_of_its_settings(tmp_path: Path) -> None:
         assert "this node wants a token" in doctor(*flags_of(node)).about(subject)[0]
 
 
+def test_warnings_come_from_the_running_node_and_name_a_node_that_its_peers_lack() -> None:
+    environ = {"PEER_TLS_CERT_FILE": "hunter2", "CLIENT_HOST": "0.0.0.0", "PEER_HOST": "127.0.0.1"}
+    with (
+        RunningNode(environ=environ) as node,
+        RunningNode(f"--peers=127.0.0.1:{node.peer_port}", "--my-pod-name=third"),
+    ):
+        requests.put(f"{node.url}/map?k=a&tll=5", data="1", timeout=5)
+        wait_until(lambda: "'third'" in requests.get(f"{node.url}/stats", timeout=5).text)
+        report = doctor(*flags_of(node), MAX_STORE_SIZE="1")
+    assert (report.status, report.lines[-1]) == (0, "5 warnings")
+    assert report.about("settings")[1:] + report.about("security") + report.about("input") == [
+        "warning settings: the environment variable PEER_TLS_CERT_FILE is ignored; did you mean PEER_TLS_CERT?",
+        "warning security: anyone who can connect to the client port can read and write the map; set CLIENT_TOKEN_FILE",
+        "warning input: PUT /map: the parameter 'tll' is ignored; did you mean ttl?",
+    ]
+    (stranded,) = report.about("peers")
+    assert re.match(r"warning peers: reads at 'third' \(\w+\) can be stale: .* add its peer port to PEERS", stranded)
+
+
 def test_free_ports_are_tried_and_released() -> None:
     client, peer = free_ports(2)
     report = doctor(f"--client-port={client}", f"--peer-port={peer}")
-    assert (report.status, report.lines[-1]) == (0, "nothing is wrong; 2 warnings")
+    assert (report.status, report.lines[-1]) == (0, "2 warnings; no node runs here")
     assert "anyone who can connect to the peer port" in report.about("security")[0]
     assert report.about(f"CLIENT_PORT {client}")[0].startswith(f"ok CLIENT_PORT {client}: free at 127.0.0.1")
-    assert report.about(f"PEER_PORT {peer}") == [f"ok PEER_PORT {peer}: free at ::; no node runs here"]
+    assert report.about(f"PEER_PORT {peer}") == [f"ok PEER_PORT {peer}: free at ::"]
     assert report.about("HEALTH_PORT 46748") == []
     assert report.about("names") == [
         "warning names: the node has no peers, because neither PEERS nor SERVICE_DNS_NAME is set: set one of them"
@@ -281,7 +300,7 @@ def test_wrong_usage_is_status_2() -> None:
 def test_peer_that_is_down() -> None:
     (port,) = free_ports(1)
     report = doctor(f"--peers=localhost:{port}")
-    assert (report.status, report.lines[-1]) == (1, "1 thing is wrong; 1 warning")
+    assert (report.status, report.lines[-1]) == (1, "1 thing is wrong; 1 warning; no node runs here")
     assert report.about("name localhost")[0].startswith("ok name localhost: 127.0.0.1, in ")
     assert report.about(f"peer 127.0.0.1:{port}") == [
         f"wrong peer 127.0.0.1:{port}: nothing listens there: check that the node runs, and that this is its PEER_PORT"
@@ -349,13 +368,10 @@ def test_peers_that_are_other_programs(pair: list[RunningNode]) -> None:
     with TinyServer(serve_page) as web, TinyServer(hang_up) as silent:
         client_port = f"127.0.0.1:{pair[0].client_port}"
         report = doctor(f"--peers={web.address},{silent.address},{client_port}")
-    assert (report.status, report.lines[-1]) == (1, "3 things are wrong; 1 warning")
+    assert (report.status, report.lines[-1]) == (1, "3 things are wrong; 1 warning; no node runs here")
     for address in (str(web.address), client_port):
         (line,) = report.about(f"peer {address}")
-        assert (
-            f"wrong peer {address}: the program that listens there is not a node, has an incompatible version, or is "
-            "too busy" in line
-        )
+        assert "the program that listens there is no node's PEER_PORT, which PEERS must name" in line
     (line,) = report.about(f"peer {silent.address}")
     assert line.startswith(f"wrong peer {silent.address}: a program listens there, but {silent.address} ")
 
@@ -376,4 +392,4 @@ def test_peer_with_a_wrong_clock(tmp_path: Path) -> None:
 def test_sample_of_many_peers_is_checked() -> None:
     report = doctor(f"--peers={','.join(f'127.0.0.1:{port}' for port in free_ports(210))}")
     assert report.about("peers") == ["ok peers: checking 200 of 210, chosen at random"]
-    assert report.lines[-1] == "200 things are wrong; 1 warning"
+    assert report.lines[-1] == "200 things are wrong; 1 warning; no node runs here"

@@ -41,11 +41,11 @@ def test_defaults_and_misspelled_variables_are_in_the_log() -> None:
     with RunningNode("--log-level=debug", environ={"PEER": "10.0.0.1"}) as node:
         wait_until(lambda: "is up" in node.log)
         _, defaults = events(node.log, "msg=settings")
-        (misspelled,) = events(node.log, "PEER=")
+        (misspelled,) = events(node.log, "variable PEER ")
     assert " CLIENT_HOST=127.0.0.1,::1 " in defaults
     assert defaults.endswith(" LOG_FORMAT=logfmt ACCESS_LOG=off")
     assert misspelled == (
-        'level=warning logger=node msg="environment variables ignored; did you mean these settings?" PEER=PEERS'
+        'level=warning logger=node msg="the environment variable PEER is ignored; did you mean PEERS?"'
     )
 
 
@@ -54,8 +54,8 @@ def test_ignored_password_is_one_warning_without_the_password() -> None:
     with RunningNode("--redis-port=0", "--log-level=debug", environ=environ) as node:
         wait_until(lambda: "is up" in node.log)
         assert events(node.log, "REDIS_PASSWORD") == [
-            'level=warning logger=node msg="password ignored, so clients need none; put the password into a file, and '
-            'set CLIENT_TOKEN_FILE to its path" variables=REDIS_ARGS,REDIS_PASSWORD'
+            'level=warning logger=node msg="the password in REDIS_ARGS, REDIS_PASSWORD is ignored, so clients need '
+            'none: put the password into a file, and set CLIENT_TOKEN_FILE to its path"'
         ]
         assert "sesame" not in node.log
 

@@ -1,5 +1,6 @@
 """The status page in many states, with a fake node: what it says, accessibility, and speed."""
 
+import json
 import threading
 import time
 from collections.abc import Iterator
@@ -124,12 +125,12 @@ def test_usage_shows_prefixes_and_marks_a_value_near_its_limit(browser: Browser,
 
 
 def test_open_peer_port_and_missing_readiness_are_shown(browser: Browser, node: FakeNode) -> None:
-    node.stats |= {"peerPortWarning": "the port is open (PEER_ADMISSION=any)", "notReadyBecause": "DNS fails"}
+    node.stats |= {"notReadyBecause": "DNS fails"}
     node.stats["incompleteBecause"] = "the peer at 10.0.0.1:46747 did not give this node its whole map"
-    node.stats["memoryLimitWarning"] = "the memory limit of 128Mi can't hold a full map"
+    warnings = ["the port is open (PEER_ADMISSION=any)", "the parameter '<b>' is ignored"]
+    node.stats["warnings"] = json.dumps([{"subject": "input", "text": text} for text in warnings])
     browser.open(node.url)
-    browser.wait_for_text("#memory-limit", "Warning: the memory limit of 128Mi can't hold a full map.")
-    browser.wait_for_text("#open-port", "Warning: the port is open (PEER_ADMISSION=any).")
+    browser.wait(lambda: browser.texts("#warnings p") == [f"Warning: {text}" for text in warnings], "the warnings")
     browser.wait_for_text("#not-ready", "Not ready: DNS fails.")
     browser.wait_for_text("#incomplete", f"The map may be incomplete: {node.stats['incompleteBecause']}.")
 

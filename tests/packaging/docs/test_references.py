@@ -7,7 +7,6 @@ import requests
 
 import gossip.client
 from gossip.client import Client, GossipcarError
-from gossip.frontends.http.openapi import document
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.frontends.memcached.commands import COMMANDS as MEMCACHED_COMMANDS
 from gossip.frontends.redis.command_table import COMMANDS as REDIS_COMMANDS
@@ -15,6 +14,7 @@ from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, NONE,
 from tests.packaging.docs.markdown import API, DOCS
 from tests.support.cluster import cluster
 from tests.unit.cli.redis_import.facts import about, server
+from tests.unit.frontends.http.api import Api
 
 CLIENT = DOCS / "client.md"
 
@@ -38,7 +38,7 @@ def test_routes_with_their_parameters_and_statuses() -> None:
     (table,) = tables(API, "Routes")
     routes = [f"{route.method} {re.sub(r'(?<=.)/$', '/<key>', route.path)}" for route in CLIENT_ROUTES]
     assert sorted(first_column(table)) == sorted(routes)
-    paths = document()["paths"]
+    paths = Api().get_json("/openapi.json")["paths"]
     for route, _, parameters, successes, errors in table:
         method, path = route.strip("`").replace("<key>", "{key}").split()
         operation = paths[path][method.lower()]
@@ -49,7 +49,7 @@ def test_routes_with_their_parameters_and_statuses() -> None:
 
 def test_each_status_is_explained() -> None:
     explained = re.findall(r"\d+", " ".join(row[0] for row in tables(API, "Status codes")[0]))
-    assert {*document()["components"]["responses"]} <= {*explained}
+    assert {*Api().get_json("/openapi.json")["components"]["responses"]} <= {*explained}
 
 
 def test_fields_of_stats_and_peers() -> None:

@@ -42,7 +42,7 @@ def test_pods_with_128_mebibytes_warn_and_survive_with_the_advised_setting(clust
         application.in_pod(pods[0], WRITE_SESSIONS, seconds=300)
         for pod in pods:
             stats = dict(line.split("=", 1) for line in command(pod, "stats").splitlines())
-            assert (stats["memoryLimitWarning"], stats["nearLimits"]) == ("", "")
+            assert ("memory limit" in stats["warnings"], stats["nearLimits"]) == (False, "")
             assert int(stats["nEvictions"]) > 60_000
             (sidecar,) = json.loads(application.run("get", "pod", pod, "-o", "json"))["status"]["initContainerStatuses"]
             assert sidecar["restartCount"] == 0

@@ -125,8 +125,8 @@ def test_running_peers_of_older_releases_are_a_warning() -> None:
     peers["peers"][1] |= {"older": True, "name": "shop-1", "version": "0.5.0"}
     peers["peers"][2] |= {"older": True, "leaving": True}
     assert [*map(str, check_releases(peers))] == [
-        "warning  releases: older releases run at 1 of 3 peers (shop-1 has 0.5.0). Nodes before 0.6 take no part in "
-        "reserving keys, so a conditional write such as SET NX may have two winners: update all pods"
+        "warning  releases: older releases run at 1 of 3 peers (shop-1 has 0.5.0): update all pods; until then, see "
+        "docs/upgrading.md#while-older-nodes-run"
     ]
 
 
@@ -204,8 +204,8 @@ def test_failed_commands_and_unacked_writes_of_a_running_node_are_warnings() -> 
     assert report.about("atomic") == [
         "warning atomic: 2 of 9 atomic commands have failed since the node here started, because the node could not "
         "reach a majority of the pods: check the peers and the network",
-        "warning atomic: 3 commands such as INCR or DEL were not atomic since the node here started, because they had "
-        "more keys than a reservation holds: name fewer keys in one command or transaction",
+        "warning atomic: 3 commands such as INCR or DEL were not atomic since the node here started, because their "
+        "keys were too many or too long for one reservation: name fewer keys in each command",
     ]
     assert report.status == 0
     assert before.about("commands") == before.about("acks") == before.about("atomic") == []

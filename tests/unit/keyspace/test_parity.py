@@ -232,7 +232,13 @@ _CLIENT = (("Host", "localhost"), ("User-Agent", "test"))
 
 
 def encode_request(request: HttpRequest, wait: str, headers: Sequence[tuple[str, str]]) -> bytes:
-    target = request.target + ("" if wait == "0" else f"{'&' if '?' in request.target else '?'}wait={wait}")
+    route = next(
+        route
+        for route in CLIENT_ROUTES[::-1]
+        if route.method == request.method and request.target.startswith(route.path)
+    )
+    waits = wait != "0" and any(parameter.name == "wait" for parameter in route.parameters)
+    target = request.target + (f"{'&' if '?' in request.target else '?'}wait={wait}" if waits else "")
     length = [] if request.body is None else [("Content-Length", len(request.body))]
     fields = [f"{name}: {value}" for name, value in (*_CLIENT, *request.headers, *headers, *length)]
     return "\r\n".join((f"{request.method} {target} HTTP/1.1", *fields, "", "")).encode() + (request.body or b"")

@@ -1,11 +1,10 @@
 """Credentials from settings: files of secrets and tokens, their errors, and warnings about open ports."""
 
-import logging
 from pathlib import Path
 
 import pytest
 
-from gossip.security.credentials import load_credentials, warn_about_open_ports
+from gossip.security.credentials import load_credentials
 from gossip.settings import SettingError, load_settings
 
 SECRET = b"0123456789abcdef"
@@ -52,47 +51,9 @@ def test_unusable_certificate_is_an_error() -> None:
     assert error_of(environ) == f"PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA cannot be used: {reason}"
 
 
-def warnings(caplog: pytest.LogCaptureFixture, environ: dict[str, str]) -> list[str]:
-    settings = load_settings({}, environ)
-    caplog.clear()
-    with caplog.at_level(logging.WARNING):
-        warn_about_open_ports(settings)
-    return caplog.messages
-
-
-@pytest.mark.parametrize(
-    ("host", "is_open"),
-    [("::", True), ("0.0.0.0", True), ("localhost,10.0.0.1", True), ("localhost", False), ("127.0.0.9", False)],
-)
-def test_open_peer_port_without_secret_is_warned_about(
-    host: str, is_open: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    warning = (
-        "anyone who can connect to the peer port can read and write the map (PEER_ADMISSION=any); "
-        "set PEER_SECRET_FILE on all nodes"
-    )
-    assert warnings(caplog, {"PEER_HOST": host}) == [warning] * is_open
-    (tmp_path / "secrets").write_bytes(SECRET)
-    assert warnings(caplog, {"PEER_HOST": host, "PEER_SECRET_FILE": str(tmp_path / "secrets")}) == []
-
-
-def test_permissive_port_is_open_and_the_warning_names_admission(caplog: pytest.LogCaptureFixture) -> None:
-    environ = {"PEER_SECRET_FILE": "secret", "PEER_SECRET_MODE": "Permissive", "PEER_ADMISSION": "discovered"}
-    assert warnings(caplog, environ) == [
-        "the peer port is open, limited only to the addresses that discovery lists (PEER_ADMISSION); "
-        "set PEER_SECRET_MODE=required once all nodes have the secret"
-    ]
-    assert warnings(caplog, environ | {"PEER_TLS_CERT": "tls.crt"}) == []
-
-
-def test_open_client_port_without_tokens_is_warned_about(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    environ = {"CLIENT_HOST": "0.0.0.0", "PEER_HOST": "localhost"}
-    warning = "anyone who can connect to the client port can read and write the map; set CLIENT_TOKEN_FILE"
-    assert warnings(caplog, environ) == [warning]
-    (tmp_path / "tokens").write_text("\n one \ntwo\n")
-    environ["CLIENT_TOKEN_FILE"] = str(tmp_path / "tokens")
-    assert warnings(caplog, environ) == []
-    assert load_credentials(load_settings({}, environ)).tokens() == (b"one", b"two")
+def test_tokens_are_the_lines_of_their_file(tmp_path: Path) -> None:
+    (file := tmp_path / "tokens").write_text("\n one \ntwo\n")
+    assert load_credentials(load_settings({}, {"CLIENT_TOKEN_FILE": str(file)})).tokens() == (b"one", b"two")
 
 
 def test_token_that_is_removed_from_the_file_is_no_longer_valid(tmp_path: Path, monkeypatch) -> None:

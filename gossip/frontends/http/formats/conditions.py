@@ -69,8 +69,9 @@ def matches_etag(etag: str, none_match: bytes) -> bool:
 
 
 def _includes(header: bytes, etag: str) -> bool:
-    tags = [tag.strip() for tag in header.split(b",")]
-    return b"*" in tags or etag.encode() in tags
+    # Quotes don't count: shells remove those of an ETag, and people put some around `*`.
+    tags = [tag.strip().strip(b"\"'") for tag in header.split(b",")]
+    return b"*" in tags or etag.strip('"').encode() in tags
 
 
 def _parse_date(text: bytes) -> int | None:

@@ -6,10 +6,9 @@
 
 import base64
 import json
-import logging
 import math
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from itertools import accumulate
 from typing import Any, TypeGuard
@@ -18,12 +17,14 @@ from gossip.frontends.http.formats.collections_json import refuse_marker
 from gossip.frontends.http.formats.encoding import validate_content_type
 from gossip.frontends.http.formats.parameters import validate_key
 from gossip.frontends.http.formats.text import ONE_OBJECT, explain_json_error
+from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, shown
 from gossip.json_fields import AmbiguousField, FieldNames
 from gossip.keyspace.attributes import (
     Item,
     make_attributes,
 )
 from gossip.net.http.response import HttpError
+from gossip.spelling import fold, most_similar
 
 MAX_ITEMS = 1_000
 """Maximum number of keys in one bulk write. A write of this size blocks other writes for about 10 ms."""
@@ -56,13 +57,14 @@ MIN_EXPIRY, MAX_EXPIRY = 10**15, 10**17
 A time that a client gives in seconds, milliseconds or nanoseconds by mistake is outside this range.
 """
 
+FOR_SECONDS_USE_TTL = "; for seconds from now, use ttl"
+"""The end of the error for an invalid `expiry`."""
+
 parse_lock = threading.Lock()
 """Lets one thread at a time parse the JSON of a bulk write.
 
 Parsing 1 MB may take 30 MB of memory, and because of the GIL two threads would not be faster than one.
 """
-
-log = logging.getLogger("gossipcar.json")
 
 
 def parse_items(
@@ -71,8 +73,8 @@ def parse_items(
     expiry_after: Callable[[float | None], int],
     default_expiry: int = 0,
     max_items: int = MAX_ITEMS,
-) -> dict[bytes, Item]:
-    """Parses the JSON object of a bulk write. Returns the items by key.
+) -> tuple[dict[bytes, Item], list[str]]:
+    """Parses the JSON object of a bulk write. Returns the items by key, and a sentence for each ignored field.
 
     `expiry_after` converts an entry's `ttl` in seconds to an expiry time, in microseconds since the Unix epoch. Entries
     without a `ttl` get `default_expiry`. If `default_expiry` is 0, they keep their own `expiry` field, even if that
@@ -94,10 +96,17 @@ def parse_items(
     }
     for item in parsed.values():
         refuse_marker(item.content_type)
-    # Unknown fields cause only a warning, because the API promises to ignore them.
-    if unknown := {name for item in items.values() for name in item} - _KNOWN_FIELDS:
-        log.warning("unknown JSON fields ignored", extra={"fields": ",".join(sorted(unknown))[:100]})
-    return parsed
+    return parsed, _explain_ignored({name for item in items.values() for name in item} - _KNOWN_FIELDS)
+
+
+def _explain_ignored(names: Collection[str]) -> list[str]:
+    by_fold = {fold(name): name for name in sorted(_ENTRY_FIELDS.names)}
+    problems = []
+    for name in sorted(names)[:MAX_WARNINGS]:
+        similar = most_similar(fold(name[:40]), by_fold, cutoff=0.66)
+        advice = f"did you mean {by_fold[similar]}?" if similar else f"the fields are {', '.join(by_fold.values())}"
+        problems.append(f"the field {shown(name)} is ignored; {advice}")
+    return problems if len(names) <= MAX_WARNINGS else [*problems, MORE_IGNORED]
 
 
 def _respell(key: str, item: object) -> Mapping[str, Any]:
@@ -251,4 +260,4 @@ def _parse_expiry(key: str, expiry: object) -> int:
     if _is_number(expiry) and (expiry == 0 or MIN_EXPIRY <= expiry <= MAX_EXPIRY):
         return int(expiry)
     allowed = "a number of microseconds since 1970, or null"
-    raise HttpError(422, f"the expiry of {key[:100]!r} must be {allowed}; for seconds from now, use ttl")
+    raise HttpError(422, f"the expiry of {key[:100]!r} must be {allowed}{FOR_SECONDS_USE_TTL}")

@@ -9,7 +9,7 @@ from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import Endpoint, Router
 from gossip.net.http.response import TEXT, Response
 
-_JSON_IN_URL = re.compile(rb"(^|&)format=json(&|$)")
+_JSON_IN_URL = re.compile(rb"(^|&)format=json(&|$)", re.IGNORECASE)
 
 
 def asks_for_json(head: RequestHead) -> bool:

@@ -42,7 +42,7 @@ def parse_query(query: bytes) -> Query:
         if name == b"k" or (_PERCENT in name and unquote_to_bytes(name) == b"k"):
             keys.append(parse_path_key(value.replace(b"+", b" ")))
         elif name:
-            others[_decode(name)] = _decode(value)
+            others[decode(name)] = decode(value)
     return Query(tuple(keys), others)
 
 
@@ -67,7 +67,7 @@ def validate_key(key: bytes) -> bytes:
 def all_values(query: bytes, name: str) -> tuple[str, ...]:
     """Returns the decoded values of all parameters in a query that are called `name`, in order."""
     parameters = (parameter.partition(b"=") for parameter in query.split(b"&"))
-    return tuple(_decode(value) for encoded, _, value in parameters if _decode(encoded) == name)
+    return tuple(decode(value) for encoded, _, value in parameters if decode(encoded) == name)
 
 
 def has_parameter(query: bytes, name: str) -> bool:
@@ -93,5 +93,6 @@ def parse_switch(parameters: Mapping[str, str], name: str, effect: str) -> bool:
     return is_on
 
 
-def _decode(encoded: bytes) -> str:
+def decode(encoded: bytes) -> str:
+    """Returns a name or a value of a query as text."""
     return unquote_to_bytes(encoded.replace(b"+", b" ")).decode(errors="replace")

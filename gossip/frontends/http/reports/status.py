@@ -93,7 +93,7 @@ def stats(services: ApiServices, request: Request) -> Response:
         "nearLimits": ",".join(f"{label}:{ratio:g}" for label, ratio in near_limit.ratios().items() if ratio),
         "nStrangerReqs": services.faults.counts.get(STRANGER_REFUSED, 0),
         "peerPortWarning": services.peer_port_warning,
-        "memoryLimitWarning": services.memory_limit.warning,
+        "warnings": json.dumps([warning._asdict() for warning in services.warnings()]),
         "notReadyBecause": services.bootstrap.not_ready_reason() or "",
         "incompleteBecause": services.bootstrap.incomplete_reason or "",
         "version": __version__,

@@ -11,6 +11,7 @@ from typing import Any
 from gossip.address import Address
 from gossip.atomic.round_trip import Send
 from gossip.frontends.http.formats.events import EventEncoder
+from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.routes import CLIENT_ROUTES, Route, Router
 from gossip.frontends.http.seeds import read_seeds
 from gossip.frontends.http.services import ApiServices
@@ -203,7 +204,7 @@ def _unreachable(address: Address, message: bytes, timeout: float) -> bytes:
     raise PeerFault("unreachable")
 
 
-def seeds_in(folder: Path, content: bytes) -> dict[bytes, bytes]:
+def seeds_in(folder: Path, content: bytes, ignored_input=None) -> dict[bytes, bytes]:
     (folder / "seeds.json").write_bytes(content)
-    seeds = read_seeds(load_settings({}, {"SEED_FILE": str(folder / "seeds.json")}))
+    seeds = read_seeds(load_settings({}, {"SEED_FILE": str(folder / "seeds.json")}), ignored_input or IgnoredInput())
     return {key: value for key, (value, _) in seeds.items()}

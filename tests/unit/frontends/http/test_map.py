@@ -3,7 +3,6 @@ import json
 import pytest
 
 from gossip.clock import MICROS
-from gossip.frontends.http.openapi import document
 from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.net.http.parser import parse_head
 from gossip.net.http.reader import Reader
@@ -324,7 +323,7 @@ def test_headers_of_a_single_value_are_in_the_openapi_document(api: Api) -> None
     for_browsers = {
         "Cache-Control", "Content-Security-Policy", "Cross-Origin-Resource-Policy", "X-Content-Type-Options",
     }  # fmt: skip
-    described = document()["paths"]["/map/{key}"]["get"]["responses"]["200"]["headers"]
+    described = Api().get_json("/openapi.json")["paths"]["/map/{key}"]["get"]["responses"]["200"]["headers"]
     api.store.write(b"set", Fields.of({b"a": b""}).encoded, VOLATILE_LRU.make_attributes(0, SET))
     sent = {name for key in ("a", "set") for name, _ in api.get(f"/map/{key}").headers}
     assert sent - for_browsers == {*described}

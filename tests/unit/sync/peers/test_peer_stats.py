@@ -28,7 +28,7 @@ def node_ids(reports: PeerStatsTable) -> list[int]:
 def test_stats_combine_requests_and_answers(now: FakeMonotonicClock) -> None:
     reports = PeerStatsTable(now, lambda _: 0.0)
     reports.called(sender(1), in_sync=False)
-    assert reports.latest() == [PeerStats(1, sender(1), 1000.0, False, 1000.0)]
+    assert reports.latest() == [PeerStats(1, sender(1), 1000.0, False, 1000.0, uncalled_since=1000.0)]
     now.now = 1001.0
     reports.answered(sender(1), True, A, 0.002, -50)
     now.now = 1005.0
@@ -147,3 +147,21 @@ def test_restarted_peer_has_to_be_compared_again(now: FakeMonotonicClock) -> Non
 def test_address_without_contact_is_out_of_sync_only_after_a_failed_request(now: FakeMonotonicClock) -> None:
     overview = PeerStatsTable(now, {A: 0.0, B: 999.0}.__getitem__).overview([A, B])
     assert (overview.not_heard, overview.no_answer, overview.in_sync, overview.out_of_sync) == ([A, B], [B], 0, 1)
+
+
+def test_caller_is_stranded_once_each_peer_has_shown_to_be_another_node(now: FakeMonotonicClock) -> None:
+    reports = PeerStatsTable(now, lambda _: 0.0)
+
+    def stranded(*peers):
+        return [stats.node_id for stats in reports.stranded(peers)]
+
+    reports.answered(sender(1), True, A, 0.002, 0)
+    reports.called(sender(2), in_sync=True)
+    assert stranded() == [], "a single request, as the doctor sends"
+    now.now += 4
+    reports.called(sender(2), in_sync=True)
+    assert (stranded(), stranded(1), stranded(B), stranded(2)) == ([2], [], [], [])
+    reports.answered(sender(1), True, A, 0.002, 0)
+    assert stranded(1) == [2]
+    reports.answered(sender(2), True, B, 0.002, 0)
+    assert stranded(1) == []

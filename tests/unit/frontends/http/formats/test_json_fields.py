@@ -58,7 +58,7 @@ def test_documented_spelling_wins_in_an_entry_with_a_warning(fields, expiry, cap
     api = Api()
     assert write(api, "/map", fields).status == 200
     assert (api.store.get(b"k").value, api.store.get(b"k").expires_at) == (b"v", expiry)
-    assert caplog.messages == ["unknown JSON fields ignored"]
+    assert {*caplog.messages} == {"input ignored"}
 
 
 def test_zero_in_another_spelling_of_ttl_means_no_ttl():

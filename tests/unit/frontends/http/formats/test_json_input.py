@@ -72,15 +72,6 @@ def test_expiry_in_another_unit_is_refused(expiry: object) -> None:
     assert api.values() == {}
 
 
-def test_unknown_fields_are_ignored_with_a_warning(caplog: pytest.LogCaptureFixture) -> None:
-    api = Api()
-    assert api.post("/map", {"a": {"value": "1", "tll": 5}, "b": {"value": "2", "content_type": "a/b"}}).status == 200
-    assert api.values() == {b"a": b"1", b"b": b"2"}
-    (record,) = caplog.records
-    assert (record.levelname, record.message) == ("WARNING", "unknown JSON fields ignored")
-    assert vars(record)["fields"] == "content_type,tll"
-
-
 EVENT = b'{"key": "a", "value": "1", "stamp": 5, "origin": "00000000000000ab", "expiry": null}\n'
 ONE_ENTRY = 'put each entry under its key, all in one object: {"key": {"value": "text"}}'
 MISTAKES = [

@@ -1,0 +1,161 @@
+"""Compares a request's query with the parameters of its route: corrects other spellings, and finds what is ignored.
+
+Another spelling of a parameter counts: another letter case, `-` or camel case in place of `_`, or a switch without a
+value. It stays ignored beside the documented spelling, or with an invalid value, because earlier releases accepted such
+requests. The original API's `k` has no other spelling.
+
+A review never depends on the values of `k`, so the request cache keeps it for all requests of a shape.
+"""
+
+import re
+from collections.abc import Collection, Iterator, Sequence
+from itertools import chain, islice
+from typing import NamedTuple
+from urllib.parse import quote
+
+from gossip.frontends.http.formats.parameters import decode
+from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, shown
+from gossip.frontends.http.parameters import FORMAT, SWITCH, Parameter
+from gossip.spelling import fold, most_similar
+
+_OTHER_NAMES = {
+    "k": "k key keys name",
+    "ttl": "ex px exp expire expires expiry expiration expiresin expireat maxage lifetime seconds timeout renew",
+    "n": "add by amount delta incr incrby increment step value count",
+    "prefix": "pattern match startswith filter",
+    "after": "next cursor start startafter offset page",
+    "since": "after from cursor lasteventid",
+    "limit": "count max size pagesize",
+    "max": "limit quota",
+    "per": "window period seconds ttl",
+    "wait": "sync ack acks quorum consistency",
+    "channel": "topic channels",
+    "skip_existing": "nx skip overwrite",
+}
+"""For some parameters, the folded names that other servers and our other routes have for them."""
+
+_CONDITIONS = ("nx", "xx", "cas", "ifabsent", "ifnotexists", "ifmatch", "ifnonematch", "prevexist", "prevvalue")
+_VALUES = ("v", "val", "value", "data", "body", "message")
+
+_find_names = re.compile(rb"(?:^|&)(format=[^&]*|[^&=]*=?)").findall
+"""Returns each name with its `=`, and `format` with its value, too."""
+
+
+class Problem(NamedTuple):
+    """An ignored parameter."""
+
+    text: str
+    """Names the parameter, and says what to write instead."""
+    is_recognized: bool = True
+    """Whether the name resembles a known one. On a read, any other is probably a cache buster."""
+
+
+class Review(NamedTuple):
+    """The result for one query."""
+
+    corrections: dict[int, bytes]
+    """The documented form of each `name=value` in another spelling, by its position; empty to drop it."""
+    problems: list[Problem]
+
+    def correct(self, query: bytes) -> bytes:
+        """Returns the reviewed query, or one that differs only in its keys, in the documented spelling."""
+        return b"&".join(self.corrections.get(index, pair) for index, pair in enumerate(query.split(b"&")))
+
+
+class _Typed(NamedTuple):
+    """A parameter as the client wrote it, decoded."""
+
+    name: str
+    value: str | None
+    """None without a `=`."""
+
+
+class QueryReviewer:
+    """Reviews the queries of one route."""
+
+    def __init__(self, parameters: Sequence[Parameter], has_conditions: bool, has_body: bool) -> None:
+        """The route's conditional headers and its body are only for advice."""
+        self._parameters = {parameter.name: parameter for parameter in (*parameters, FORMAT)}
+        self._by_fold = {fold(name): parameter for name, parameter in self._parameters.items() if name != "k"}
+        self._meant = {word: name for name in self._parameters for word in _OTHER_NAMES.get(name, "").split()}
+        self._plain = {b"", b"format=json", *(f"{each.name}=".encode() for each in parameters if not each.needs)}
+        self._has_conditions = has_conditions
+        self._has_body = has_body
+
+    def review(self, query: bytes) -> Review | None:
+        """Returns None if each parameter counts as it is written."""
+        names = _find_names(query)
+        distinct = {*names}
+        if distinct <= self._plain and len(names) - len(distinct) <= max(0, names.count(b"k=") - 1):
+            return None
+        pairs = (pair.partition(b"=") for pair in query.split(b"&"))
+        typed = [_Typed(decode(name), decode(value) if equals else None) for name, equals, value in pairs]
+        documented = {each.name for each in typed if self._is_documented(each)}
+        counted: dict[int, _Typed] = {}
+        for index, each in enumerate(typed):
+            if self._is_documented(each):
+                counted[index] = each
+            elif (respelled := self._respell(each)) and respelled.name not in documented:
+                counted[index] = respelled
+        corrections = {
+            index: f"{counted[index].name}={quote(counted[index].value or '')}".encode() if index in counted else b""
+            for index, each in enumerate(typed)
+            if counted.get(index) != each and (index in counted or each.name in self._parameters)
+        }
+        ignored = {each.name: each for index, each in enumerate(typed) if each.name and index not in counted}
+        explained = (self._explain(each, documented) for each in ignored.values())
+        problems = [*islice(chain(self._without_effect([*counted.values()]), explained), MAX_WARNINGS + 1)]
+        if len(problems) > MAX_WARNINGS:
+            problems[-1] = Problem(MORE_IGNORED, is_recognized=False)
+        return Review(corrections, problems) if corrections or problems else None
+
+    def _is_documented(self, typed: _Typed) -> bool:
+        parameter = self._parameters.get(typed.name)
+        if parameter is FORMAT:
+            return typed.value == "json"
+        return parameter is not None and not (parameter.schema is SWITCH and typed.value is None)
+
+    def _respell(self, typed: _Typed) -> _Typed | None:
+        """Returns the documented form of another spelling with a valid value; otherwise None."""
+        parameter = self._by_fold.get(fold(typed.name))
+        if parameter is None:
+            return None
+        value = "1" if parameter.schema is SWITCH and typed.value is None else typed.value or ""
+        value = value.lower() if parameter is FORMAT else value
+        return _Typed(parameter.name, value) if parameter.allows(value) else None
+
+    def _without_effect(self, counted: Sequence[_Typed]) -> Iterator[Problem]:
+        """Yields the problems of valid parameters that lack another one, or that a repetition overrides."""
+        for name, parameter in self._parameters.items():
+            values = {each.value for each in counted if each.name == name}
+            if values and parameter.needs and not any(each.name == parameter.needs for each in counted):
+                meant = f"; did you mean {self._meant[name]}?" if name in self._meant else ""
+                yield Problem(f"the parameter {shown(name)} is ignored without {parameter.needs}{meant}")
+            elif len(values) > 1 and name != "k" and parameter.schema["type"] != "array":
+                yield Problem(f"the parameter {shown(name)} is repeated; give it once")
+
+    def _explain(self, ignored: _Typed, documented: Collection[str]) -> Problem:
+        """`documented` has the parameters that the query has in their documented spelling."""
+        start, parameter = f"the parameter {shown(ignored.name)} is ignored", self._by_fold.get(fold(ignored.name))
+        if parameter and parameter.name in documented:
+            return Problem(f"{start} beside {parameter.name}")
+        if parameter:
+            return Problem(f"{start}; write {parameter.name}={'json' if parameter is FORMAT else '<a valid value>'}")
+        if advice := self._advise(fold(ignored.name)):
+            return Problem(f"{start}; {advice}")
+        escape = "if it is part of a value, write & as %26; " if ignored.value is None else ""
+        return Problem(f"{start}; {escape}this route takes {', '.join(self._parameters)}", is_recognized=False)
+
+    def _advise(self, name: str) -> str:
+        """Returns what to write instead of an unknown parameter, given its folded name; empty without an idea."""
+        if name in self._meant:
+            return f"did you mean {self._meant[name]}?"
+        if name in _CONDITIONS and self._has_conditions:
+            return "for a condition, send the header If-None-Match: * or If-Match"
+        if name in _VALUES and self._has_body:
+            return "send the data as the request's body"
+        if name in ("dry", "dryrun"):
+            return "there is no dry run"
+        # `amp;` is left of an `&amp;` that was copied from HTML.
+        similar = most_similar(name.removeprefix("amp;")[:40], self._by_fold, cutoff=0.66)
+        return f"did you mean {self._by_fold[similar].name}?" if similar else ""

@@ -1,0 +1,111 @@
+"""Finds the settings that let a node start, but that the user probably didn't intend: open ports, and guessed names.
+
+The node logs these warnings at its start, and lists them in `/stats`, from which `doctor` and the status page take
+them. No warning has the value of a variable, which may be a secret.
+"""
+
+import re
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from gossip.address import is_reachable
+from gossip.settings import SERVICE_LINK, SETTINGS, Settings
+from gossip.spelling import most_similar
+
+USE_TOKEN_FILE = "put the password into a file, and set CLIENT_TOKEN_FILE to its path"  # noqa: S105
+
+_NAMES = [setting.name for setting in SETTINGS]
+_PREFIX = "GOSSIPCAR_"
+
+_OTHER_NAMES = {
+    **dict.fromkeys(("MAXMEMORY", "MAX_MEMORY", "REDIS_MAXMEMORY"), "MAX_STORE_BYTES"),
+    **dict.fromkeys(("MAXMEMORY_POLICY", "REDIS_MAXMEMORY_POLICY"), "EVICTION_POLICY"),
+    **dict.fromkeys(("GOSSIP_SECRET", "GOSSIP_KEY", "CLUSTER_SECRET", f"{_PREFIX}SECRET"), "PEER_SECRET_FILE"),
+    **dict.fromkeys(("GOSSIP_PEERS", "GOSSIP_SEEDS"), "PEERS"),
+    "GOSSIP_PORT": "PEER_PORT",
+    f"{_PREFIX}PORT": "CLIENT_PORT",
+    f"{_PREFIX}TOKEN": "CLIENT_TOKEN_FILE",
+}
+"""The setting for each variable that people know from other servers, or would expect."""
+
+_NOT_MEANT_AS_SETTING = re.compile(
+    r"\w+_SERVICE_(HOST|PORT(_\w+)?)|\w+_PORT_[0-9]+_(TCP|UDP|SCTP)(_\w+)?|MY_POD_(NAMESPACE|IPS|UID|LABELS|SERVICE_\w+)"
+)
+"""Matches the variables that Kubernetes sets for each Service, and those that manifests fill from the downward API."""
+
+_PASSWORD_VARIABLES = {
+    "REDIS_PORT": re.compile(r"(REDIS|VALKEY)_((PASSWORD|PASS|AUTH|REQUIREPASS)(_FILE)?=.|\w+=.*requirepass)", re.S),
+    "MEMCACHED_PORT": re.compile(r"MEMCACHED_(PASSWORD|PASSWORD_FILE|SASL_PWDB)=."),
+}
+"""For REDIS_PORT and MEMCACHED_PORT, a pattern for the environment variables (`NAME=value`) through which the container
+images of Redis and memcached take a password. A node ignores these passwords."""
+
+
+class NodeWarning(NamedTuple):
+    """One of a node's warnings, as `/stats` lists it."""
+
+    subject: str
+    """One word, such as `security`, with which `doctor` begins its line."""
+    text: str
+    """What is wrong, and how to fix it."""
+
+
+def find_setting_warnings(settings: Settings, environ: Mapping[str, str]) -> list[NodeWarning]:
+    """Returns the warnings for a node that starts with these settings in this environment."""
+    ignored = [
+        f"the environment variable {variable} is ignored; did you mean {setting}?"
+        for variable, setting in find_guessed(environ).items()
+    ]
+    if passwords := ", ".join(_find_ignored_passwords(settings, environ)):
+        ignored.append(f"the password in {passwords} is ignored, so clients need none: {USE_TOKEN_FILE}")
+    open_ports = filter(None, (open_peer_port_warning(settings), _open_client_port_warning(settings)))
+    return [*(NodeWarning("settings", text) for text in ignored), *(NodeWarning("security", t) for t in open_ports)]
+
+
+def find_guessed(environ: Mapping[str, str]) -> dict[str, str]:
+    """Returns {variable name: setting name} for each environment variable that is no setting, but looks like one."""
+    others = sorted(
+        name
+        for name, value in environ.items()
+        if value and name not in _NAMES and not (SERVICE_LINK.match(value) or _NOT_MEANT_AS_SETTING.fullmatch(name))
+    )
+    return {name: setting for name in others if (setting := _setting_meant_by(name.upper().replace("-", "_")))}
+
+
+def _setting_meant_by(variable: str) -> str | None:
+    """The rules are narrow, because the environment also holds the variables of other programs."""
+    name = variable.removeprefix(_PREFIX)
+    if known := _OTHER_NAMES.get(variable) or _OTHER_NAMES.get(name):
+        return known
+    if misspelled := most_similar(name, _NAMES, cutoff=0.88):
+        return misspelled
+    words = name.split("_")[:2]
+    related = [setting for setting in _NAMES if len(words) == 2 and setting.split("_")[:2] == words]
+    return max(related, key=lambda setting: len({*setting.split("_")} & {*name.split("_")}), default=None)
+
+
+def _find_ignored_passwords(settings: Settings, environ: Mapping[str, str]) -> list[str]:
+    """Returns the variables that set a password for a Redis or memcached port that is open, and requires no token."""
+    if settings.client_token_file:
+        return []
+    patterns = [pattern for port, pattern in _PASSWORD_VARIABLES.items() if port in settings.ports]
+    return sorted(name for name, value in environ.items() if any(p.match(f"{name}={value}") for p in patterns))
+
+
+def open_peer_port_warning(settings: Settings) -> str:
+    """Returns a warning that says who can use the peer port without a secret or certificate; empty if the port requires
+    one, or listens only on loopback."""
+    if settings.authenticates_peers or not is_reachable(settings.peer_host):
+        return ""
+    advice = "set PEER_SECRET_FILE on all nodes"
+    if settings.peer_secret_file:
+        advice = "set PEER_SECRET_MODE=required once all nodes have the secret"
+    if settings.checks_admission:
+        return f"the peer port is open, limited only to the addresses that discovery lists (PEER_ADMISSION); {advice}"
+    return f"anyone who can connect to the peer port can read and write the map (PEER_ADMISSION=any); {advice}"
+
+
+def _open_client_port_warning(settings: Settings) -> str:
+    if settings.client_token_file or not is_reachable(settings.client_host):
+        return ""
+    return "anyone who can connect to the client port can read and write the map; set CLIENT_TOKEN_FILE"

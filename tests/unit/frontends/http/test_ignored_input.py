@@ -1,0 +1,241 @@
+"""A parameter or field counts in its other spellings, or else the response, the log and `/stats` name it."""
+
+import random
+import re
+from urllib.parse import quote
+
+import pytest
+
+from gossip.frontends.http.ignored_input import IgnoredInput
+from gossip.frontends.http.routes import CLIENT_ROUTES
+from gossip.net.http.request_cache import RequestCache
+from gossip.net.http.response import StreamResponse
+from gossip.settings import SettingError
+from tests.support.fakes import FakeMonotonicClock, request_of
+from tests.unit.frontends.http.api import WIDE, Api, outcome, seeds_in
+
+RECORD = b'{"key": "a", "value": "old"}'
+IN_50_SECONDS = 1_700_000_050_000_000
+
+
+@pytest.fixture
+def api():
+    api = Api()
+    for key in ("a", "p/1", "p/2", "q/1"):
+        api.put(f"/map?k={key}", b"new")
+    return api
+
+
+def send(api, line, body=None):
+    try:
+        return api.request(*line.split(), b"v" if body is None and line.startswith("PUT") else body)
+    except StreamResponse as stream:
+        return stream.response
+
+
+def warnings(response):
+    return [re.fullmatch(r'299 - "([ !#-[\]-~]+)"', text)[1] for name, text in response.headers if name == "Warning"]
+
+
+@pytest.mark.parametrize(
+    ("typed", "documented", "body"),
+    [
+        ("PUT /map?k=a&TTL=50", "PUT /map?k=a&ttl=50", None),
+        ("PUT /map/a?Ttl=0.5&Wait=all&TimeOut=3", "PUT /map/a?ttl=0.5&wait=all&timeout=3", None),
+        ("POST /add?k=c&N=-5", "POST /add?k=c&n=-5", None),
+        ("POST /map?k=c&Add=5", "POST /map?k=c&add=5", None),
+        ("POST /import?skip-existing=1", "POST /import?skip_existing=1", RECORD),
+        ("POST /import?skipExisting=True", "POST /import?skip_existing=1", RECORD),
+        ("POST /import?skip_existing", "POST /import?skip_existing=1", RECORD),
+        ("POST /export?Prefix=q/", "POST /export?prefix=q/", b""),
+        ("POST /limit?k=a&Max=5&PER=60", "POST /limit?k=a&max=5&per=60", None),
+        ("DELETE /keys?prefix=p/&Limit=1", "DELETE /keys?prefix=p/&limit=1", None),
+        ("GET /keys?PREFIX=%C3%A9+%26&Values", "GET /keys?prefix=%C3%A9+%26&values=1", None),
+        ("GET /keys?values", "GET /keys?values=1", None),
+        ("GET /map?k=a&format=JSON", "GET /map?k=a&format=json", None),
+    ],
+)
+def test_other_spelling_has_the_result_of_the_documented_one(typed, documented, body, caplog):
+    def result(line):
+        api = Api()
+        for key in ("a", "p/1", "p/2", "q/1", "%C3%A9+%26"):
+            api.put(f"/map?k={key}", b"new")
+        return send(api, line, body), [*api.store.items()], api.waits
+
+    assert result(typed) == result(documented)
+    assert caplog.messages == []
+    assert result(typed) != result(documented.partition("?")[0] + "?k=a" * ("?k=" in typed))
+
+
+@pytest.mark.parametrize(
+    ("line", "warning"),
+    [
+        *(
+            (f"PUT /map?k=a&{name}=50", f"the parameter '{name}' is ignored; did you mean ttl?")
+            for name in ("tll", "ex", "expires", "expiry", "amp;ttl", "max-age", "renew")
+        ),
+        ("PUT /map?k=a&timeout=50", "the parameter 'timeout' is ignored without wait; did you mean ttl?"),
+        ("PUT /map?k=a&TTL=soon", "the parameter 'TTL' is ignored; write ttl=<a valid value>"),
+        ("PUT /map?k=a&TTL=0", "the parameter 'TTL' is ignored; write ttl=<a valid value>"),
+        ("PUT /map?k=a&K=b", "the parameter 'K' is ignored; did you mean k?"),
+        ("PUT /map?k=a&v=hello", "the parameter 'v' is ignored; send the data as the request's body"),
+        *(
+            (
+                f"PUT /map?k=a&{name}=0",
+                f"the parameter '{name}' is ignored; for a condition, send the header If-None-Match: * or If-Match",
+            )
+            for name in ("cas", "prevExist", "nx")
+        ),
+        *(
+            (f"POST /add?k=c&{name}=5", f"the parameter '{name}' is ignored; did you mean n?")
+            for name in ("add", "by", "amount")
+        ),
+        ("DELETE /keys?prefix=z/&dry_run=1", "the parameter 'dry_run' is ignored; there is no dry run"),
+        (
+            "DELETE /keys?prefix=R&D/",
+            "the parameter 'D/' is ignored; if it is part of a value, write & as %26; this route takes prefix, after, "
+            "limit, wait, timeout, format",
+        ),
+        ("GET /keys?pattern=p/*", "the parameter 'pattern' is ignored; did you mean prefix?"),
+        ("GET /keys?limit=1&next=p/1", "the parameter 'next' is ignored; did you mean after?"),
+        ("GET /keys?prefix=p/&prefix=q/", "the parameter 'prefix' is repeated; give it once"),
+        ("GET /watch?key=door", "the parameter 'key' is ignored; did you mean k?"),
+        ("GET /map?key=a", "the parameter 'key' is ignored; did you mean k?"),
+        ("GET /map?k=a&format=xml", "the parameter 'format' is ignored; write format=json"),
+    ],
+)
+def test_ignored_parameter_is_named_with_its_remedy_and_logged_once(api, line, warning, caplog):
+    for _ in range(2):
+        response = send(api, line)
+        assert warnings(response) == [warning]
+    assert response.status < 300 or line == "GET /map?key=a"
+    assert api.store.get(b"a").expires_at == 0
+    problem = f"{line.partition('?')[0]}: {warning}"
+    assert [(record.message, record.problem) for record in caplog.records] == [("input ignored", problem)]
+    assert api.services.ignored_input.recent() == [problem]
+
+
+def test_documented_spelling_wins(api):
+    assert warnings(api.put("/map?k=a&TTL=9&ttl=50")) == ["the parameter 'TTL' is ignored beside ttl"]
+    assert api.store.get(b"a").expires_at == IN_50_SECONDS
+    response = api.post("/import?skip_existing=1&skip_existing", RECORD)
+    assert warnings(response) == ["the parameter 'skip_existing' is ignored beside skip_existing"]
+    assert outcome(api.get("/map/a")) == (200, "v")
+    api.post("/import?skip_existing=", RECORD)
+    assert outcome(api.get("/map/a")) == (200, "old"), "an empty value is a documented way to say no"
+
+
+@pytest.mark.parametrize(
+    "route", [route for route in CLIENT_ROUTES if route.parameters], ids=lambda r: r.method + r.path
+)
+def test_other_spelling_never_causes_an_error(route):
+    """Earlier releases ignored it. So each value that a schema allows must be one that the handler accepts."""
+    values = ["", "0", "-0", "1", "-1", "00005", "0.5", "1e3", "31", "301", "10001", "9" * 18, "9" * 19, "nan", "all"]
+    values += ["ALL", "true", "x", "1%0A", "%FF", "%00"]
+    known = {"k": "a", "max": "9" * 15, "per": "60", "ttl": "5", "prefix": "p", "channel": "c"}
+    required = [
+        f"{each.name}={known[each.name]}" for each in route.parameters if each.required or each.name == "channel"
+    ]
+    path = route.path + ("a" if route.path.endswith("/") else "")
+    body = {"/map": b'{"a": {"value": "1"}}'}.get(path, b"") if route.body else None
+    api = Api()
+    for name in {parameter.name for parameter in route.parameters} - {"add", "renew"}:
+        for value in values:
+            query = "&".join([*required, f"{name.upper()}={value}"])
+            assert send(api, f"{route.method} {path}?{query}", body).status != 422, query
+
+
+def test_correct_request_gets_the_endpoint_without_any_wrapper(api):
+    endpoints = {
+        api.route(request_of(f"GET /map?{query} HTTP/1.1\r\nHost: x\r\n\r\n".encode()).head)
+        for query in ("", "k=a", "k=a&k=b&", "k=a&format=json", "%6b=a")
+    }
+    assert len(endpoints) == 1
+
+
+def test_requests_of_one_shape_keep_their_own_keys(api):
+    cache = RequestCache(api.route, WIDE, object, api.route.key_prefixes)
+    for key in ("x", "y"):
+        raw = f"PUT /map?TTL=50&k={key} HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n".encode()
+        request = request_of(raw + b"1")
+        request.head, routing = cache.find(raw)
+        request.limit = routing.endpoint.limit
+        routing.endpoint.answer(request)
+        assert api.store.get(key.encode()).expires_at == IN_50_SECONDS
+
+
+@pytest.mark.parametrize("buster", ["_=1700000000", "t=1", "ts=1", "v=2", "cb=1", "nocache", "timestamp=1", "0.8317"])
+def test_cache_buster_on_a_read_is_only_in_the_response(api, buster, caplog):
+    for target in ("/map?k=a&", "/map/a?", "/keys?", "/stats?", "/watch?"):
+        response = send(api, f"GET {target}{buster}")
+        assert (response.status, len(warnings(response))) == (200, 1)
+    assert (caplog.messages, api.services.ignored_input.recent()) == ([], [])
+
+
+@pytest.mark.parametrize("body", [None, b""], ids=["no length", "length 0"])
+@pytest.mark.parametrize(("target", "name"), [("/map?k=a&renew=60", "renew"), ("/map/a?Add=5", "add")])
+def test_put_that_was_meant_as_a_post_keeps_the_value(api, target, name, body):
+    message = f"PUT would replace the value by an empty one; use POST /map?k=<key>&{name}=<number>"
+    assert outcome(api.request("PUT", target, body)) == (422, message)
+    assert outcome(api.get("/map/a")) == (200, "new")
+
+
+def test_ignored_field_is_named(api, tmp_path):
+    response = api.post("/map?wait=all", {"a": {"value": "1", "tll": 5, "owner": "ann"}})
+    assert warnings(response) == [
+        "the field 'owner' is ignored; the fields are base64, contentType, expiry, ttl, value",
+        "the field 'tll' is ignored; did you mean ttl?",
+    ]
+    seeds_in(tmp_path, b'{"a": {"value": "1", "content_type": "a/b"}}', api.services.ignored_input)
+    assert api.services.ignored_input.recent()[1:] == [
+        "POST /map: the field 'tll' is ignored; did you mean ttl?",
+        "SEED_FILE: the field 'content_type' is ignored; did you mean contentType?",
+    ]
+
+
+def test_wrong_expiry_of_an_initial_value_gets_no_advice_to_use_a_ttl(tmp_path):
+    with pytest.raises(SettingError, match=r"microseconds since 1970, or null$"):
+        seeds_in(tmp_path, b'{"a": {"value": "1", "expiry": 60}}')
+
+
+def test_any_names_stay_short_plain_text_without_their_values(api):
+    rng = random.Random(1)
+    for _ in range(10):
+        names = ["".join(rng.choices('\r\n"\\<>\x1b\0é\U0001f697a%', k=rng.randint(1, 300))) for _ in range(30)]
+        by_query = api.put("/map?k=a&" + "&".join(f"{quote(name)}=secret" for name in names))
+        by_field = api.post("/map", {"a": {"value": "1", **dict.fromkeys(names, "secret")}})
+        for texts in (warnings(by_query), warnings(by_field)):
+            assert (len(texts), texts[-1]) == (11, "more input is ignored")
+            assert len("".join(texts)) < 2000
+            assert not re.search("secret|[<>]", "".join(texts))
+    assert len(api.services.ignored_input.recent()) == 20
+
+
+def test_problem_is_forgotten_after_an_hour_and_then_logged_again(caplog):
+    clock = FakeMonotonicClock()
+    ignored = IgnoredInput(clock)
+    ignored.note("PUT /map", ["x"])
+    clock.now += 3601
+    assert ignored.recent() == []
+    ignored.note("PUT /map", ["x"])
+    assert (ignored.recent(), len(caplog.messages)) == (["PUT /map: x"], 2)
+
+
+@pytest.mark.parametrize("header", ["'*'", '"*"'])
+def test_star_in_quotes_keeps_an_existing_value(api, header):
+    assert api.put("/map/a", If_None_Match=header).status == 412
+
+
+def test_etag_matches_without_its_quotes(api):
+    etag = dict(api.get("/map/a").headers)["ETag"].strip('"')
+    assert [api.put("/map/a", If_Match=etag).status for _ in range(2)] == [204, 412]
+
+
+def test_bulk_write_warns_before_it_has_too_many_keys(api):
+    api.post("/map", {f"k{number}": {"value": ""} for number in range(990)})
+    assert "\nnearLimits=command_size:0.99\n" in outcome(api.get("/stats"))[1]
+
+
+def test_peer_that_calls_the_client_port_is_told_of_the_peer_port(api):
+    message = "this path is on the port for peers: name each node's PEER_PORT in PEERS, 46747 by default"
+    assert outcome(api.post("/exchange", b"")) == (404, message)

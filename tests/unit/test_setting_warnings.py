@@ -1,0 +1,75 @@
+"""Open ports and guessed names of settings get a warning; the variables of other programs get none."""
+
+import pytest
+
+from gossip.setting_warnings import find_guessed, find_setting_warnings
+from gossip.settings import SETTINGS, load_settings
+
+
+def warnings(**environ):
+    return [text for _, text in find_setting_warnings(load_settings({}, environ), environ)]
+
+
+@pytest.mark.parametrize(
+    ("variable", "setting"),
+    [
+        ("PEER", "PEERS"),
+        ("MEMCACHE_PORT", "MEMCACHED_PORT"),
+        ("max_store_bytes", "MAX_STORE_BYTES"),
+        ("PEER_SECRET", "PEER_SECRET_FILE"),
+        ("PEER_SECRET_PATH", "PEER_SECRET_FILE"),
+        ("PEER_TLS_CERT_FILE", "PEER_TLS_CERT"),
+        ("PEER_TLS_KEY_FILE", "PEER_TLS_KEY"),
+        ("PEER_TLS_CA_FILE", "PEER_TLS_CA"),
+        ("CLIENT_TOKEN", "CLIENT_TOKEN_FILE"),
+        ("MAX_STORE_SIZE", "MAX_STORE_BYTES"),
+        ("MAX_VALUE_SIZE", "MAX_VALUE_BYTES"),
+        ("SERVICE_DNS", "SERVICE_DNS_NAME"),
+        ("GOSSIPCAR_MAX_STORE_BYTES", "MAX_STORE_BYTES"),
+        ("GOSSIPCAR_PEER_SECRET", "PEER_SECRET_FILE"),
+        ("MAXMEMORY", "MAX_STORE_BYTES"),
+    ],
+)
+def test_guessed_name_is_reported_without_its_value(variable, setting):
+    environ = {variable: "hunter2", "PEER_HOST": "localhost", "MAX_STORE_BYTES": "8Mi"}
+    assert warnings(**environ) == [f"the environment variable {variable} is ignored; did you mean {setting}?"]
+
+
+def test_variables_of_kubernetes_and_of_other_programs_are_not_reported():
+    names = "MY_POD_NAMESPACE MY_POD_IPS MY_SERVICE_NAME SERVICE NAMESPACE POD_NAME HOST HOSTNAME PORT REDIS_URL"
+    environ = dict.fromkeys([*names.split(), "GOSSIPCAR_URL", "GOSSIPCAR_TOKEN_FILE", "PYTHON_VERSION"], "1")
+    words = {"_".join(setting.name.split("_")[:count]) for setting in SETTINGS for count in (1, 2)}
+    for service in (*words, *(f"GOSSIPCAR_{word}" for word in words), "GOSSIPCAR", "GOSSIP"):
+        environ |= dict.fromkeys((f"{service}_PORT", f"{service}_PORT_80_TCP"), "tcp://10.0.0.1:80")
+        ends = "SERVICE_HOST SERVICE_PORT SERVICE_PORT_HTTP PORT_80_TCP_ADDR PORT_80_TCP_PORT PORT_80_TCP_PROTO"
+        environ |= {f"{service}_{end}": "80" for end in ends.split()}
+    assert find_guessed(environ) == {}
+
+
+@pytest.mark.parametrize(
+    ("host", "is_open"),
+    [("::", True), ("0.0.0.0", True), ("localhost,10.0.0.1", True), ("localhost", False), ("127.0.0.9", False)],
+)
+def test_open_peer_port_without_secret_is_warned_about(host, is_open):
+    warning = (
+        "anyone who can connect to the peer port can read and write the map (PEER_ADMISSION=any); "
+        "set PEER_SECRET_FILE on all nodes"
+    )
+    assert warnings(PEER_HOST=host) == [warning] * is_open
+    assert warnings(PEER_HOST=host, PEER_SECRET_FILE="secrets") == []
+
+
+def test_permissive_port_is_open_and_the_warning_names_admission():
+    environ = {"PEER_SECRET_FILE": "secret", "PEER_SECRET_MODE": "Permissive", "PEER_ADMISSION": "discovered"}
+    assert warnings(**environ) == [
+        "the peer port is open, limited only to the addresses that discovery lists (PEER_ADMISSION); "
+        "set PEER_SECRET_MODE=required once all nodes have the secret"
+    ]
+    assert warnings(**environ, PEER_TLS_CERT="tls.crt") == []
+
+
+def test_open_client_port_without_tokens_is_warned_about():
+    environ = {"CLIENT_HOST": "0.0.0.0", "PEER_HOST": "localhost"}
+    warning = "anyone who can connect to the client port can read and write the map; set CLIENT_TOKEN_FILE"
+    assert warnings(**environ) == [warning]
+    assert warnings(**environ, CLIENT_TOKEN_FILE="tokens") == []
