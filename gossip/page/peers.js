@@ -20,7 +20,9 @@ const STATE_KEYS = { 'in sync': 'same', different: 'other' };
 function peersOf(report) {
   const heard = report.peers.map((peer) => ({ ...peer, podName: peer.name, name: peer.address || peer.origin, state: stateOf(peer) }));
   const silent = new Set(report.noAnswer);
-  const notHeard = report.notHeard.map((address) => ({ name: address, address, state: silent.has(address) ? 'silent' : 'unknown' }));
+  const gone = new Map(report.lastSeen.map(({ address, name, lastExchangeSecsAgo }) => [address, { podName: name, lastExchangeSecsAgo }]));
+  const notHeard = report.notHeard.map((address) =>
+    ({ ...gone.get(address), name: address, address, state: silent.has(address) ? 'silent' : 'unknown' }));
   const order = new Intl.Collator('en', { numeric: true });
   const all = [...heard, ...notHeard].sort((a, b) => order.compare(a.name, b.name));
   return all.map((peer, index) => ({ ...peer, number: index + 1 }));
@@ -31,7 +33,7 @@ const podNames = new Map();
 
 function rememberPodNames(nodes) {
   for (const { origin, podName } of nodes) {
-    if (podName) podNames.set(origin, podName);
+    if (origin && podName) podNames.set(origin, podName);
   }
 }
 

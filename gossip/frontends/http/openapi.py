@@ -382,6 +382,7 @@ def _schemas() -> Spec:
         "peers": array(_ref("Peer")),
         "notHeard": array(STRING),
         "noAnswer": array(STRING),
+        "lastSeen": array(_ref("Peer")),
     }
     totals = {"keys": COUNT, "bytes": COUNT, "unevictableBytes": COUNT}
     usage = {
@@ -400,7 +401,7 @@ def _schemas() -> Spec:
         "Imported": _object({"imported": COUNT, "expired": COUNT, "skipped": COUNT}, optional=["skipped"]),
         "Flag": _object(flag, optional=flag),
         "Flags": _object({"flags": array(_ref("Flag"))}),
-        "Peers": _object(peers),
+        "Peers": _object(peers, optional=["lastSeen"]),
         "Peer": _object(peer, optional=("name", "version", "older")),
         "Usage": _object(usage),
         "PrefixUsage": _object({"prefix": STRING, **totals}),

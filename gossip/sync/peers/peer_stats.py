@@ -18,7 +18,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.sync.wire.messages import NodeMeta
 
 KEEP_SECONDS = 300.0
-"""How long a peer's stats are displayed after the last exchange with it."""
+"""How long a peer's stats are displayed after the last exchange with it. Those of a failing peer are kept longer."""
 
 KEEP_INBOUND_ONLY_SECONDS = 60.0
 """How long stats are displayed for a peer that has sent requests, but never answered one. The time is short, because
@@ -104,6 +104,8 @@ class Overview(NamedTuple):
     """The known addresses of none of the `peers`. A large cluster has some that this node just has not picked."""
     no_answer: list[Address]
     """The addresses in `not_heard` to which the latest request failed."""
+    last_seen: list[PeerStats]
+    """The last stats of the nodes that once answered at an address in `no_answer`."""
 
     @property
     def in_sync(self) -> int:
@@ -138,7 +140,8 @@ class PeerStatsTable:
         with self._lock:
             stats = self._update(sender, in_sync)
             for other in [*self._latest.values()]:
-                if other.address == address or stats.last_heard - other.last_heard > KEEP_SECONDS:
+                is_expired = stats.last_heard - other.last_heard > KEEP_SECONDS and not self._is_failing(other)
+                if other.address == address or is_expired:
                     del self._latest[other.node_id]
             self._latest[sender.node_id] = stats._replace(
                 address=address, round_trip=round_trip, offset=offset, uncalled_since=None
@@ -184,7 +187,10 @@ class PeerStatsTable:
         peers = self.latest()
         heard = {peer.address for peer in peers}
         not_heard = [address for address in known if address not in heard]
-        return Overview(peers, not_heard, [address for address in not_heard if self._last_failure(address)])
+        no_answer = [address for address in not_heard if self._last_failure(address)]
+        with self._lock:
+            by_address = {stats.address: stats for stats in self._latest.values()}
+        return Overview(peers, not_heard, no_answer, [by_address[each] for each in no_answer if each in by_address])
 
     def stranded(self, peers: Collection[int | Address]) -> list[PeerStats]:
         """Returns the *stranded* nodes: they keep syncing with this node, but get no pushes, because they are none of
@@ -202,6 +208,10 @@ class PeerStatsTable:
             and stats.node_id not in peers
             and stats.sync_state not in (SyncState.STARTING, SyncState.LEAVING)
         ]
+
+    def _is_failing(self, stats: PeerStats) -> bool:
+        """Returns whether the node's address is still a peer's, but doesn't answer."""
+        return stats.address is not None and 0 < self._last_failure(stats.address) < math.inf
 
     def _is_current(self, stats: PeerStats) -> bool:
         silence = self._now() - stats.last_heard

@@ -61,6 +61,7 @@ class FakeNode:
     def _get_peers(self, services: Services, request: Request) -> Response:
         not_heard = self.silent_addresses + self.unpicked_addresses
         content = {"origin": "", "peers": self.peers, "notHeard": not_heard, "noAnswer": self.silent_addresses}
+        content["lastSeen"] = []
         return Response(200, (json.dumps(content).encode(),), "application/json")
 
     def _get_stats(self, services: Services, request: Request) -> Response:

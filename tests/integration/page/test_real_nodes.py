@@ -8,7 +8,7 @@ import requests
 from gossip import __version__
 from tests.integration.page.browser import Browser
 from tests.support.cluster import cluster
-from tests.support.nodes import RunningNode
+from tests.support.nodes import RunningNode, wait_until
 from tests.support.watcher import Watcher
 
 WITHOUT_LONG_TIMERS = """
@@ -150,3 +150,14 @@ def test_hundred_thousand_keys_are_paged_and_searched(browser: Browser) -> None:
         browser.wait_for_text("#found", "11 keys")
         assert browser.texts("#change-rows .key") == ["user/99995x", "user/1"]
         assert browser.console() == []
+
+
+def test_killed_peer_keeps_its_name_and_when_it_was_last_seen(browser: Browser) -> None:
+    with cluster([[f"--my-pod-name={name}", "--gossip-interval=0.1"] for name in ("first", "second")]) as (node, peer):
+        wait_until(lambda: '"name": "second"' in requests.get(f"{node.url}/peers", timeout=10).text)
+        peer.process.kill()
+        wait_until(lambda: requests.get(f"{node.url}/peers", timeout=10).json()["noAnswer"])
+        browser.open(node.url)
+        browser.wait_for_text("#peer-rows .pod", "second")
+        state, _, last_seen, _ = browser.texts("#peer-rows td")
+        assert (state, last_seen[-1]) == ("no answer", "s")

@@ -107,7 +107,7 @@ def peers(services: ApiServices, request: Request) -> Response:
     store, addresses = services.store, services.peers.known()
     overview = services.peers.stats.overview(addresses)
     states = overview.peers
-    request.acquire_memory(_PEER_BYTES * (len(states) + len(addresses)))
+    request.acquire_memory(_PEER_BYTES * (len(states) + len(overview.last_seen) + len(addresses)))
     with _build_lock:
         content = {
             "origin": f"{store.node_id:016x}",
@@ -119,6 +119,7 @@ def peers(services: ApiServices, request: Request) -> Response:
             "peers": [_peer_to_json(state, services.monotonic()) for state in states],
             "notHeard": [str(address) for address in overview.not_heard],
             "noAnswer": [str(address) for address in overview.no_answer],
+            "lastSeen": [_peer_to_json(state, services.monotonic()) for state in overview.last_seen],
         }
         return Response(200, [json.dumps(content, indent=1).encode() + b"\n"], JSON)
 

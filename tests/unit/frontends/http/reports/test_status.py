@@ -177,6 +177,7 @@ def test_peers_are_listed_with_their_state() -> None:
         ],
         "notHeard": ["[fd00::1]:46747"],
         "noAnswer": [],
+        "lastSeen": [],
     }
 
 
