@@ -1,15 +1,14 @@
 """The command line of `gossipcar COMMAND`: parses the arguments, runs the command, and returns its exit status.
 
-To add a command that calls a node, write its function in `client_commands.py`, and declare its arguments in `_parser`.
+To add a command that calls a node, write its function in `client_commands.py`, list it in `COMMANDS`, and declare its
+arguments in `_parser`.
 """
 
 import argparse
 import math
 import os
 import re
-import shutil
 import sys
-import textwrap
 from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -27,6 +26,27 @@ from gossip.cli import (
 from gossip.cli.source_argument import names_server, without_passwords
 from gossip.client import Client
 from gossip.units import to_seconds
+
+COMMANDS = {
+    "demo": "Start a cluster on this machine, and watch it sync",
+    "get": "Print the values of keys",
+    "put": "Write a value",
+    "delete": "Delete keys, by name or by prefix",
+    "take": "Print a value, and delete it",
+    "keys": "List the keys",
+    "add": "Add to a counter",
+    "renew": "Set the TTL of a value",
+    "limit": "Count a request under a rate limit",
+    "watch": "Print each change of the map",
+    "publish": "Send a message to all pods",
+    "subscribe": "Print the messages of channels",
+    "export": "Write the map to a file",
+    "import": "Copy keys from an export or from Redis, or check a Redis",
+    "peers": "Print the state of the node's peers",
+    "stats": "Print the node's statistics",
+    "doctor": "Find problems with settings, DNS, ports, peers and clocks",
+}
+"""The summary of each command. `gossipcar --help` lists them on its first screen, of 24 lines."""
 
 _TOO_FEW_PEERS = "too few peers acked the write in time"
 _DEMO = (
@@ -74,7 +94,7 @@ def _run(argv: Sequence[str]) -> int:
     try:
         if argv[:1] == ["check"]:
             raise WrongUsage("to check a Redis server, run `import --check URL`; to check a node, run `doctor`")
-        parser, _ = _parser(with_node_settings=argv[:1] == ["doctor"])
+        parser = _parser(with_node_settings=argv[:1] == ["doctor"])
         args, unknown = parser.parse_known_args(argv)
         if unknown:
             raise WrongUsage(f"{_explain_unknown(args, unknown)}; see {parser.prog} {args.command} --help")
@@ -119,22 +139,6 @@ def _advise(args: Namespace, typed: str) -> str:
     return _ONE_SOURCE
 
 
-def command_summaries() -> dict[str, str]:
-    """Returns the first sentence of each command's description, by the command's name."""
-    _, commands = _parser(with_node_settings=False)
-    return {name: text.partition(". ")[0].rstrip(".") for name, text in commands.items()}
-
-
-def describe_commands() -> str:
-    """Returns the "commands" section of `gossipcar --help`: each command's name and a one-line summary."""
-    width = shutil.get_terminal_size().columns - 2  # as argparse does
-    lines = [
-        textwrap.fill(summary, width, initial_indent=f"  {name:<11}", subsequent_indent=" " * 13)
-        for name, summary in command_summaries().items()
-    ]
-    return "\n".join(["commands (each has its own --help):", *lines])
-
-
 class _Parser(argparse.ArgumentParser):
     """An argument parser that raises WrongUsage instead of printing the usage and exiting."""
 
@@ -142,19 +146,17 @@ class _Parser(argparse.ArgumentParser):
         raise WrongUsage(f"{message}; see {self.prog} --help")
 
 
-def _parser(with_node_settings: bool) -> tuple[_Parser, dict[str, str]]:
-    """Returns the argument parser for all commands, and the description of each command by its name.
+def _parser(with_node_settings: bool) -> _Parser:
+    """Returns the argument parser for all commands.
 
     `with_node_settings` adds the node's flags to `doctor`. It is optional, because it imports the node's modules.
     """
     parser = _Parser(description="Read and write the map through a running node, try a cluster, or find problems.")
-    descriptions: dict[str, str] = {}
     commands = parser.add_subparsers(dest="command", metavar="COMMAND", required=True)
 
     def add(name: str, text: str, statuses: str) -> _Parser:
-        descriptions[name] = text
         epilog = f"Exit status: {statuses}."
-        return commands.add_parser(name, help=text, description=text, epilog=epilog, allow_abbrev=False)
+        return commands.add_parser(name, help=COMMANDS[name], description=text, epilog=epilog, allow_abbrev=False)
 
     def add_client(
         name: str, run: Callable[[Client, Namespace], int], text: str, negative: str = "", statuses: str = ""
@@ -328,7 +330,7 @@ def _parser(with_node_settings: bool) -> tuple[_Parser, dict[str, str]]:
         from gossip.settings import add_flags
 
         add_flags(doctor)
-    return parser, descriptions
+    return parser
 
 
 def _add_file(command: _Parser, name: str, text: str) -> None:

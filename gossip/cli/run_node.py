@@ -63,6 +63,11 @@ _OTHER_NAMES = {
 
 _MAX_SUGGESTIONS = 4
 
+_ABOUT = """\
+Gossipcar shares an in-memory key-value map between the pods of an application.
+It runs as a sidecar in each pod, and syncs with the others by gossip.
+"""
+
 log = logging.getLogger("gossipcar.node")
 
 
@@ -137,18 +142,18 @@ class _Parser(argparse.ArgumentParser):
 
     def format_help(self) -> str:
         # Imported here, because only --help needs the commands, and a running node should not load them.
-        from gossip.cli.main import describe_commands
+        from gossip.cli.main import COMMANDS
 
         usage, _, settings = super().format_help().partition("\n\n")
-        return f"{usage}\n\n{describe_commands()}\n\n{settings}"
+        commands = "".join(f"  {name:<11}{summary}\n" for name, summary in COMMANDS.items())
+        return f"{_ABOUT}\n{usage}\n\ncommands (each has its own --help):\n{commands}\n{settings}"
 
 
 def _first_command(argv: Sequence[str]) -> str | None:
     """Returns the first argument that is the name of a command, such as `get`; None if there is none."""
-    from gossip.cli.main import command_summaries
+    from gossip.cli.main import COMMANDS
 
-    commands = command_summaries()
-    return next((argument for argument in argv if argument in commands), None)
+    return next((argument for argument in argv if argument in COMMANDS), None)
 
 
 def _flags_meant_by(argument: str) -> list[str]:

@@ -198,7 +198,7 @@ class Router:
         def answer(request: Request) -> Response:
             self._ignored_input.note(f"{route.method} {route.path}", to_note)
             if review.corrections:
-                request.head = request.head._replace(query=review.correct(request.head.query))
+                request.replace_query(review.correct(request.head.query))
             return endpoint.answer(request)
 
         warn = partial(with_warnings, [problem.text for problem in review.problems])

@@ -83,6 +83,10 @@ class Request:
         """
         return self._reader is not None and self._reader.may_block
 
+    def replace_query(self, query: bytes) -> None:
+        """Gives the request another query, such as one with corrected spellings. The access log keeps the original."""
+        self.head = self.head._replace(query=query)
+
     def acquire_memory(self, count: int) -> None:
         """Replaces the body's share of the memory budget by `count` bytes for the response. Raises HttpError 503.
 

@@ -115,7 +115,11 @@ def output_of(flag: str, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureF
 def test_help_describes_each_setting(monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> None:
     text = output_of("--help", monkeypatch, capfd)
     assert "--log-level LEVEL" in text
-    assert "\n  put        Write a value\n" in text
+    first_screen = text.splitlines()[:24]
+    assert first_screen[0].startswith("Gossipcar shares an in-memory key-value map")
+    assert "  put        Write a value" in first_screen
+    assert first_screen[-1].startswith("  doctor     ")
+    assert max(map(len, first_screen[:2] + first_screen[5:])) < 80
     assert "\nsettings for logs:\n" in text
     assert "logged events (debug, info, warning, error or critical; default: info)" in " ".join(text.split())
     assert [setting.flag for setting in SETTINGS if f"\n  {setting.flag} " not in text] == []
