@@ -2,8 +2,8 @@
 
 Code that enforces a limit also calls `note` with how much of it was used. From `WARN_FROM` on, the use appears in the
 log, in the metric `gossipcar_near_limit_ratio` with its alert, and in `gossipcar doctor`. Like the log, these notes
-belong to the process, so no object has to pass them on. To add a limit, add a member to `Limit`, and a row to the
-runbook's table for GossipcarNearLimit.
+belong to the process, so no object has to pass them on. To add a limit, add a member to `Limit`, and generate
+the manual's tables again.
 
 Invariants:
 
@@ -36,7 +36,7 @@ class Limit(Enum):
 
     MEMORY = "the container's memory", "raise the memory limit of all pods now, or they may be killed together"
     VALUE_BYTES = "the size of a value", "split the value, or raise MAX_VALUE_BYTES"
-    COMMAND_SIZE = "the size of a command", "send fewer keys or values in each command"
+    COMMAND_SIZE = "the size of a command or of POST /map", "send fewer keys or values at once"
     TRANSACTION_SIZE = "the size of a transaction", "split the transaction, or use a pipeline without MULTI"
     ATOMIC_KEYS = "the keys of an atomic command", "use fewer keys in each script or transaction"
     WATCHED_KEYS = "the keys that a connection watches", "watch fewer keys at once"

@@ -1,8 +1,8 @@
 """Declares a node's settings, and parses them from flags and environment variables.
 
 Invariants:
-- One declaration: to add a setting, add a field to `Settings`. The flag, the environment variable, `--help` and the
-  error messages are derived from the field. docs/configuration.md describes each setting; a test compares the two.
+- One declaration: to add a setting, add a field to `Settings`. The flag, the environment variable, `--help`, the
+  error messages and the row in docs/configuration.md are derived from the field.
 - Precedence: a flag overrides the environment variable, which overrides the default.
 """
 
@@ -237,7 +237,7 @@ class Setting(NamedTuple):
     """The default value, as the text that a user would write; empty if the setting has no default."""
     type: ValueType
     description: str
-    """The setting's one-line description for `--help`. docs/configuration.md repeats it and adds details."""
+    """The setting's one-line description for `--help` and docs/configuration.md."""
 
     @property
     def name(self) -> str:
@@ -280,6 +280,7 @@ class Settings:
     """Environment variables, with their values, that were ignored because they are Kubernetes service links."""
 
     # fmt: off
+    # Loopback, because the map has no access control without CLIENT_TOKEN_FILE.
     client_host: tuple[str, ...] = _setting("localhost", _LISTEN_HOSTS,
         "Bind addresses of the HTTP, Redis and memcached ports")
     client_port: int = _setting("80", _PORT, "Port of the HTTP API")
@@ -323,6 +324,7 @@ class Settings:
     bootstrap_policy: str = _setting("best-effort", _BOOTSTRAP_POLICY,
         "Whether a new node that can't copy the map starts empty (best-effort) or stays unready (strict)")
     cluster_name: str = _setting("", _VERBATIM_NAME, "Name of the cluster; nodes replicate only within their cluster")
+    # An idle sync costs less than 1 kB, so the interval can be short.
     gossip_interval: float = _setting("1.0", _duration_type(0.01, 3600),
         "Time between a node's syncs with a random peer")
     gossip_fanout: int = _setting("8", _count_type("peers", 0, 64),
@@ -333,6 +335,7 @@ class Settings:
         "Maximum size of all keys and values together, the same on all nodes")
     eviction_policy: str = _setting("volatile-lru", _EVICTION_POLICY,
         "Which values of Redis clients a full map evicts: those with a TTL (volatile-lru), or all (allkeys-lru)")
+    # Entries further ahead are refused, because one broken clock could block a key for years.
     max_clock_skew: float = _setting("60", _duration_type(0.1, 86400),
         "Maximum clock skew: how far an entry's timestamp may be ahead of this node's clock")
     seed_file: str = _setting("", _FILE, "JSON file of initial values, for keys that no client has written")
@@ -340,14 +343,17 @@ class Settings:
         "Maximum lifetime of a deleted key's tombstone, which keeps older values from returning")
     max_connections: int = _setting("512", _count_type("connections", 1, 100_000),
         "Connection limit of each client port and bind address; if not set, 1024 for Redis and memcached")
+    # Below MAX_CONNECTIONS, so that connections stay free for other requests.
     max_watchers: int = _setting("256", _count_type("watchers", 0, 100_000),
         "Maximum number of HTTP watchers and HTTP subscribers, out of MAX_CONNECTIONS")
     max_head_bytes: int = _setting(str(16 * 1024), _size_type(256, _MIB),
         "Maximum size of an HTTP request's line and headers; larger ones get 431")
+    # RFC 9110 recommends at least 8,000 bytes.
     max_target_bytes: int = _setting(str(8 * 1024), _size_type(64, _MIB),
         "Maximum length of an HTTP request's path and query; longer ones get 414")
     max_fields: int = _setting("100", _count_type("headers", 1, 10_000),
         "Maximum number of headers in an HTTP request; more get 431")
+    # Longer than the 60 s of common proxies, so that the proxy closes first.
     idle_seconds: float = _setting("75", _duration_type(0.1, 86400), "Idle timeout of HTTP client connections")
     request_seconds: float = _setting("10", _duration_type(0.1, 3600),
         "Timeout for each step of a client's request: sending headers, sending the body, reading the response")
@@ -355,6 +361,7 @@ class Settings:
         "Timeout of the graceful shutdown, in which the node hands its entries over to a peer")
     wait_for_successor: bool = _setting("off", _ON_OR_OFF,
         "Whether the last node that stops waits up to STOP_SECONDS for a new node to take the map over")
+    # The node needs little, and the usual 8 MiB would add up over hundreds of threads.
     thread_stack_bytes: int = _setting(str(256 * 1024), _size_type(128 * 1024, 64 * _MIB), "Stack size of each thread")
     log_level: str = _setting("info", _LEVEL, "Minimum level of logged events")
     log_format: str = _setting("logfmt", _FORMAT, "Log format: logfmt for people, json for log collectors")
@@ -425,7 +432,7 @@ class Settings:
 
 SETTINGS = tuple(Setting(field.name, *field.metadata["setting"]) for field in fields(Settings) if field.metadata)
 
-_TOPICS = {
+TOPICS = {
     "client_host": "clients",
     "peer_host": "peers",
     "peers": "discovery",
@@ -452,8 +459,8 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     """
     group = None
     for setting in SETTINGS:
-        if setting.field in _TOPICS or group is None:
-            group = parser.add_argument_group(f"settings for {_TOPICS[setting.field]}")
+        if setting.field in TOPICS or group is None:
+            group = parser.add_argument_group(f"settings for {TOPICS[setting.field]}")
         default = f"; default: {setting.default}" if setting.default else ""
         text = f"{setting.description} ({setting.type.summary}{default})"
         unit = setting.type.unit.upper().replace(" ", "_")

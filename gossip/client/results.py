@@ -141,7 +141,7 @@ class Event(NamedTuple):
     id: str
     """The event's ID. `client.watch(since=event.id)` resumes a watch after this event."""
     data: dict[str, Any]
-    """The change event's parsed JSON: for a write, the key with its value and metadata. See docs/api.md."""
+    """The change event's parsed JSON: for a write, the key with its value and metadata. See docs/api-events.md."""
 
     @property
     def key(self) -> str | None:

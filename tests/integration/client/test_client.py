@@ -35,8 +35,8 @@ def test_examples_in_docstrings(example: doctest.DocTest, node: RunningNode, cli
     run_examples(example)
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/client.md"])
-def test_examples_in_the_docs(page: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_examples_in_the_docs(monkeypatch: pytest.MonkeyPatch) -> None:
+    page = "docs/client.md"
     text = "\n".join(re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL))
     example = doctest.DocTestParser().get_doctest(text, {}, page, page, 0)
     assert len(example.examples) > 3

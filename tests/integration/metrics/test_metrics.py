@@ -1,16 +1,12 @@
 """The metrics of a node, compared with `docs/metrics.md`."""
 
-import re
 import subprocess
 
 import requests
 
 from tests.integration.metrics.promtool import promtool
 from tests.integration.metrics.scraping import Scrape, scrape
-from tests.support.nodes import ROOT, RunningNode
-
-ROW = re.compile(r"^\| `([a-z_]+)(?:\{([a-z, ]+)\})?` \| ([a-z]+) \|", re.MULTILINE)
-DOCUMENTED = ROW.findall((ROOT / "docs" / "metrics.md").read_text())
+from tests.support.nodes import RunningNode
 
 
 def test_metrics_of_a_node_in_sync(scraped: Scrape) -> None:
@@ -25,17 +21,6 @@ def test_promtool_accepts_the_names(scraped: Scrape) -> None:
     checked = subprocess.run([promtool(), "check", "metrics"], input=scraped.text, capture_output=True, text=True)
     assert (checked.returncode, checked.stdout + checked.stderr) == (0, "")
     assert all(name.startswith(("gossipcar_", "process_")) for name in scraped.kinds)
-
-
-def test_every_metric_is_documented(scraped: Scrape) -> None:
-    assert [(name, kind) for name, _, kind in DOCUMENTED] == [*scraped.kinds.items()]
-
-
-def test_every_label_is_documented(scraped: Scrape) -> None:
-    documented = {name: set(labels.split(", ")) if labels else set() for name, labels, _ in DOCUMENTED}
-    for name, labels in re.findall(r"^(\w+)(?:\{(.*)\})? ", re.sub("#.*\n", "", scraped.text), re.MULTILINE):
-        metric = re.sub("_(bucket|sum|count)$", "", name)
-        assert set(re.findall(r"(\w+)=", labels)) - {"le"} == documented[metric], name
 
 
 def test_metrics_are_served_on_the_peer_port_only() -> None:

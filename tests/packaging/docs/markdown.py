@@ -15,12 +15,8 @@ from tests.support.nodes import ROOT
 
 DOCS = ROOT / "docs"
 README = ROOT / "README.md"
-API = DOCS / "api.md"
-CONFIGURATION = DOCS / "configuration.md"
 TUTORIAL = DOCS / "tutorial.md"
-UPGRADING = DOCS / "upgrading.md"
 RUNBOOK = DOCS / "runbook.md"
-SECURITY = DOCS / "security.md"
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.glob("*.md"))]
 
 _PARSER = MarkdownIt("commonmark").enable("table")
@@ -98,3 +94,13 @@ def examples(page: Path = README) -> list[Example]:
             command, _, output = example.partition("\n")
             found.append(Example(command, output))
     return found
+
+
+def pages(*names: str) -> list[Path]:
+    """Return the pages of the manual with these names."""
+    return [DOCS / f"{name}.md" for name in names]
+
+
+def examples_of(*names: str) -> list[Example]:
+    """Return the console examples of several pages of the manual, in order."""
+    return [example for page in pages(*names) for example in examples(page)]

@@ -1,4 +1,4 @@
-"""The commands in the docs print what the pages show, and the settings tables match the program."""
+"""The commands in the docs print what the pages show."""
 
 import os
 import re
@@ -11,23 +11,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from gossip.settings import SETTINGS
-from tests.packaging.docs.markdown import (
-    API,
-    CONFIGURATION,
-    PAGES,
-    README,
-    RUNBOOK,
-    SECURITY,
-    TUTORIAL,
-    UPGRADING,
-    Example,
-    examples,
-)
+from tests.packaging.docs.markdown import PAGES, README, TUTORIAL, Example, examples, examples_of, pages
 from tests.support.nodes import ROOT
 
 OUTPUT_SECONDS = 30
-"""As settings may be written, the largest first."""
+
+API = ("api", "api-updates", "api-events", "openfeature", "routes", "export-format", "api-reports")
 
 
 class Terminal:
@@ -62,12 +51,14 @@ class Machine:
         )
         assert self._namespace.stdout
         assert self._namespace.stdout.readline() == "up\n"
+        self.may_open_port_80 = False
         self._terminals: list[Terminal] = []
         path = f"{os.path.dirname(sys.executable)}:{os.environ['PATH']}"
         self._environ = {"PATH": path, "PYTHONDONTWRITEBYTECODE": "1"}
 
     def _inside(self, command: str) -> list[str]:
-        enter = ["nsenter", "--net", f"--target={self._namespace.pid}", "setpriv", "--bounding-set=-net_bind_service"]
+        enter = ["nsenter", "--net", f"--target={self._namespace.pid}"]
+        enter += [] if self.may_open_port_80 else ["setpriv", "--bounding-set=-net_bind_service"]
         # Without a terminal, curl would print its progress, and redis-cli would leave out the types of replies.
         command = re.sub(r"\bcurl ", "curl -sS ", command, count=1).replace("redis-cli ", "redis-cli --no-raw ")
         return [*enter, "bash", "-c", command]
@@ -123,7 +114,9 @@ def follow(machine: Machine, page: list[Example]) -> None:
         check(example, first_line + terminal.lines(example.output.count("\n") - 1))
 
 
-def test_readme(machine: Machine) -> None:
+@pytest.mark.parametrize("is_root", [False, True], ids=["ordinary user", "root"])
+def test_readme(machine: Machine, is_root: bool) -> None:
+    machine.may_open_port_80 = is_root
     follow(machine, examples())
 
 
@@ -134,29 +127,16 @@ def test_tutorial_leaves_an_empty_map_for_the_examples_of_the_api(machine: Machi
 def test_api_with_the_three_nodes_of_the_tutorial(machine: Machine) -> None:
     nodes = [example for example in examples(TUTORIAL) if example.runs_nodes]
     assert len(nodes) == 3
-    follow(machine, nodes + examples(API))
+    follow(machine, nodes + examples_of(*API))
 
 
 def test_every_command_is_tested() -> None:
-    followed = {README, TUTORIAL, API}
-    run_by_ci = {ROOT / "CONTRIBUTING.md"}
-    run_as_a_whole = {RUNBOOK, SECURITY, UPGRADING}  # in test_kubectl.py
+    followed = {README, TUTORIAL, *pages(*API)}
+    run_by_ci = {*pages("testing")}
+    run_as_a_whole = {*pages("runbook", "troubleshooting", "full-map", "maintenance", "secrets", "backup")}
+    run_as_a_whole |= {*pages("upgrading", "security", "tls")}  # both in test_kubectl.py
     assert {page for page in PAGES if examples(page)} == followed | run_by_ci | run_as_a_whole
     others = [e for page in followed for e in examples(page) if not (e.runs_nodes or e.is_request)]
     elsewhere = {"docker"}  # in tests/packaging/image
     rest = [example.command for example in others if example.program not in elsewhere]
     assert [command.endswith("-m pytest") for command in rest] == [True]  # .ci/run runs it
-
-
-def test_settings_tables_match_the_program() -> None:
-    page = CONFIGURATION.read_text()
-    cells = r" *([^|]*?) *\|" * 3
-    rows = re.findall(rf"^\| `([A-Z_]+)` \|{cells}$", page, re.MULTILINE)
-    assert [name for name, *_ in rows] == [setting.name for setting in SETTINGS]
-    assert "a flag in lower case with dashes, such as `--client-port`" in " ".join(page.split())
-    assert {setting.flag for setting in SETTINGS} == {f"--{name.lower().replace('_', '-')}" for name, *_ in rows}
-    for setting, (_, default, values, meaning) in zip(SETTINGS, rows, strict=True):
-        assert values.replace("`", "") == setting.type.summary
-        assert meaning.replace("`", "").partition(". ")[0] == setting.description
-        if setting.default:
-            assert default == f"`{setting.default}`"

@@ -15,7 +15,7 @@ import yaml
 
 from gossip.client import Client
 from tests.packaging.docs.kubernetes_api import KubernetesApi
-from tests.packaging.docs.markdown import RUNBOOK, SECURITY, UPGRADING, Example, examples
+from tests.packaging.docs.markdown import DOCS, Example, examples_of
 from tests.packaging.manifests.documented import render_example, with_components
 from tests.packaging.manifests.manifest import Document, kubectl_or_skip, load, only, parse
 from tests.support.nodes import ROOT, RunningNode, wait_until
@@ -162,9 +162,8 @@ def test_runbook(cluster: Cluster) -> None:
     assert node.put("report/1", b"x" * 2000) == 201
     assert [node.put(key, b"ann") for key in ("sess:8f3a", "sess:77c1", "5be2")] == [201] * 3
     wait_until(lambda: "entry withheld" in node.log, what="a node that refuses a value")
-    page = examples(RUNBOOK)
-    (export,) = [at for at, example in enumerate(page) if "gossipcar.py export" in example.command]
-    printed = {example.command: cluster.run(example) for example in page[:export]}
+    page = examples_of("runbook", "troubleshooting", "full-map", "maintenance", "secrets")
+    printed = {example.command: cluster.run(example) for example in page}
     (usage,) = [output for command, output in printed.items() if "grep usage:" in command]
     assert "prefix 'report/': 2,008 bytes in 1 key" in usage
     assert "prefix 'sess:': 24 bytes in 2 keys" in usage
@@ -172,7 +171,7 @@ def test_runbook(cluster: Cluster) -> None:
     assert 'msg="entry withheld"' in reasons
     assert node.get("report/1") is None
     assert cluster.container["resources"]["limits"]["memory"] == "448Mi", "the next apply would undo a command's change"
-    _, _, section = RUNBOOK.read_text().partition("## Make room in a full map")
+    _, _, section = (DOCS / "full-map.md").read_text().partition("## Make room")
     larger = yaml.safe_load(section.split("```yaml")[1].split("```")[0])
     assert larger["resources"]["limits"] == {"memory": "832Mi"}
     assert larger["env"] == [{"name": "MAX_STORE_BYTES", "value": "128Mi"}]
@@ -181,7 +180,7 @@ def test_runbook(cluster: Cluster) -> None:
 
 
 def test_upgrade_and_rollback(cluster: Cluster) -> None:
-    page = examples(UPGRADING)
+    page = [*examples_of("upgrading"), *(each for each in examples_of("tls") if each.program == "kubectl")]
     (upgrade,) = [at for at, example in enumerate(page) if "set image" in example.command]
     (undo,) = [at for at, example in enumerate(page) if "rollout undo" in example.command]
     for example in page[upgrade:undo]:
@@ -195,10 +194,8 @@ def test_upgrade_and_rollback(cluster: Cluster) -> None:
 
 
 def test_copy_a_map(cluster: Cluster) -> None:
-    page = examples(RUNBOOK)
-    (export,) = [at for at, example in enumerate(page) if "gossipcar.py export" in example.command]
     assert cluster.nodes[0].put("session", b"ann") == 201
-    for example in page[export:]:
+    for example in examples_of("backup"):
         if "gossipcar.py import" in example.command:
             with Client(cluster.nodes[0].url, timeout=10) as client:
                 assert client.delete("session", wait="all", wait_timeout=10)
@@ -210,7 +207,8 @@ def test_copy_a_map(cluster: Cluster) -> None:
 def test_security(cluster: Cluster) -> None:
     """Nodes can use the secret and the certificate that the page creates, and pods get the secret."""
     render_example(cluster.folder, with_components("sidecar", "secret"))
-    printed = {example.command: cluster.run(example) for example in examples(SECURITY)}
+    page = [*examples_of("security"), *(each for each in examples_of("tls") if each.program != "kubectl")]
+    printed = {example.command: cluster.run(example) for example in page}
     locked = parse(printed["kubectl apply -k ."])
     assert "NetworkPolicy" not in {document["kind"] for document in locked}, "a policy could open other ports"
     assert only("Deployment", locked)["spec"]["template"]["spec"]["volumes"][0]["secret"] == {

@@ -1,12 +1,14 @@
 """Links and file names in the docs exist, and the README links to every page."""
 
 import re
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.packaging.docs.markdown import PAGES, README, anchors, links
 from tests.support.nodes import ROOT
+from tests.support.releases import RELEASES
 
 
 def exists(link: str, page: Path) -> bool:
@@ -32,6 +34,13 @@ def test_pages_that_alerts_and_messages_name_exist() -> None:
     files = [*ROOT.glob("gossip/**/*.py"), *ROOT.glob("deploy/**/*.yaml"), ROOT / "k8s-deploy.yaml"]
     named = {link for file in files for link in re.findall(r"docs/[\w-]+\.md(?:#[\w-]+)?", file.read_text())}
     assert "docs/runbook.md#gossipcarmapemptied" in named
+    assert [link for link in sorted(named) if not exists(link, README)] == []
+
+
+def test_pages_that_alerts_and_messages_of_earlier_releases_name_exist() -> None:
+    command = ["git", "grep", "-ohE", r"docs/[a-z-]+\.md(#[a-z0-9-]+)?", *RELEASES.values(), "--", "gossip", "deploy"]
+    named = {*subprocess.check_output(command, cwd=ROOT, text=True).split()}
+    assert "docs/runbook.md#what-the-doctor-finds" in named
     assert [link for link in sorted(named) if not exists(link, README)] == []
 
 

@@ -1,4 +1,4 @@
-"""The reference tables of the manual match the routes, a real node, the Python client and the command tables."""
+"""The generated tables of the manual are up to date, and the written ones match a real node and the Python client."""
 
 import inspect
 import re
@@ -6,17 +6,15 @@ import re
 import requests
 
 import gossip.client
+from docs.generate import generate
 from gossip.client import Client, GossipcarError
-from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.frontends.memcached.commands import COMMANDS as MEMCACHED_COMMANDS
-from gossip.frontends.redis.command_table import COMMANDS as REDIS_COMMANDS
-from gossip.keyspace.effect import ATOMIC, CHECKED, CONDITIONAL, IN_PLACE, NONE, OVERWRITE, READ, READ_WRITE
-from tests.packaging.docs.markdown import API, DOCS
+from tests.packaging.docs.markdown import DOCS
 from tests.support.cluster import cluster
 from tests.unit.cli.redis_import.facts import about, server
 from tests.unit.frontends.http.api import Api
 
-CLIENT = DOCS / "client.md"
+CLIENT, REPORTS = DOCS / "client.md", DOCS / "api-reports.md"
 
 
 def tables(page, heading):
@@ -34,29 +32,21 @@ def first_column(table):
     return names(*(row[0] for row in table))
 
 
-def test_routes_with_their_parameters_and_statuses() -> None:
-    (table,) = tables(API, "Routes")
-    routes = [f"{route.method} {re.sub(r'(?<=.)/$', '/<key>', route.path)}" for route in CLIENT_ROUTES]
-    assert sorted(first_column(table)) == sorted(routes)
-    paths = Api().get_json("/openapi.json")["paths"]
-    for route, _, parameters, successes, errors in table:
-        method, path = route.strip("`").replace("<key>", "{key}").split()
-        operation = paths[path][method.lower()]
-        in_query = {parameter["name"] for parameter in operation["parameters"] if parameter["in"] == "query"}
-        assert {*names(parameters), "format"} == in_query, route
-        assert {*re.findall(r"\d+", f"{successes} {errors}"), "401", "403", "421", "503"} == {*operation["responses"]}
+def test_generated_tables_are_up_to_date() -> None:
+    outdated = [page.name for page, text in generate().items() if page.read_text() != text]
+    assert outdated == [], "run `python -m docs.generate`"
 
 
 def test_each_status_is_explained() -> None:
-    explained = re.findall(r"\d+", " ".join(row[0] for row in tables(API, "Status codes")[0]))
+    explained = re.findall(r"\d+", " ".join(row[0] for row in tables(DOCS / "routes.md", "Status codes")[0]))
     assert {*Api().get_json("/openapi.json")["components"]["responses"]} <= {*explained}
 
 
 def test_fields_of_stats_and_peers() -> None:
     with cluster([[], []]) as (node, _):
         stats, report = node.stats(), requests.get(f"{node.url}/peers", timeout=10).json()
-    own_fields, peer_fields = map(first_column, tables(API, "Peers"))
-    assert first_column(tables(API, "Statistics")[0]) == [*stats]
+    own_fields, peer_fields = map(first_column, tables(REPORTS, "Peers"))
+    assert first_column(tables(REPORTS, "Statistics")[0]) == [*stats]
     assert (own_fields, sorted(peer_fields)) == ([*report], sorted(report["peers"][0]))
 
 
@@ -85,17 +75,6 @@ def test_client_results_and_errors() -> None:
     assert documented == {name: kind._fields for name, kind in types.items() if issubclass(kind, tuple)}
     errors = {name for name, kind in types.items() if issubclass(kind, GossipcarError)}
     assert {*first_column(tables(CLIENT, "Errors, timeouts and retries")[0])} == errors
-
-
-def test_redis_commands_and_which_are_atomic() -> None:
-    (table,) = tables(DOCS / "redis.md", "Redis commands")
-    listed = [(name, words) for _, commands, words in table for name in names(commands)]
-    assert sorted(name for name, _ in listed) == sorted(name.decode() for name in REDIS_COMMANDS)
-    plain = NONE, OVERWRITE, READ, READ_WRITE, IN_PLACE
-    meanings = {"no": plain, "if writes wait": (CHECKED, CONDITIONAL), "yes": (ATOMIC,)}
-    for name, words in listed:
-        if words in meanings:
-            assert REDIS_COMMANDS[name.encode()].effect([b"key", b"value"]) in meanings[words], name
 
 
 def test_memcached_commands() -> None:

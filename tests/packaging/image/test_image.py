@@ -43,7 +43,7 @@ def test_both_builders_can_build_the_image(engine: Engine, image: str, buildkit:
 def test_published_port_serves_the_map(engine: Engine, container: str) -> None:
     assert len(REQUESTS) == 3
     for example in REQUESTS:
-        printed = engine.run(example.command.replace(":8081/", ":8080/"))  # the README has two nodes
+        printed = engine.run(example.command)
         assert example.matches(printed), printed
 
 

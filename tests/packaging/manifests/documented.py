@@ -1,4 +1,4 @@
-"""The files and commands that the README and docs/kubernetes.md print, for tests that use them unchanged."""
+"""The files and commands that the manual prints for Kubernetes, for tests that use them unchanged."""
 
 import copy
 import re
@@ -6,12 +6,14 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from tests.packaging.docs.markdown import DOCS, README
+from tests.packaging.docs.markdown import README, pages
 from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, parse, render
 from tests.support.nodes import ROOT
 
 HELM = KUSTOMIZE.with_name("helm")
-PAGE = (DOCS / "kubernetes.md").read_text()
+INSTALL_PAGE, KUSTOMIZE_PAGE, HELM_PAGE, POLICIES_PAGE, PLATFORMS_PAGE = (
+    page.read_text() for page in pages("kubernetes", "kustomize", "helm", "network-policies", "platforms")
+)
 
 
 def _blocks(language: str, page: str) -> list[str]:
@@ -24,15 +26,17 @@ def commands(page: str, word: str) -> list[str]:
     return block.splitlines()
 
 
-*POLICIES, PATCHES, KUSTOMIZATION, DEPLOYMENT, HELM_CHART, HELM_TEMPLATE, HELM_VALUES, HOST_NETWORK = _blocks(
-    "yaml", PAGE
-)
-BLOCK, BLOCK_OBJECTS = _blocks("yaml", README.read_text())
-README_SETUP, README_PROOF = (commands(README.read_text(), word) for word in ("docker push", "port-forward"))
+BLOCK, BLOCK_OBJECTS = _blocks("yaml", INSTALL_PAGE)
+BLOCK_SETUP, BLOCK_PROOF = (commands(INSTALL_PAGE, word) for word in ("docker push", "port-forward"))
+KUSTOMIZATION, DEPLOYMENT, PATCHES = _blocks("yaml", KUSTOMIZE_PAGE)
+HELM_CHART, HELM_TEMPLATE, HELM_VALUES = _blocks("yaml", HELM_PAGE)
+POLICIES = _blocks("yaml", POLICIES_PAGE)
+(HOST_NETWORK,) = _blocks("yaml", PLATFORMS_PAGE)
+EXAMPLE = commands(README.read_text(), "k8s-deploy.yaml")
 
 
 def paste_block(workload: Document, name: str = "shop") -> list[Document]:
-    """Returns a workload with the README's block merged into its pod template, and the README's two objects.
+    """Returns a workload with the documented block merged into its pod template, and the block's two objects.
 
     Follows the comment on the budget's selector. `name` is the application's name.
     """
@@ -54,7 +58,7 @@ def _merge(pasted: Document, own: Document) -> None:
 
 def copy_components(folder: Path) -> None:
     """Runs the documented command that copies the components, with `folder` as the application's folder."""
-    (command,) = commands(PAGE, "cp -R")
+    (command,) = commands(KUSTOMIZE_PAGE, "cp -R")
     subprocess.run(["sh", "-c", command.replace("../shop", '"$0"'), folder], cwd=ROOT, check=True)
 
 

@@ -1,4 +1,4 @@
-"""The README's block is valid in each kind of workload, and names the map as the components do."""
+"""The block of docs/kubernetes.md is valid in each kind of workload, and names the map as the components do."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests.packaging.manifests import rules
 from tests.packaging.manifests.documented import (
     BLOCK,
     BLOCK_OBJECTS,
-    README_SETUP,
+    BLOCK_SETUP,
     paste_block,
     render_example,
     with_components,
@@ -62,9 +62,9 @@ def test_block_has_only_the_settings_that_the_node_cannot_find_out(pasted):
     assert '{name: CLIENT_PORT, value: "80"} # change this line, say to 8080, if your application has port 80' in BLOCK
 
 
-def test_block_runs_the_image_that_the_readme_pushes(pasted):
+def test_block_runs_the_image_that_the_manual_pushes(pasted):
     image = f"registry.example.com/gossipcar:{__version__}"
-    assert (pasted.node["image"], README_SETUP[0]) == (image, f"docker build -t {image} . && docker push {image}")
+    assert (pasted.node["image"], BLOCK_SETUP[0]) == (image, f"docker build -t {image} . && docker push {image}")
 
 
 def assert_same_map(block, components):

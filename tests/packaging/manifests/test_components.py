@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.packaging.manifests.documented import HOST_NETWORK, PAGE
+from tests.packaging.manifests.documented import HOST_NETWORK, KUSTOMIZE_PAGE
 from tests.packaging.manifests.manifest import (
     KUSTOMIZE,
     Document,
@@ -123,7 +123,7 @@ def test_daemon_set_in_the_host_network_starts_with_the_patch_of_the_docs(tmp_pa
 
 
 def test_command_of_the_docs_counts_the_workloads_with_a_sidecar(tmp_path: Path) -> None:
-    (command,) = re.findall(r"^kubectl (kustomize .*)$", PAGE, re.MULTILINE)
+    (command,) = re.findall(r"^kubectl (kustomize .*)$", KUSTOMIZE_PAGE, re.MULTILINE)
     own = [workload("Deployment", LABEL), workload("CronJob", LABEL), workload("Job")]
     render_with(tmp_path, COMPONENTS, own, "labels: [{pairs: {gossipcar: sidecar}}]\n")
     shell = ["sh", "-c", f'"$0" {command}', kubectl_or_skip()]
@@ -137,7 +137,7 @@ def settings_of(document):
 
 
 def test_manual_lists_all_components_in_an_order_that_works_for_every_kind_of_workload(tmp_path):
-    listed = re.findall(r"^\| `([a-z-]+)` \|", PAGE, re.MULTILINE)
+    listed = re.findall(r"^\| `([a-z-]+)` \|", KUSTOMIZE_PAGE, re.MULTILINE)
     assert {*listed, "secured"} == {folder.name for folder in (KUSTOMIZE / "components").iterdir()}
     rename = "patches: [{target: {kind: Service}, patch: '- {op: replace, path: /metadata/name, value: shop-peers}'}]"
     own = [workload(kind) for kind, _, _ in WORKLOADS]
@@ -250,7 +250,7 @@ def test_tls_leaves_the_applications_scrape_port_alone(tmp_path):
 def test_argo_rollout_stays_as_it_is_and_the_manual_says_so(tmp_path):
     rollout = workload("Deployment", LABEL) | {"apiVersion": "argoproj.io/v1alpha1", "kind": "Rollout"}
     assert render_with(tmp_path, ["all-workloads", *COMPONENTS], [rollout]) == [rollout]
-    assert "an Argo `Rollout` gets no sidecar" in PAGE
+    assert "an Argo `Rollout` gets no sidecar" in KUSTOMIZE_PAGE
 
 
 def test_remedies_of_the_manual_keep_the_order_of_containers_and_variables(tmp_path):

@@ -10,7 +10,7 @@ import pytest
 import requests
 import yaml
 
-from tests.packaging.manifests.documented import PAGE
+from tests.packaging.manifests.documented import EXAMPLE
 from tests.packaging.manifests.manifest import FIRST_MINOR, VERSIONS, Manifest, load, parse
 from tests.packaging.manifests.rules import RULES, violations
 from tests.support.nodes import ROOT, RunningNode, wait_until
@@ -90,7 +90,7 @@ def test_every_rule_is_tested() -> None:
 
 
 def test_manual_applies_this_manifest() -> None:
-    assert "\nkubectl apply -f k8s-deploy.yaml && kubectl rollout status deployment/gossipcar-example\n" in PAGE
+    assert "kubectl apply -f k8s-deploy.yaml && kubectl rollout status deployment/gossipcar-example" in EXAMPLE
 
 
 def test_node_answers_its_probes() -> None:

@@ -1,4 +1,4 @@
-"""The manifests in docs/kubernetes.md and the README are valid, and do what those pages say."""
+"""The manifests in the manual are valid, and do what those pages say."""
 
 import re
 import shutil
@@ -11,7 +11,7 @@ from gossip import __version__
 from tests.packaging.manifests.documented import (
     DEPLOYMENT,
     KUSTOMIZATION,
-    PAGE,
+    KUSTOMIZE_PAGE,
     PATCHES,
     POLICIES,
     render_example,
@@ -58,7 +58,7 @@ def test_components_can_come_from_a_git_url(tmp_path, monkeypatch):
     shutil.copytree(KUSTOMIZE, clone / "deploy" / "kustomize")
     for command in ("init -q", "add .", "-c user.name=a -c user.email=a@b commit -qm a", "rev-parse HEAD"):
         printed = subprocess.run(["git", "-C", clone, *command.split()], check=True, capture_output=True, text=True)
-    (documented,) = re.findall(r"`(<URL of your clone>.*?)`", PAGE)
+    (documented,) = re.findall(r"`(<URL of your clone>.*?)`", KUSTOMIZE_PAGE)
     url = documented.replace("<URL of your clone>", f"file://{clone}").replace("<commit>", printed.stdout.strip())
     monkeypatch.setenv("GIT_ALLOW_PROTOCOL", "file")
     assert render_example(tmp_path, KUSTOMIZATION.replace("gossipcar/sidecar", url)).node["name"] == "gossipcar"

@@ -1,4 +1,4 @@
-"""The README's block keeps sessions, and gives each lock one winner, through what clusters do to pods.
+"""The block of docs/kubernetes.md keeps sessions, and gives each lock one winner, through what clusters do to pods.
 
 Each disruption happens `DISRUPTION_ROUNDS` times, five by default.
 """
@@ -13,7 +13,7 @@ import pytest
 import requests
 import yaml
 
-from tests.packaging.manifests.documented import README_PROOF, README_SETUP, paste_block
+from tests.packaging.manifests.documented import BLOCK_PROOF, BLOCK_SETUP, EXAMPLE, paste_block
 from tests.packaging.manifests.manifest import KUSTOMIZE
 from tests.packaging.manifests.rules import quantity
 from tests.support.releases import write_release
@@ -60,7 +60,7 @@ def apply_block(application, workload):
 @contextmanager
 def installed(name, workload):
     with Application(name) as application:
-        application.shell(README_SETUP[1])
+        application.shell(BLOCK_SETUP[1])
         apply_block(application, workload)
         application.write_old_keys()
         yield application
@@ -97,13 +97,20 @@ def drain(application, machines):
 
 
 @pytest.mark.release
-def test_proof_in_the_readme_works_in_a_pod_that_runs_as_root(tmp_path):
+def test_example_of_the_readme_reads_in_one_pod_what_another_wrote():
+    with Application("example") as application:
+        printed = application.shell("\n".join(line for line in EXAMPLE if "kubectl" in line))
+    assert printed.splitlines()[-1] == "hello"
+
+
+@pytest.mark.release
+def test_proof_in_the_manual_works_in_a_pod_that_runs_as_root(tmp_path):
     workload = deployment(replicas=1)
     workload["spec"]["template"]["spec"]["securityContext"] = {"runAsUser": 0}
     (tmp_path / f"{NAME}.yaml").write_text(yaml.safe_dump_all(paste_block(workload, NAME)))
-    *steps, port_forward = [line.replace("shop", NAME) for line in README_PROOF]
+    *steps, port_forward = [line.replace("shop", NAME) for line in BLOCK_PROOF]
     with Application("proof") as application:
-        printed = application.shell("\n".join([README_SETUP[1], *steps]), tmp_path)
+        printed = application.shell("\n".join([BLOCK_SETUP[1], *steps]), tmp_path)
         assert printed.splitlines()[-1] == "hello"
         command = ["bash", "-c", port_forward.replace("8080:", ":").replace("kubectl", "exec kubectl -n $0")]
         with subprocess.Popen([*command, application.namespace], stdout=subprocess.PIPE, text=True) as forward:
@@ -225,7 +232,7 @@ def test_install_of_release_0_6_keeps_its_map_through_an_update_its_undo_and_the
     write_release("0.6.0", tmp_path, "deploy/kustomize")
     (tmp_path / "deployment.yaml").write_text(yaml.safe_dump(deployment(replicas=3)))
     with Application("move") as application:
-        application.shell(README_SETUP[1])
+        application.shell(BLOCK_SETUP[1])
         apply_components(tmp_path / "deploy" / "kustomize", TAGS["0.6.0"])
         application.wait()
         application.write_old_keys()

@@ -9,9 +9,9 @@ import pytest
 import yaml
 
 from tests.packaging.manifests.documented import (
+    BLOCK_SETUP,
     HELM_TEMPLATE,
     KUSTOMIZATION,
-    README_SETUP,
     copy_components,
     write_chart,
 )
@@ -24,7 +24,7 @@ from tests.system.kubernetes.images import PUBLISHED, TAGS
 
 pytestmark = pytest.mark.release
 
-CREATE_SECRET, APPLY = README_SETUP[1], "kubectl apply -k ."
+CREATE_SECRET, APPLY = BLOCK_SETUP[1], "kubectl apply -k ."
 
 BEST_EFFORT_SECONDS = 40
 """Seconds after which a node with `BOOTSTRAP_POLICY=best-effort` turns ready without DNS, and so with an empty map."""
